@@ -452,7 +452,7 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def on_sync_link_changed(self, now_ms: int) -> list[Effect]:
-        """Add or remove replicas after `in_sync_set.on_ack` has asked for that, or a link has closed. Return the effects."""
+        """Add or remove replicas after `commits.record_ack` has asked for that, or a link has closed. Return the effects."""
         in_sync_set.update_members(self)
         return self._finish_step(now_ms)
 

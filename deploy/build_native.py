@@ -287,7 +287,12 @@ def _name_module(path: Path) -> str:
 
 def list_compiled_modules() -> list[Path]:
     """Return the Python sources that are also compiled (see node/native/compiled_modules.py)."""
-    return [path.with_suffix(".py") for path in sorted((ROOT / "node").rglob("*.pxd")) if SOURCES not in path.parents]
+    return [path.with_suffix(".py") for path in _list_declarations() if SOURCES not in path.parents]
+
+
+def _list_declarations() -> list[Path]:
+    """Return all `.pxd` files."""
+    return sorted(path for package in ("cluster", "node") for path in (ROOT / package).rglob("*.pxd"))
 
 
 def list_cython_modules() -> list[Path]:
@@ -351,7 +356,7 @@ def cythonize(objects: Path) -> list[Path]:
 
 def _translate(sources: Sequence[Path], directory: Path) -> None:
     """Run Cython on `sources`, and write the C files to the empty `directory`."""
-    for path in (ROOT / "node").rglob("*.pxd"):  # Cython looks for a module's declarations under its full name.
+    for path in _list_declarations():  # Cython looks for a module's declarations under its full name.
         package = directory / "hashslot" / path.parent.relative_to(ROOT)
         package.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, package)

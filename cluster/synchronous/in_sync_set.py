@@ -86,27 +86,11 @@ def can_commit(core: ClusterCore, now_ms: int) -> bool:
     return core.sync.stage is SyncStage.ACTIVE and not lease.is_lost(core, now_ms)
 
 
-def on_ack(core: ClusterCore, link: int, offset: int) -> bool:
-    """Record that the replica on `link` has the stream up to `offset`. Return whether `update_members` should follow."""
-    sync = core.sync
-    needs_update = link not in sync.acks
-    sync.acks[link] = offset
-    lowest = MAX_OFFSET
-    for replica in sync.counted.values():
-        if replica.link == link and offset > replica.acked:
-            replica.acked, replica.stalled_ms = offset, 0
-            needs_update = needs_update or replica.membership is Membership.JOINING
-        lowest = min(lowest, replica.acked)
-    if sync.committed < lowest < MAX_OFFSET:
-        sync.committed = lowest
-    return needs_update
-
-
-def list_settled_members(core: ClusterCore) -> list[CountedReplica] | None:
-    """Return the replicas whose lowest offset is committed, or None if there are none or an offset may change the set."""
-    members = list(core.sync.counted.values())
-    is_settled = core.ok and core.sync.stage is SyncStage.ACTIVE and core.myself.is_primary and members
-    return members if is_settled and all(member.membership is not Membership.JOINING for member in members) else None
+def is_settled(core: ClusterCore) -> bool:
+    """Return whether this primary has replicas to wait for, and an offset on a known link cannot change their set."""
+    members = core.sync.counted.values()
+    is_active = core.ok and core.sync.stage is SyncStage.ACTIVE and core.myself.is_primary and bool(members)
+    return is_active and all(member.membership is not Membership.JOINING for member in members)
 
 
 def tick(core: ClusterCore) -> None:

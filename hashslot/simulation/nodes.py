@@ -23,7 +23,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
-from hashslot.cluster.synchronous import in_sync_set
+from hashslot.cluster.synchronous import commits, in_sync_set
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import LightPublish, Message, MessageFlag, Ping
@@ -362,7 +362,7 @@ class SimNode:
         cluster.stream_end = len(self.writes)
         if offset is None:
             cluster.sync.acks.pop(link, None)
-        if offset is None or in_sync_set.on_ack(cluster, link, offset):
+        if offset is None or commits.record_ack(cluster.sync, link, offset):
             self.apply_effects(cluster.on_sync_link_changed(self.now_ms))
 
     def _report_replication_state(self) -> None:

@@ -137,7 +137,6 @@ class DirectAppend(Struct, frozen=True):
     """
 
     file: IncrementFile
-    descriptor: int
     must_sync: bool
     """Whether each write needs an fdatasync."""
     replication_id: str
@@ -259,7 +258,7 @@ class AofWriter:
         is_quick = HAS_PLAIN_FDATASYNC and self._last_fsync_ms < self.slow_fsync_ms
         if not must_sync or (is_quick and self.synced == self.written):
             report_ms = min(SLOW_FSYNC_MS, latency_threshold_ms or SLOW_FSYNC_MS)
-            self.direct = DirectAppend(file, file.descriptor, must_sync, replication_id, until_ms, report_ms)
+            self.direct = DirectAppend(file, must_sync, replication_id, until_ms, report_ms)
 
     def finish_direct_write(self, data: bytes, offset: int, written: int, error: OSError | None) -> None:
         """Take over the engine's write of `data`, which ends at `offset`. It has failed, or stored only `written` bytes."""

@@ -1,7 +1,7 @@
 """Import the compiled form of the Python modules that the native engine calls for each request. Performs I/O: files.
 
-A module of the node that has a `.pxd` file beside it is written once, in plain Python. The Python engine imports it as it
-is. deploy/build_native.py also compiles it with the types in the `.pxd` file, into the native engine's library.
+A module of `node` or `cluster` with a `.pxd` file beside it is written once, in plain Python. The Python engine imports it
+as it is. deploy/build_native.py also compiles it with the types in the `.pxd` file, into the native engine's library.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection
 from importlib.machinery import ExtensionFileLoader, ModuleSpec
-from importlib.util import spec_from_file_location
+from importlib.util import module_from_spec, spec_from_file_location
+from types import ModuleType
 
 
 class _CompiledModuleFinder:
@@ -29,3 +30,11 @@ class _CompiledModuleFinder:
 def use_compiled_modules(names: Collection[str], library: str) -> None:
     """Make later imports take the modules `names` from the file `library`, instead of from their Python sources."""
     sys.meta_path.insert(0, _CompiledModuleFinder(names, library))
+
+
+def load_compiled_module(name: str, library: str) -> ModuleType:
+    """Return the module `name` of the file `library`, even if its Python source has been imported already."""
+    loader = ExtensionFileLoader(name, library)
+    module = module_from_spec(ModuleSpec(name, loader, origin=library))
+    loader.exec_module(module)
+    return module

@@ -1,8 +1,8 @@
 """Let the native engine confirm a primary's writes while its replicas acknowledge them in time. No I/O.
 
-`cluster/failover/write_confirmation.py` sets the terms, and `native/net/stream_probe.pxi` watches them. Either the state
-machine or the probe knows of the unconfirmed writes, never both. Only the state machine can withhold replies, so it gets
-the writes back when a replica is late, when a reply has to wait for anything, and when the cluster stops being idle.
+`cluster/failover/write_confirmation.py` sets the terms, and the engine reports its writes to a `DelegatedWrites`. Either
+the state machine or that record has the unconfirmed writes, never both. Only the state machine can withhold replies, so it
+gets the writes back when a replica is late, when a reply has to wait for anything, and when the cluster stops being idle.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.failover.delegated_writes import DelegatedWrites
 from hashslot.cluster.failover.lease_state import ProbeTerms
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.node.native.choice import prefer_compiled
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.state import Replication
@@ -29,31 +31,47 @@ class DelegatedConfirmation:
     ) -> None:
         """Set up `probe`, which calls `on_late` if it cannot have the last writes acknowledged."""
         self._cluster, self._replication, self._probe, self._on_late = cluster, replication, probe, on_late
+        self._create_writes = prefer_compiled(DelegatedWrites)
+        self._writes: DelegatedWrites | None = None
+        """Set while the writes are delegated."""
 
     def start_if_possible(self) -> None:
         """Hand the writes to the probe, if the state machine allows that. Call this after it has seen them acknowledged."""
-        if not self._cluster.confirmation.is_delegated and (found := self._find_terms()) is not None:
-            self._probe.start(*found, *write_confirmation.delegate(self._cluster), self._on_late)
+        if self._writes is None and (found := self._find_terms()) is not None:
+            self._writes = self._create_writes(*found, *write_confirmation.delegate(self._cluster))
+            self._probe.watch(self._writes, self._on_late)
 
     def review(self) -> None:
         """Renew the probe's terms, or take the writes back. Call this after each step that may have changed the cluster."""
-        if self._cluster.confirmation.is_delegated and not ((found := self._find_terms()) and self._probe.renew(*found)):
+        if self._writes is not None and not ((found := self._find_terms()) and self._writes.renew(*found, monotonic_ms())):
             self.stop()
 
     def stop(self) -> None:
         """Give the unconfirmed writes back to the state machine, if the probe has them."""
-        if self._cluster.confirmation.is_delegated:
-            write_confirmation.end_delegation(self._cluster, *self._probe.stop(), monotonic_ms())
+        if (writes := self._writes) is not None:
+            self._writes = None
+            self._probe.watch(None, None)
+            write_confirmation.end_delegation(self._cluster, *writes.finish(), monotonic_ms())
 
     def record_writes(self) -> bool:
         """Have the probe watch the writes that Python is about to send. Return False if they must be reported instead."""
-        if not self._probe.is_on_time():
+        if not self._is_in_time():
             self.review()
-        return self._probe.record_pending_writes()
+        replication, writes, now_ms = self._replication, self._writes, monotonic_ms()
+        if writes is None or not writes.is_in_time(now_ms):
+            return False
+        replication.acks_requested = replication.acks_requested or writes.is_getack_due(now_ms)
+        writes.record_sent(now_ms, replication.offset, True, replication.acks_requested)
+        self._probe.update_timer()
+        return True
 
     def can_answer_writes(self) -> bool:
-        """Return whether the replies to the writes that have just been sent can leave at once, and the probe is on time."""
-        return self._replication.held_replies.tracker.offset >= self._replication.offset and self._probe.is_on_time()
+        """Return whether the replies to the writes that have just been sent can leave at once, and no replica is late."""
+        return self._replication.held_replies.tracker.offset >= self._replication.offset and self._is_in_time()
+
+    def _is_in_time(self) -> bool:
+        """Return whether the writes are delegated, and no replica is late."""
+        return self._writes is not None and self._writes.is_in_time(monotonic_ms())
 
     def _find_terms(self) -> tuple[list[ConnectedReplica], ProbeTerms] | None:
         """Return the replicas that the probe must watch and its terms, or None if it must not have the writes."""

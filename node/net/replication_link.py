@@ -12,7 +12,6 @@ reveals a stall. The native reader needs none, because it can ask the kernel for
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -296,10 +295,10 @@ class _PrimaryConnection(NodeConnection):
         if self._stream is not None:
             self._stream.client = None
 
-    def on_read_failed(self, error_number: int) -> None:
-        """End the connection, because the native reader has had an error, or EOF if `error_number` is 0."""
+    def on_read_failed(self, error: OSError | None) -> None:
+        """End the connection, because the native reader has had an `error` of the socket or of TLS, or else EOF."""
         self.abandon()
-        self.on_lost(OSError(error_number, os.strerror(error_number)) if error_number else None)
+        self.on_lost(error)
 
     def _schedule_next_slice(self) -> None:
         """Arrange for the next call of `_apply_next_slice`. The payload of a full sync takes precedence over clients."""

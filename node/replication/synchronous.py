@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.events import Effect
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.synchronous import in_sync_set, sync_queries, sync_state, sync_waits
-from hashslot.cluster.synchronous.sync_state import CountedReplica
+from hashslot.cluster.synchronous import commits, in_sync_set, sync_queries, sync_state, sync_waits
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.state.core import NodeCore
@@ -33,8 +32,8 @@ class SynchronousReplication:
     Attributes:
         has_too_few_replicas: Writes must be refused because of `min-sync-replicas`.
         link: On a replica of a synchronous shard, the name with which it acknowledges. Otherwise 0.
-        settled_members: On a primary, the replicas that a commit waits for, while their acknowledgements need no decision
-            and only advance offsets. The native engine then records those itself. Otherwise None.
+        is_settled: On a primary, acknowledgements need no decision and only advance offsets. The native engine then calls
+            `commits.record_ack` itself.
     """
 
     def __init__(self, core: NodeCore, replication: Replication, cluster: ClusterMachine) -> None:
@@ -43,7 +42,7 @@ class SynchronousReplication:
         self._held = replication.held_replies
         self.has_too_few_replicas = False
         self.link = 0
-        self.settled_members: list[CountedReplica] | None = None
+        self.is_settled = False
         self._storage: str | None = None
         """The storage that the state machine was last given. None until the data is loaded."""
         self._is_request_scheduled = False
@@ -51,7 +50,7 @@ class SynchronousReplication:
     def refresh(self) -> None:
         """Bring held replies, write refusals and acknowledgements up to date after a step of the state machine."""
         cluster, held = self._cluster, self._held
-        self.settled_members = None
+        self.is_settled = False
         if not cluster.sync.is_in_use:
             return
         is_synchronous, too_few = in_sync_set.is_synchronous(cluster), in_sync_set.has_too_few_replicas(cluster)
@@ -63,8 +62,7 @@ class SynchronousReplication:
             self._replication.primary_side.refresh()
         committed = in_sync_set.get_committed_offset(cluster) if can_commit or cluster.myself.is_replica else 0
         held.set_committed(committed if is_synchronous else None)
-        if is_synchronous and can_commit:
-            self.settled_members = in_sync_set.list_settled_members(cluster)
+        self.is_settled = is_synchronous and can_commit and in_sync_set.is_settled(cluster)
         held.on_wait = self._schedule_commit_request if is_synchronous and cluster.myself.is_replica else None
         if held and held.on_wait is not None:
             held.on_wait()
@@ -92,7 +90,7 @@ class SynchronousReplication:
         if replica.sync_link not in (0, link):
             self.on_replica_closed(replica)
         replica.sync_link = link
-        if in_sync_set.on_ack(cluster, link, replica.acked_offset):
+        if commits.record_ack(cluster.sync, link, replica.acked_offset):
             with suppress(OSError):
                 self._step(cluster.on_sync_link_changed)
         elif cluster.sync.stage is SyncStage.ACTIVE and cluster.ok:

@@ -26,7 +26,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership.handovers import NO_SHARD
 from hashslot.cluster.slotmap import slots_to_bits
-from hashslot.cluster.synchronous import in_sync_set
+from hashslot.cluster.synchronous import commits, in_sync_set
 from hashslot.cluster.synchronous.sync_state import next_sync_epoch
 from hashslot.gossip.handover_status import (
     MAX_NUMBER,
@@ -251,7 +251,7 @@ class MemberFuzzer(MachineFuzzer):
             return self._send_from(random.choice(others))
         if kind < 80:
             cluster.stream_end += 1
-            in_sync_set.on_ack(cluster, 1, cluster.stream_end - random.randrange(2))
+            commits.record_ack(cluster.sync, 1, cluster.stream_end - random.randrange(2))
         elif kind < 84:
             with suppress(ClusterError):
                 return list(cluster.operations.failover(random.choice(list(FailoverMode)), self.now_ms))

@@ -8,7 +8,10 @@ cdef class NativeAcknowledgements:
     """Blocks clients in WAIT, and wakes them when replicas acknowledge their writes."""
 
     def __cinit__(self, NativeService service, node):
+        from hashslot.cluster.synchronous.commits import record_ack
+        from hashslot.node.native.choice import prefer_compiled
         from hashslot.node.replication.connected_replica import ReplicaPhase
+        self.record_ack = prefer_compiled(record_ack)
         self.service, self.gate, self.replication, self.waits = service, node.reply_gate, node.replication, node.replication.waits
         self.replicas, self.online_phase = node.replication.primary_side.replicas, ReplicaPhase.ONLINE
         self.replconf = declare_command(b"REPLCONF")
@@ -75,21 +78,15 @@ cdef class NativeAcknowledgements:
     cdef bint can_commit(self, replica, link) except -1:
         """Return whether an acknowledgement of `replica` on the synchronous `link` only advances offsets."""
         synchronous = self.replication.synchronous
-        if synchronous is None or synchronous.settled_members is None:
+        if synchronous is None or not synchronous.is_settled:
             return False
         return replica.sync_link == link and link in <dict>self.service.node.cluster.sync.acks
 
     cdef int commit(self, replica, link) except -1:
         """Record the offset of `replica` for the in-sync set, and release the replies that all its members now have."""
-        sync, offset = self.service.node.cluster.sync, replica.acked_offset
-        cdef int64_t lowest = NO_LIMIT
+        sync = self.service.node.cluster.sync
         if self.can_commit(replica, link):  # Waking a client may have run Python.
-            sync.acks[link] = offset
-            for member in <list>self.replication.synchronous.settled_members:
-                if member.link == link and offset > member.acked:
-                    member.acked, member.stalled_ms = offset, 0
-                lowest = min(lowest, <int64_t>member.acked)
-            sync.committed = max(lowest, <int64_t>sync.committed)
+            self.record_ack(sync, link, replica.acked_offset)
             if self.service.sender.commit(sync.committed):
                 return 0
         self.enter_python()

@@ -36,7 +36,7 @@ cdef class DirectAof:
         cdef int64_t start_ns = service.read_guard_clock(), written_ns
         cdef size_t written = 0
         try:
-            written = os.write(direct.descriptor, PyMemoryView_FromMemory(<char *>data, size, PyBUF_READ))
+            written = os.write(direct.file.descriptor, PyMemoryView_FromMemory(<char *>data, size, PyBUF_READ))
         except OSError as error:
             return self.enter_python(writer.finish_direct_write, (data[:size], offset, 0, error))
         if written < size:
@@ -47,7 +47,7 @@ cdef class DirectAof:
         written_ns = service.read_guard_clock()
         if direct.must_sync:
             try:
-                os.fdatasync(direct.descriptor)
+                os.fdatasync(direct.file.descriptor)
             except OSError as error:
                 return self.enter_python(writer.fail_direct_fsync, (error,))
             writer.synced, writer.synced_offset, self.gate.fsynced_offset = position, offset, offset

@@ -98,7 +98,7 @@ cdef class PrimaryStream:
         cdef int error = errno if received < 0 else 0
         if received <= 0:
             if error != EAGAIN and error != EINTR:
-                self.enter_python().on_read_failed(error)
+                self.enter_python().on_read_failed(OSError(error, os.strerror(error)) if error else None)
             return 0
         if size:
             memcpy(chunk, PyBytes_AS_STRING(self.rest), size)
@@ -113,7 +113,7 @@ cdef class PrimaryStream:
             else:
                 self.enter_python().data_received(chunk[applied:size])
         if self.has_tls_ended and self.connection is not None:
-            self.enter_python().on_read_failed(0)
+            self.enter_python().on_read_failed(self.tls.error)
         return 0
 
     cdef Py_ssize_t decrypt(self, char *data, size_t size) except -1:
@@ -121,7 +121,7 @@ cdef class PrimaryStream:
         cdef list parts = []
         cdef Py_ssize_t read_size = SHORT_READ if size < SHORT_READ else TLS_RECORD_MAX
         self.tls.incoming.write(data[:size])
-        self.has_tls_ended = not read_records(self.tls.incoming, self.session, self.tls.WANT_READ, read_size, parts)
+        self.has_tls_ended = not read_records(self.tls, self.tls.incoming, self.session, self.tls.WANT_READ, read_size, parts)
         cdef bytes plaintext = b"".join(parts)
         memcpy(data, PyBytes_AS_STRING(plaintext), len(plaintext))
         return len(plaintext)

@@ -101,8 +101,8 @@ cdef class ReplicationFeed:
         cdef NativeService service = self.service
         cdef Buffer *pending = &service.engine.stream
         cdef size_t write_bytes = pending.size
-        cdef int64_t now_ns = 0, now_ms = 0
-        guard, replication = service.guard, self.replication
+        cdef int64_t now_ns = 0
+        guard, replication, now_ms = service.guard, self.replication, None
         cdef bint requests_acks = is_probe or replication.acks_requested
         if not self.can_send_directly(requests_acks):
             return False
@@ -112,7 +112,7 @@ cdef class ReplicationFeed:
                 now_ms = service.read_monotonic_ms()
                 if not (self.probe.is_in_time(now_ms) and self.may_request_acks()):
                     return False
-                requests_acks = requests_acks or self.probe.is_request_due(now_ms)
+                requests_acks = requests_acks or self.probe.writes.is_getack_due(now_ms)
         if requests_acks:
             if not buffer_append(pending, GETACK, strlen(GETACK)):
                 return False
@@ -123,8 +123,9 @@ cdef class ReplicationFeed:
         replication.offset = start_offset + size
         backlog_append(replication.backlog, pending.data, size)
         self.update_write_offsets(start_offset)
-        if now_ms:
-            self.probe.record_sent(now_ms, start_offset + write_bytes, write_bytes > 0, requests_acks)
+        if now_ms is not None:
+            self.probe.writes.record_sent(now_ms, start_offset + write_bytes, write_bytes > 0, requests_acks)
+            self.probe.update_timer()
         cdef bint is_transmitted = self.deliver(pending.data, size)
         cdef bint is_stored = self.aof.append(pending.data, size)
         # Python learns of all writes whose replies may be held, and of those that the disk has made late.
@@ -132,7 +133,7 @@ cdef class ReplicationFeed:
         if guard is not None and (not is_transmitted or self.held_replies.unsent_since_ns):
             self.held_replies.set_stream_sent(sent=is_transmitted)
             self.has_unsent = True
-        if now_ms and not self.has_unsent:
+        if now_ms is not None and not self.has_unsent:
             self.has_unsent = not self.probe.is_in_time(service.read_monotonic_ms())
         self.needs_python = self.has_unsent
         return not self.has_unsent

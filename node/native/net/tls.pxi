@@ -11,10 +11,10 @@ cdef object get_ssl_object(tls):
     return getattr(tls.session, "_sslobj", tls.session)
 
 
-cdef bint read_records(incoming, session, want_read_error, Py_ssize_t read_size, list parts) except -1:
+cdef bint read_records(tls, incoming, session, want_read_error, Py_ssize_t read_size, list parts) except -1:
     """Append the plaintext of the complete records in `incoming` to `parts`, like `TlsSession.decrypt`.
 
-    Return False if the peer has ended the session or has sent invalid data.
+    Return False if the peer has ended the session or has sent invalid data, which sets `tls.error`.
     """
     try:
         while incoming.pending or session.pending():
@@ -24,7 +24,8 @@ cdef bint read_records(incoming, session, want_read_error, Py_ssize_t read_size,
             parts.append(record)
     except want_read_error:
         pass
-    except OSError:  # includes ssl.SSLError
+    except OSError as error:  # includes ssl.SSLError
+        tls.error = error
         return False
     return True
 
@@ -85,7 +86,7 @@ cdef class TlsTransport(SocketTransport):
             return 0
         if len(plaintext) == read_size or self.incoming.pending:
             parts = [plaintext]
-            at_eof = not read_records(self.incoming, get_ssl_object(self.tls), self.want_read_error, TLS_RECORD_MAX, parts)
+            at_eof = not read_records(self.tls, self.incoming, get_ssl_object(self.tls), self.want_read_error, TLS_RECORD_MAX, parts)
             plaintext = b"".join(parts)
         self.serve_plaintext(plaintext)
         if at_eof:

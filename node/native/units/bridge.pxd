@@ -1,4 +1,4 @@
-"""What other units may use of bridge.pyx. The definitions document the functions."""
+"""Declarations of bridge.pyx for the other units. The definitions document the functions."""
 
 cimport cython
 

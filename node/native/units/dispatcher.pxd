@@ -1,4 +1,4 @@
-"""What other units may use of dispatcher.pyx. The definitions document the functions."""
+"""Declarations of dispatcher.pyx for the other units. The definitions document the functions."""
 
 cimport cython
 
@@ -93,7 +93,7 @@ cdef class NativeBlocking:
 @cython.final
 cdef class NativeAcknowledgements:
     cdef NativeService service
-    cdef object gate, replication, waits, online_phase
+    cdef object gate, replication, waits, online_phase, record_ack
     cdef dict replicas  # `PrimarySide.replicas`
     cdef Command *replconf
 

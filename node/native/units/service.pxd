@@ -1,4 +1,4 @@
-"""What other units may use of service.pyx. The definitions document the functions."""
+"""Declarations of service.pyx for the other units. The definitions document the functions."""
 
 cimport cython
 
@@ -40,20 +40,11 @@ cdef class DirectAof:
 @cython.final
 cdef class StreamProbe:
     cdef NativeService service
-    cdef list replicas  # None unless it is watching
+    cdef object writes  # a `DelegatedWrites`, or None
     cdef object on_late, timer
-    cdef int64_t interval_ms, delay_ms, patience_ms, until_ms  # the `ProbeTerms`
-    cdef int64_t oldest_ms  # the oldest write that is not known to be acknowledged
-    cdef int64_t requested_ms  # the last GETACK
-    cdef int64_t required_offset  # the offset before that GETACK, or 0 once it is known to be acknowledged
-    cdef int64_t newer_ms  # the first write after `required_offset`
-    cdef bint has_writes  # whether there has been one since `renew`
 
-    cdef int settle(self) except -1
-    cdef bint is_in_time(self, int64_t now_ms) except -1
-    cdef bint is_request_due(self, int64_t now_ms) noexcept
-    cdef int record_sent(self, int64_t now_ms, int64_t offset, bint has_writes, bint has_request) except -1
-    cdef int update_timer(self, int64_t now_ms) except -1
+    cdef bint is_in_time(self, now_ms) except -1
+    cpdef int update_timer(self) except -1
 
 
 # net/replication.pxi

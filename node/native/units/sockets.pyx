@@ -1,6 +1,7 @@
 """Reads and writes the sockets of clients, and the stream from a primary."""
 
 import logging
+import os
 import sys
 
 cimport cython

@@ -1,4 +1,4 @@
-"""What other units may use of store.pyx. The definitions document the functions."""
+"""Declarations of store.pyx for the other units. The definitions document the functions."""
 
 from c_engine cimport *
 

@@ -8,13 +8,22 @@ from importlib import import_module
 import pytest
 
 from deploy.build_native import list_compiled_modules
-from hashslot.node.native.choice import NATIVE
+from hashslot.cluster.failover.delegated_writes import DelegatedWrites
+from hashslot.cluster.synchronous.commits import record_ack
+from hashslot.node.native.choice import NATIVE, prefer_compiled
 from tests.support.tools import ROOT
 
+NODE_MODULES = [path for path in list_compiled_modules() if ROOT / "node" in path.parents]
 
-@pytest.mark.parametrize("source", list_compiled_modules(), ids=lambda path: path.stem)
+
+@pytest.mark.parametrize("source", NODE_MODULES, ids=lambda path: path.stem)
 def test_declared_class_has_native_methods_only_on_the_native_engine(source) -> None:
     module = import_module(".".join(["hashslot", *source.relative_to(ROOT).with_suffix("").parts]))
     class_name = source.with_suffix(".pxd").read_text().partition("cdef class ")[2].replace("(", ":").partition(":")[0]
     is_native = any(map(inspect.ismethoddescriptor, vars(getattr(module, class_name)).values()))
     assert is_native == NATIVE
+
+
+def test_definitions_of_cluster_are_compiled_whenever_they_were_imported() -> None:
+    assert inspect.isfunction(prefer_compiled(record_ack)) != NATIVE
+    assert inspect.isfunction(prefer_compiled(DelegatedWrites).is_in_time) != NATIVE

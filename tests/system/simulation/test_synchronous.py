@@ -13,7 +13,7 @@ from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.ownership.setslot import SlotAction
-from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
+from hashslot.cluster.synchronous import commits, in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
@@ -65,7 +65,7 @@ def test_replica_joins_only_with_the_committed_data(shard: Shard) -> None:
     cluster.stream_end += 1  # A write that the primary has committed alone since the last tick.
     in_sync_set.update_members(cluster)
     assert shard.replica.id in cluster.sync.counted and not in_sync_set.list_members(cluster)
-    in_sync_set.on_ack(cluster, link, cluster.stream_end)
+    commits.record_ack(cluster.sync, link, cluster.stream_end)
     in_sync_set.update_members(cluster)
     assert in_sync_set.list_members(cluster) == ((shard.replica.id, link),)
 
