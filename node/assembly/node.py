@@ -344,7 +344,8 @@ class Node:
         self.watches.end(client)
         self.blocking.remove_client(client)
         self.stop_pushes(client)
-        self.reply_gate.remove_replica(client.id)
+        if client.is_replica:
+            self.reply_gate.remove_replica(client.id)
         self.migrations.on_client_closed(client)
 
     def stop_pushes(self, client: Client) -> None:

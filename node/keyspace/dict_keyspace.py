@@ -14,6 +14,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.keyspace.scan import DictScanner
 from hashslot.node.keyspace.size_ledger import KEY_OVERHEAD_BYTES, SizeLedger
+from hashslot.node.text.numbers import LLONG_MAX
 
 _SLOT_BITS = 14
 _LINEAR_LOOKUP_MAX = 1024
@@ -155,6 +156,11 @@ class DictKeyspace:
             if len(found) >= count and slot <= last:
                 return slot, found
         return 0, found
+
+    @property
+    def next_expiry_ms(self) -> int:
+        """A Unix time before which no key expires. This keyspace only knows whether any has an expiry time."""
+        return 0 if self.expiry_times else LLONG_MAX
 
     def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:
         """Check up to `visits_max` keys that have an expiry time, and return those that have expired by `now_ms`.

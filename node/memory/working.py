@@ -90,6 +90,8 @@ class WorkingMemory(AccountGroup):
 
     def count_output(self) -> int:
         """Return the size of the output buffers that have replies to queries."""
+        if not self._replied_ms:
+            return 0
         return sum([client.output_bytes for client in self._replied_ms if self._is_sending(client)])
 
     def _is_sending(self, client: Client) -> bool:

@@ -149,6 +149,9 @@ class Keyspace:
         """Return the next cursor (0 at the end) and about `count` keys, starting at `cursor`."""
     def delete_small_values(self, slot: int, keys: list[bytes]) -> list[bytes]:
         """Delete those `keys` of `slot` whose value is no Python object, and return the others."""
+    @property
+    def next_expiry_ms(self) -> int:
+        """A Unix time before which no key expires."""
     def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:
         """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call."""
     def get_access_clock(self, key: bytes) -> int:

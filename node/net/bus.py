@@ -554,6 +554,10 @@ class ClusterBus:
             else:
                 link.abandon()
 
+    def count_unsent_bytes(self) -> int:
+        """Return the size of the send buffers of all open links."""
+        return sum([link.transport.get_write_buffer_size() for link in self._links.values() if link.is_open])
+
     def list_bus_links(self) -> list[LinkView]:
         """Return the open links to known members, for CLUSTER LINKS."""
         views = []

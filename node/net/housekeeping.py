@@ -7,7 +7,6 @@ from collections import deque
 from hashslot.node.assembly.node import Node
 from hashslot.node.net.connection import Connection
 from hashslot.node.state.client import SlowPathFlags
-from hashslot.node.text.numbers import LLONG_MAX
 
 ROUND_MS = 1000
 """A quiet node does its periodic work once in this time."""
@@ -15,10 +14,12 @@ BUSY_MS = 2000
 """A node counts as quiet after it has not been busy for this long."""
 FOLLOW_UP_MS = 300
 """A slow-path request gets every tick for this long. Work that it has started for longer is found at the end."""
-LIGHT_BYTES_PER_MS = 80
-"""Up to this much traffic on the fast path leaves a node quiet. The periodic work would cost more than those requests."""
 MODERATE_BYTES_PER_MS = 10_000
-"""Up to this much, a node that has nothing else to do only expires keys and replicates in the ticks within a round."""
+"""Up to this much traffic on the fast path leaves a node quiet."""
+MODERATE_EXPIRIES_PER_MS = 1
+"""Up to this many keys may expire without a need to release their memory before the next round."""
+EXPIRY_HORIZON_MS = 3 * ROUND_MS
+"""Ticks are needed from this long before a key expires. The node's time may be a round old, and the next is a round away."""
 CHECKS_PER_ROUND = 10
 """Every connection is checked once in this many calls of `check_connections`."""
 _MIN_CONNECTIONS_PER_CHECK = 100
@@ -55,18 +56,17 @@ class Housekeeping:
         new_bytes, self._traffic = traffic - self._traffic, traffic
         self._has_changes, self._dirty = node.rdb_saver.unsaved_changes != self._dirty, node.rdb_saver.unsaved_changes
         elapsed_ms = now_ms - self._ticked_ms
-        has_expired, self._expired_keys = stats.expired_keys != self._expired_keys, stats.expired_keys
-        if has_expired or new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms:
+        expired, self._expired_keys = stats.expired_keys - self._expired_keys, stats.expired_keys
+        is_heavy = new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms
+        if is_heavy or expired > MODERATE_EXPIRIES_PER_MS * elapsed_ms:
             self._active_until_ms, self._brief_until_ms = now_ms + BUSY_MS, 0
-        if new_bytes > LIGHT_BYTES_PER_MS * elapsed_ms or (
-            (new_bytes or self._has_changes) and self._must_follow_requests()
-        ):
+        if is_heavy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
             self._busy_until_ms = now_ms + BUSY_MS
         if self.has_served_in_python:
             self._follow_up(now_ms + (BUSY_MS if self._has_changes else FOLLOW_UP_MS))
         self.has_served_in_python, self._ticked_ms = False, now_ms
         self.is_brief = now_ms < self._brief_until_ms and not node.flags.mask & ~_STEADY_FLAGS
-        if has_expired or now_ms - self._changed_ms > BUSY_MS:
+        if expired or now_ms - self._changed_ms > BUSY_MS:
             self._writing_since_ms = now_ms
         if self._has_changes:
             self._changed_ms = now_ms
@@ -75,7 +75,7 @@ class Housekeeping:
         if now_ms < self._next_round_ms:
             return False
         self._next_round_ms = now_ms + ROUND_MS - _EARLY_MS
-        if self._has_work_in_progress() or self._has_ttls():
+        if self._has_work_in_progress() or self._is_expiry_near():
             self._busy_until_ms = self._next_round_ms
         return True
 
@@ -98,7 +98,7 @@ class Housekeeping:
         return max(0, self._next_round_ms - now_ms)
 
     def must_wake_on_write(self) -> bool:
-        """Return whether a write on the fast path must end the sleep of a quiet node, because it may set the first TTL.
+        """Return whether a write on the fast path must end the sleep of a quiet node, because it may set a short TTL.
 
         In a long run of writes without one, the next round is soon enough, unless a client could be notified of the expiry.
         """
@@ -108,20 +108,23 @@ class Housekeeping:
         return bool(node.config.notify_keyspace_events or node.tracking.clients) or self._has_memory_policy()
 
     def _must_follow_requests(self) -> bool:
-        """Return whether the few requests that have taken the fast path since the last tick need every tick."""
-        return self._has_memory_policy() or (self._has_changes and self._has_ttls())
+        """Return whether the requests that have taken the fast path since the last tick need every tick."""
+        return self._has_memory_policy() or (self._has_changes and self._is_expiry_near())
 
     def _has_memory_policy(self) -> bool:
         """Return whether memory is limited, or key accesses are recorded."""
         config = self._node.config
         return bool(config.maxmemory or config.maxmemory_clients or self._node.flags.mask & _RECORDING_ACCESS)
 
-    def _has_ttls(self) -> bool:
-        """Return whether this node may have to expire a key or hash field. A read-only replica does not."""
+    def _is_expiry_near(self) -> bool:
+        """Return whether this node may have to expire a key or hash field soon. A read-only replica does not."""
         node = self._node
         if node.replication.is_replica and node.config.replica_read_only:
             return False
-        return node.expiry.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
+        horizon_ms = node.now_ms + EXPIRY_HORIZON_MS
+        return node.expiry.next_field_expiry_ms < horizon_ms or any(
+            database.data.next_expiry_ms < horizon_ms for database in node.databases
+        )
 
     def _has_work_in_progress(self) -> bool:
         """Return whether anything is in progress, so that the node needs every tick without any request."""

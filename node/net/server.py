@@ -405,6 +405,10 @@ class NodeServer:
         """Return the open cluster bus links to known nodes, for CLUSTER LINKS. Empty on a standalone server."""
         return [] if self.bus is None else self.bus.list_bus_links()
 
+    def count_unsent_bus_bytes(self) -> int:
+        """Return the size of the send buffers of the cluster bus."""
+        return 0 if self.bus is None else self.bus.count_unsent_bytes()
+
     def clock_ms(self) -> int:
         """Read the wall clock, update the node's cached time, and return it as Unix time in ms."""
         self.node.set_time(_now_ms())

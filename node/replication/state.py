@@ -683,8 +683,9 @@ class Replication:
             fields["min_slaves_good_slaves"] = self.primary_side.count_good_replicas(now_ms)
         for number, replica in enumerate(replicas.values()):
             ip, port = replica.address
-            lag_s = replica.lag_s(now_ms) if replica.phase.value == "online" else 0
-            status = f"state={replica.phase.value},offset={replica.acked_offset},lag={lag_s}"
+            phase = replica.phase.value
+            lag_s = replica.lag_s(now_ms) if phase == "online" else 0
+            status = f"state={phase},offset={replica.acked_offset},lag={lag_s}"
             fields[f"slave{number}"] = f"ip={ip},port={port},{status}"
         backlog = self.backlog
         fields |= {

@@ -58,6 +58,8 @@ class SlowPathFlags(IntFlag):
     OFFSET_FROZEN = 134217728
     SELECT_REFUSED = 268435456
 
+    __rand__ = int.__rand__  # type: ignore[assignment]  # `mask & flag` would otherwise take three calls in Python.
+
 
 NATIVE_SAFE_FLAGS = int(
     SlowPathFlags.READONLY | SlowPathFlags.ASKING | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED

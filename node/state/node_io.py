@@ -84,6 +84,9 @@ class NodeIO(Protocol):
     def list_bus_links(self) -> list[LinkView]:
         """Return the bus links to known nodes, for CLUSTER LINKS."""
 
+    def count_unsent_bus_bytes(self) -> int:
+        """Return the size of the send buffers of the cluster bus."""
+
     def clock_ms(self) -> int:
         """Read the wall clock, update the node's cached time, and return it as Unix time in ms."""
 

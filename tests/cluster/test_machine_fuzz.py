@@ -26,7 +26,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership.handovers import NO_SHARD
 from hashslot.cluster.slotmap import slots_to_bits
-from hashslot.cluster.synchronous import commits, in_sync_set
+from hashslot.cluster.synchronous import commits
 from hashslot.cluster.synchronous.sync_state import next_sync_epoch
 from hashslot.gossip.handover_status import (
     MAX_NUMBER,

@@ -97,6 +97,9 @@ class RecordingIO:
     def list_bus_links(self) -> list[LinkView]:
         return []
 
+    def count_unsent_bus_bytes(self) -> int:
+        return sum(link.send_buffer_allocated for link in self.list_bus_links())
+
     def clock_ms(self) -> int:
         return 0
 

@@ -165,7 +165,6 @@ def _format_memory_section(node: Node) -> str:
     usage, config, total = build_memory_report(node), node.config, _read_total_memory_once()
     lua, script_bytes, library_bytes = node.script_runner.memory_used, usage.scripts, usage.libraries
     functions_vm = node.libraries.vm_bytes if library_bytes else 0
-    link_bytes = sum([link.send_buffer_allocated for link in node.io.list_bus_links()]) if node.clustered else 0
     overhead = usage.overhead
     active = usage.used + usage.idle
     return (
@@ -217,7 +216,7 @@ def _format_memory_section(node: Node) -> str:
         f"mem_total_replication_buffers:{usage.backlog + usage.replicas}\r\n"
         f"mem_clients_slaves:{usage.replicas}\r\n"
         f"mem_clients_normal:{usage.clients}\r\n"
-        f"mem_cluster_links:{link_bytes}\r\n"
+        f"mem_cluster_links:{node.io.count_unsent_bus_bytes()}\r\n"
         f"mem_aof_buffer:{node.aof.writer.queued}\r\n"
         f"mem_allocator:{node.memory.accounting.allocator_name}\r\n"
         "active_defrag_running:0\r\n"
@@ -267,7 +266,7 @@ def _format_persistence_section(node: Node) -> str:
         "module_fork_in_progress:0\r\n"
         "module_fork_last_cow_size:0\r\n"
         f"{_format_aof_fields(aof) if aof.is_enabled else ''}"
-        f"{_format_fields(loading_fields)}"
+        f"{_format_fields(loading_fields) if loading_fields else ''}"
     )
 
 

@@ -128,7 +128,7 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
         b"replication.backlog": usage.backlog,
         b"clients.slaves": usage.replicas,
         b"clients.normal": usage.clients,
-        b"cluster.links": sum(link.send_buffer_allocated for link in node.io.list_bus_links()),
+        b"cluster.links": node.io.count_unsent_bus_bytes(),
         b"aof.buffer": node.aof.writer.queued,
         b"lua.caches": sum(len(script.text) for script in node.scripts.by_name.values()),
         b"functions.caches": sum(map(len, node.libraries.list_sources())),

@@ -14,7 +14,6 @@ cdef extern from "store/table.h" nogil:
     size_t entry_value_size(const Entry *e)
     char *entry_key(const Entry *e)
     char *entry_value(const Entry *e)
-    char *entry_expiry_ptr(const Entry *e)
     size_t entry_alloc_size(const Entry *e)
     size_t entry_memory_usage(const Entry *e)
     int64_t entry_expiry(const Entry *e)
@@ -37,6 +36,7 @@ cdef extern from "store/table.h" nogil:
         uint32_t count
         uint64_t key_count
         uint64_t expiring_count
+        int64_t earliest_expiry
         uint64_t snapshot_bits
         uint64_t visited_bits
         uint32_t clock, lfu_factor, lfu_decay
@@ -64,6 +64,8 @@ cdef extern from "store/table.h" nogil:
         Table *leaf
     enum: CURSOR_SHIFT, CURSOR_SLOT_BITS
     TableIterator iterator_at(SlotTables *s, uint32_t slot, uint32_t end, uint64_t hash)
+    void slots_note_expiry(SlotTables *s, int64_t expire_at)
+    void entry_overwrite_expiry(SlotTables *s, Entry *e, int64_t expire_at)
     uint64_t *iterator_next(TableIterator *it)
     bint defrag_tables(int64_t max_buckets)
     void defrag_unregister(SlotTables *s)

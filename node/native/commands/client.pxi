@@ -21,6 +21,15 @@ cdef int client_setinfo_command(Call *call, Request *r) noexcept:
     return DONE
 
 
+cdef int client_setname_command(Call *call, Request *r) noexcept:
+    """Fast path for CLIENT SETNAME."""
+    name = to_client_name(&r.argv[2])
+    if name is None or not reply_ok(call):
+        return DECLINED
+    (<object>call.client).name = name
+    return DONE
+
+
 cdef int client_maint_notifications_command(Call *call, Request *r) noexcept:
     """Fast path for CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE. Python registers the client."""
     if r.argc != 5 or call.resp != 3:
@@ -108,3 +117,4 @@ register_handler(b"SELECT", select_command)
 register_handler(b"HELLO", hello_command)
 register_handler(b"CLIENT|MAINT_NOTIFICATIONS", client_maint_notifications_command)
 register_handler(b"CLIENT|SETINFO", client_setinfo_command)
+register_handler(b"CLIENT|SETNAME", client_setname_command)

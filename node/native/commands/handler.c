@@ -89,7 +89,7 @@ char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uin
         Entry *old = bucket_entry(*bucket);
         if (!old_entry && entry_kind(old) == kind && entry_value_size(old) == size
             && !(old->meta & HAS_EXPIRY) == (expire_at < 0)) {
-            if (expire_at >= 0) memcpy(entry_expiry_ptr(old), &expire_at, sizeof expire_at);
+            if (expire_at >= 0) entry_overwrite_expiry(call->slots, old, expire_at);
             return entry_value(old);
         }
         Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);

@@ -63,8 +63,9 @@ def sum_call_stats(tuple commands not None):
     cdef Py_ssize_t i
     for i in range(len(commands)):
         command = borrow_command(commands, i)
-        calls += read_counter(command, COMMAND_CALLS)
-        ns += read_counter(command, COMMAND_NSEC)
+        if get_attribute(<object>command, &COMMAND_CLASS, COMMAND_CALLS) != <PyObject *>PYTHON_ZERO:
+            calls += read_counter(command, COMMAND_CALLS)
+            ns += read_counter(command, COMMAND_NSEC)
     return calls, ns
 
 

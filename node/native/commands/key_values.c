@@ -100,7 +100,7 @@ int stage_expiry(KeyRef *key, int64_t expire_at) {
     Entry *old = key->entry;
     key->expire_at = expire_at;
     if (old->meta & HAS_EXPIRY && expire_at >= 0) {
-        memcpy(entry_expiry_ptr(old), &expire_at, 8);
+        entry_overwrite_expiry(key->slots, old, expire_at);
         return 1;
     }
     return stage_value_of(key, old);

@@ -107,7 +107,7 @@ static inline int store_inline(KeyRef *key, unsigned kind, const Slice *value, e
     if (step != LAST_STEP || !e || entry_kind(e) != kind || entry_value_size(e) != value->size
         || !(e->meta & HAS_EXPIRY) != (key->expire_at < 0))
         return stage_copy(key, kind, value);
-    if (key->expire_at >= 0) memcpy(entry_expiry_ptr(e), &key->expire_at, 8);
+    if (key->expire_at >= 0) entry_overwrite_expiry(key->slots, e, key->expire_at);
     copy_bytes(entry_value(e), value->data, value->size);
     return 1;
 }

@@ -490,7 +490,7 @@ cdef class Keyspace(KeyTables):
         """Set the expiry time of the key in `bucket`, in Unix ms. -1 removes it."""
         cdef Entry *e = bucket_entry(bucket[0])
         if expire_at >= 0 and e.meta & HAS_EXPIRY:
-            memcpy(entry_expiry_ptr(e), &expire_at, 8)
+            entry_overwrite_expiry(&self.slots, e, expire_at)
             return 0
         cdef Entry *new_entry = new_entry_like(e, entry_kind(e), entry_value_size(e), expire_at)
         memcpy(entry_value(new_entry), entry_value(e), entry_value_size(e))
@@ -585,9 +585,23 @@ cdef class Keyspace(KeyTables):
                 entry_free(e)
         return others
 
+    @property
+    def next_expiry_ms(self):
+        """A Unix time before which no key expires."""
+        if not self.slots.expiring_count:
+            return INT64_MAX
+        return 0 if self.is_expiring else self.slots.earliest_expiry
+
     def find_expired(self, int64_t now_ms, int visits_max):
-        """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call."""
+        """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call.
+
+        A pass over the keys begins only when one may have expired, and finds the earliest expiry time anew.
+        """
         cdef list found = []
+        if not self.is_expiring:
+            if now_ms < self.slots.earliest_expiry:
+                return found
+            self.is_expiring, self.slots.earliest_expiry = True, INT64_MAX
         cdef TableIterator it = iterator_at(&self.slots, self.expire_slot, self.slots.count, self.expire_hash)
         cdef uint64_t *bucket
         it.mask = it.match = BUCKET_HAS_EXPIRY
@@ -596,12 +610,13 @@ cdef class Keyspace(KeyTables):
             bucket = iterator_next(&it)
             if bucket == NULL:
                 break
+            slots_note_expiry(&self.slots, entry_expiry(bucket_entry(bucket[0])))  # the caller may keep an expired key
             if entry_expiry(bucket_entry(bucket[0])) <= now_ms:
                 found.append(entry_to_key(bucket_entry(bucket[0])))
             visits_max -= 1
         self.expire_slot, self.expire_hash = it.slot, it.hash
         if it.slot >= self.slots.count:
-            self.expire_slot = self.expire_hash = 0
+            self.expire_slot = self.expire_hash = self.is_expiring = 0
         return found
 
     # Freeing ---------------------------------------------------------------------------------------------------------------

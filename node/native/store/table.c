@@ -291,6 +291,7 @@ bool table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
         return false;
     s->key_count++;
     s->expiring_count += has_expiry;
+    if (has_expiry) slots_note_expiry(s, entry_expiry(e));
     if (s->group_counts) s->group_counts[(t - s->tables) >> 7]++;
     for (; t != leaf; t = subtable_for(t, &hash)) t->count++;
     CHECK_STRUCTURE(check_slots(s), s->key_count + s->count);
@@ -319,6 +320,7 @@ uint32_t next_access_clock(const SlotTables *s, uint32_t clock) {
 void table_replace(SlotTables *s, uint64_t *bucket, Entry *e) {
     uint64_t has_expiry = e->meta & HAS_EXPIRY ? BUCKET_HAS_EXPIRY : 0;
     s->expiring_count += has_expiry - (*bucket & BUCKET_HAS_EXPIRY);
+    if (has_expiry) slots_note_expiry(s, entry_expiry(e));
     *bucket = (*bucket & ~(BUCKET_ADDRESS | BUCKET_HAS_EXPIRY)) | (uint64_t)e | has_expiry;
 }
 
@@ -367,6 +369,7 @@ bool slots_init(SlotTables *s, uint32_t count) {
     s->tables = PyObject_Calloc(count, sizeof *s->tables);
     s->group_counts = count > 1 ? PyObject_Calloc((count + 127) / 128, sizeof *s->group_counts) : NULL;
     s->count = count;
+    s->earliest_expiry = INT64_MAX;
     defrag_register(s);
     return s->tables && (s->group_counts || count == 1);
 }
@@ -427,7 +430,10 @@ TableIterator iterator_at(SlotTables *s, uint32_t slot, uint32_t end, uint64_t h
 
 /* Position the iterator in the leaf that holds its `hash`. Return false at the end or when the budget is used up. */
 static int open_leaf(TableIterator *it) {
-    while (it->slot < it->end && !it->slots->tables[it->slot].count && it->budget > 0) {
+    const uint32_t *group_counts = it->slots->group_counts;
+    while (it->slot < it->end && it->budget > 0) {
+        if (group_counts && !group_counts[it->slot >> 7] && (it->slot | 127) < it->end) it->slot |= 127;
+        else if (it->slots->tables[it->slot].count) break;
         it->slot++;
         it->hash = 0;
         it->budget--;

@@ -135,6 +135,7 @@ typedef struct SlotTables {
     Table *tables;
     uint32_t count;                     /* number of slots: 16384, or 1 outside cluster mode */
     uint64_t key_count, expiring_count; /* all keys, and keys with an expiry time */
+    int64_t earliest_expiry;            /* no key expires before this, except those that active expiry has yet to visit */
     uint64_t snapshot_bits;             /* bits of the running snapshots, plus BUCKET_ADDRESS while one runs without a bit */
     uint64_t visited_bits;
     struct EarlyWrites *early_writes[3]; /* per snapshot bit: keys saved just before a change (rdb/rdb.h), or NULL */
@@ -150,6 +151,17 @@ typedef struct SlotTables {
     /* If set, defragmentation calls this after it has copied an entry and before it frees the original. */
     void (*on_entry_moved)(struct SlotTables *s, const Entry *from, Entry *to);
 } SlotTables;
+
+/* Record that a key of `s` expires at `expire_at`. */
+static inline void slots_note_expiry(SlotTables *s, int64_t expire_at) {
+    if (expire_at < s->earliest_expiry) s->earliest_expiry = expire_at;
+}
+
+/* Overwrite the expiry time of an entry of `s`, which must have one. */
+static inline void entry_overwrite_expiry(SlotTables *s, Entry *e, int64_t expire_at) {
+    memcpy(entry_expiry_ptr(e), &expire_at, sizeof expire_at);
+    slots_note_expiry(s, expire_at);
+}
 
 /* Return the entry that a bucket points to. */
 static inline Entry *bucket_entry(uint64_t bucket) { return (Entry *)(bucket & BUCKET_ADDRESS); }

@@ -18,6 +18,7 @@ cdef class Keyspace(KeyTables):
     cdef uint32_t ring_capacity, ring_start, ring_count
     cdef uint32_t expire_slot  # where active expiry resumes, together with `expire_hash`
     cdef uint64_t expire_hash
+    cdef bint is_expiring  # whether active expiry is in the middle of a pass over the keys
     cdef readonly object limits
     cdef int unmarked_snapshots, marked_snapshots  # running snapshots without and with a bucket bit
     cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets

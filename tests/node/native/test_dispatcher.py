@@ -109,7 +109,7 @@ PUSH_MESSAGES = {
 
 CONNECTIONS = {
     "handshake": ("", "a: HELLO 3; CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none; CLIENT SETINFO LIB-NAME x\n"
-        "b: HELLO 3; CLIENT SETINFO lib-ver 1; GET k; HELLO 2; GET k; SELECT 0"),
+        "b: HELLO 3; CLIENT SETINFO lib-ver 1; CLIENT SETNAME web; GET k; HELLO 2; GET k; SELECT 0"),
     "databases": ("", "a: SET k 0; SELECT 1; SET k 1; GET k; SELECT 2; SELECT 2; INCR k; SELECT 0; GET k\n"
         "b: SELECT 1; WATCH k; BLPOP q 0\na: RPUSH q 0; SELECT 1; RPUSH q 1; DEL k\nb: MULTI; EXEC"),
     "reset": ("reset client|capa auth", "a: HELLO 3; SELECT 1; SET k 1; WATCH k; RESET; GET k; SET k 2\n"
@@ -119,8 +119,8 @@ CONNECTIONS = {
     "another user": ("acl|setuser auth reset set",
         "a: ACL SETUSER u on >p +get ~k\na: AUTH u p; GET k; SET k 1; RESET; SET k 1"),
     "invalid databases": ("select readonly", "a: SELECT 16; SELECT -1; SELECT x; READONLY\na: GET k"),
-    "invalid handshake": ("hello client|setinfo client|maint_notifications",
-        "a: HELLO 4; CLIENT SETINFO LIB-NAME \x01; CLIENT SETINFO x y\n"
+    "invalid handshake": ("hello client|setinfo client|setname client|maint_notifications",
+        "a: HELLO 4; CLIENT SETINFO LIB-NAME \x01; CLIENT SETINFO x y; CLIENT SETNAME \x01\n"
         "a: CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none"),
 }  # fmt: skip
 

@@ -91,6 +91,7 @@ class KeyspaceModel:
             cursor, more = keyspace.scan(cursor, self.rng.randrange(1, 2000))
             found += more
         assert sorted(found) == sorted(values)
+        assert all(keyspace.next_expiry_ms <= time for time in self.times.values())
         assert {key for _ in range(200) for key in keyspace.find_expired(1 << 41, 1 << 20)} == {
             key for key, time in self.times.items() if time <= 1 << 41
         }

@@ -593,6 +593,22 @@ def test_native_module_writes_reach_no_replica_that_lacks_modules(write: str) ->
     assert not side.replicas and command.native_calls == 1
 
 
+@pytest.mark.parametrize(
+    "request_", ["SET a 2 PX 5", "SET a longer PX 5", "PSETEX a 5 2", "PEXPIRE a 5", "GETEX a PX 5", "RENAME soon a"]
+)
+def test_active_expiry_finds_a_key_whose_ttl_was_shortened(request_) -> None:
+    served = ServedNode(native=True)
+    wire, node = served.connect(), served.node
+    keyspace = node.databases[0].data
+    wire.execute("SET a 1 PX 9000", "SET b 1 PX 8000", *["SET soon 1 PX 5"] * ("soon" in request_), request_)
+    later_ms = served.now_ms + 8000
+    assert keyspace.next_expiry_ms == served.now_ms + 5
+    served.now_ms += 10
+    node.set_time(served.now_ms)
+    assert sum(node.expiry.expire_keys(100) for _ in range(2)) == 1
+    assert keyspace.next_expiry_ms == later_ms
+
+
 def test_active_expiry_deletes_propagates_and_notifies_as_on_the_python_engine() -> None:
     found = []
     for is_native in (True, False):

@@ -7,13 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.net import cron_timer
 from hashslot.node.net.cron_timer import TICK_MS, CronTimer
 from hashslot.node.net.housekeeping import (
     BUSY_MS,
+    EXPIRY_HORIZON_MS,
     FOLLOW_UP_MS,
-    LIGHT_BYTES_PER_MS,
     MODERATE_BYTES_PER_MS,
+    MODERATE_EXPIRIES_PER_MS,
     ROUND_MS,
     Housekeeping,
 )
@@ -67,9 +69,10 @@ def test_idle_node_works_once_a_second_and_may_sleep_in_between():
     assert ROUND_MS - TICK_MS < ticked.housekeeping.get_idle_ms(ticked.now_ms) <= ROUND_MS
 
 
-def test_light_traffic_on_the_fast_path_leaves_a_node_quiet():
+def test_moderate_traffic_on_the_fast_path_leaves_a_node_quiet():
     ticked = TickedNode()
-    assert ticked.count_due(3000, ticked.read) == ticked.count_due(3000, ticked.write) == 3
+    assert ticked.count_due(3000, lambda: ticked.read(MODERATE_BYTES_PER_MS * TICK_MS)) == 3
+    assert ticked.count_due(3000, ticked.write) == 3
 
 
 @pytest.mark.parametrize("events", ["", "Ex"])
@@ -97,7 +100,7 @@ def test_slow_path_request_without_a_write_is_followed_briefly_unless_it_starts_
 def test_busy_node_uses_every_tick_for_a_while(cause):
     ticked = TickedNode()
     if cause == "traffic":
-        ticked.read(LIGHT_BYTES_PER_MS * TICK_MS + 1)
+        ticked.read(MODERATE_BYTES_PER_MS * TICK_MS + 1)
     else:
         ticked.write()
         ticked.housekeeping.has_served_in_python = True
@@ -112,8 +115,8 @@ def test_any_request_needs_every_tick_with_a_memory_policy(setting):
     assert ticked.count_due(3000, ticked.read) == 30
 
 
-@pytest.mark.parametrize("request_", ["EXPIRE h 100", "HEXPIRE h 100 FIELDS 1 f"])
-def test_first_ttl_needs_every_tick_until_it_is_gone(request_):
+@pytest.mark.parametrize("request_", ["EXPIRE h 2", "HEXPIRE h 2 FIELDS 1 f"])
+def test_short_ttl_needs_every_tick_until_it_is_gone(request_):
     ticked = TickedNode("HSET h f v")
     ticked.harness.run(*request_.split())
     assert ticked.count_due(10_000) == 100
@@ -124,22 +127,40 @@ def test_first_ttl_needs_every_tick_until_it_is_gone(request_):
     assert ticked.count_due(3000) == 3
 
 
+@pytest.mark.parametrize("request_", ["EXPIRE h 100", "HEXPIRE h 100 FIELDS 1 f"])
+def test_long_ttl_needs_ticks_only_when_its_end_is_near(request_):
+    ticked = TickedNode("HSET h f v", request_)
+    assert ticked.count_due(3000) == (3 if NATIVE or "FIELDS" in request_ else 30)
+    ticked.harness.advance(100_001 - EXPIRY_HORIZON_MS)
+    ticked.count_due(ROUND_MS)
+    assert ticked.count_due(3000) == 30
+
+
 @pytest.mark.parametrize(("bytes_per_ms", "count"), [(0, 3), (MODERATE_BYTES_PER_MS, 3), (MODERATE_BYTES_PER_MS + 1, 30)])
 def test_ttls_and_moderate_traffic_need_all_the_work_only_once_a_second(bytes_per_ms, count):
-    ticked = TickedNode("SET k v EX 100")
+    ticked = TickedNode("SET k v EX 2")
     assert ticked.count_full(3000, lambda: ticked.read(bytes_per_ms * TICK_MS)) == count
 
 
-@pytest.mark.parametrize("request_", ["CONFIG SET maxmemory 1gb", "CLIENT PAUSE 100000", "PING", "GET soon"])
+@pytest.mark.parametrize("request_", ["CONFIG SET maxmemory 1gb", "CLIENT PAUSE 100000", "PING"])
 def test_ticks_are_not_brief_with_other_work(request_):
-    ticked = TickedNode("SET k v EX 100", "SET soon v PX 1")
+    ticked = TickedNode("SET k v EX 2")
     ticked.count_full(TICK_MS)
-    ticked.harness.advance(2)
     ticked.write()
     ticked.harness.run(*request_.split())
-    ticked.housekeeping.has_served_in_python = request_ != "GET soon"
+    ticked.housekeeping.has_served_in_python = True
     assert ticked.count_full(BUSY_MS) == BUSY_MS // TICK_MS
-    assert ticked.count_full(3000) == (3 if request_ in ("PING", "GET soon") else 30)
+    assert ticked.count_full(3000) == (3 if request_ == "PING" else 30)
+
+
+@pytest.mark.parametrize(("excess", "count"), [(0, 3), (1, 30)])
+def test_ticks_are_brief_unless_many_keys_expire(excess, count):
+    ticked = TickedNode("SET k v EX 2")
+
+    def expire():
+        ticked.node.stats.expired_keys += MODERATE_EXPIRIES_PER_MS * TICK_MS + excess
+
+    assert ticked.count_full(3000, expire) == count
 
 
 def test_pause_needs_every_tick():
