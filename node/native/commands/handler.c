@@ -1,5 +1,6 @@
 /* Helpers for handlers: key lookup, replies, integers and propagation. commands/handler.h documents the public functions. */
 #include "commands/doubles.h"
+#include "commands/key_values.h"
 #include "commands/reply_bound.h"
 #include "rdb/rdb.h"
 #include "store/heap.h"
@@ -50,9 +51,11 @@ bool buffer_append(Buffer *buffer, const char *text, size_t size) {
 
 /* Keys ------------------------------------------------------------------------------------------------------------------ */
 
-/* Return whether the key in `bucket` has expired. If so, record it for the dispatcher. */
-static inline int has_expired(Call *call, uint64_t bucket, const Slice *key) {
+/* Return whether the key in `bucket` has expired. If so, record it for the dispatcher. Nothing has for a request that
+ * `writes` and replays another server's history, as in `Context.expiry_cutoff_ms`. */
+static inline int has_expired(Call *call, uint64_t bucket, const Slice *key, int writes) {
     if (!(bucket & BUCKET_HAS_EXPIRY) || entry_expiry(bucket_entry(bucket)) > call->now_ms) return 0;
+    if (writes && is_replicated(call)) return 0;
     call->expired_key = *key;
     return 1;
 }
@@ -62,7 +65,7 @@ const char KEY_MISS[] = "keymiss";
 int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writes, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found) {
-        if (has_expired(call, *found, key)) return 0;
+        if (has_expired(call, *found, key, writes)) return 0;
         if (writes && is_snapshot_pending(call->slots, *found)) {
             int written = rdb_save_before_change(call->slots, found);
             if (written < 0) call->unsaved_key = *key;
@@ -77,7 +80,7 @@ int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writ
 
 int peek_key(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
-    if (found && has_expired(call, *found, key)) return 0;
+    if (found && has_expired(call, *found, key, 0)) return 0;
     count_lookup(call, key, found != NULL);
     return 1;
 }

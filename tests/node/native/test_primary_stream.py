@@ -2,8 +2,10 @@
 
 import contextlib
 import random
+import os
 import signal
 import socket
+import ssl
 import sys
 import time
 from pathlib import Path
@@ -74,6 +76,28 @@ def test_writes_transactions_and_acknowledgements_need_no_python(primary, replic
     assert (replica.execute("GET", "n"), replica.execute("LLEN", "q")) == (b"50", 50)
     assert not {"slowpath_replconf", "slowpath_incr", "slowpath_exec"} & set(replica.info("slowpath"))
     assert replica.info("stats")["total_net_repl_input_bytes"] == primary.offset - start_offset
+
+
+def test_writes_to_keys_that_have_expired_here_need_no_python(primary, replica):
+    primary.replicate(*(f"SET {key} 1 PX 1" for key in "abc"))
+    replica.until(lambda: not replica.execute("EXISTS", "c"), "the expiry")
+    replica.execute("CONFIG", "RESETSTAT")
+    primary.replicate("DEL a", "INCR b", "PERSIST b", "INCR c")
+    assert not {"slowpath_del", "slowpath_incr", "slowpath_persist"} & set(replica.info("slowpath"))
+    assert (replica.execute("DBSIZE"), replica.execute("GET", "b"), replica.execute("GET", "c")) == (2, b"2", None)
+
+
+def test_invalid_tls_record_is_logged_as_the_cause_of_the_disconnect(tmp_path, good):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(good.directory / "node.crt", good.directory / "node.key")
+    options = [*good.build_server_options(), "--tls-replication", "yes"]
+    with start("hashslot", tmp_path, *options) as replica, socket.create_server(("127.0.0.1", 0)) as listener:
+        replica.execute("REPLICAOF", *listener.getsockname())
+        with context.wrap_socket(listener.accept()[0], server_side=True) as sock:
+            ScriptedPrimary(sock).replicate("INCR n")
+            os.write(sock.fileno(), b"\x17\x03\x03\x00\x20" + bytes(32))
+            replica.until(lambda: "Connection with master lost" in replica.log_text(), "the disconnect")
+        assert "Connection with master lost: [SSL" in replica.log_text()
 
 
 @pytest.mark.parametrize("seed", range(5))
