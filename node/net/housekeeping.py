@@ -132,6 +132,7 @@ class Housekeeping:
         is_saving = node.rdb_saver.in_progress or node.aof.current_rewrite is not None or node.aof.writer.queued
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
         is_syncing = not all(replica.streaming for replica in replication.primary_side.replicas.values())
+        is_syncing = is_syncing or (replication.replica_side is not None and replication.replica_side.is_awaiting_stream)
         is_migrating = any(job.in_progress for job in node.migrations.jobs)
         is_special = node.flags.mask & ~_STEADY_FLAGS
         return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating)

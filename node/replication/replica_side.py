@@ -679,6 +679,11 @@ class ReplicaSide:
             args += b"FSYNCING", b"1"
         self._send(resp.encode_request(args))
 
+    @property
+    def is_awaiting_stream(self) -> bool:
+        """Whether a full sync is running, or has ended and `send_extra_ack` has yet to start the primary's stream."""
+        return self.is_syncing or (self.is_connected and self._extra_acks_left > 0)
+
     def send_extra_ack(self) -> None:
         """Resend REPLCONF ACK after a full sync, up to ten times, until the primary starts sending commands.
 

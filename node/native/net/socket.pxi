@@ -407,6 +407,7 @@ cdef class SocketPoller:
         event.events, event.data.u64 = EPOLLIN, 0
         self.service.loop.remove_reader(self.epoll)
         self.is_waiting_for_loop = True
+        self.service.feed.probe.set_polled(True)
         if epoll_ctl(self.epoll, EPOLL_CTL_ADD, self.loop_fd, &event) or not event_loop_embed(
             wait_for_event_loop, <void *>self
         ):
@@ -416,6 +417,7 @@ cdef class SocketPoller:
     cdef int stop_waiting_for_loop(self) except -1:
         """Undo `start_waiting_for_loop`."""
         self.is_waiting_for_loop = False
+        self.service.feed.probe.set_polled(False)
         event_loop_release()
         epoll_ctl(self.epoll, EPOLL_CTL_DEL, self.loop_fd, NULL)
         self.service.loop.add_reader(self.epoll, self.poll)
@@ -430,12 +432,15 @@ cdef class SocketPoller:
 
     cdef int wait_and_serve(self) except -1:
         """Wait for clients and serve them until the event loop has work to do."""
-        cdef int timeout_ms = event_loop_timeout_ms()
+        cdef StreamProbe probe = self.service.feed.probe
+        cdef int timeout_ms = probe.limit_wait_ms(event_loop_timeout_ms())
         if not timeout_ms:
             self.serve_briefly()
         while timeout_ms and self.serve_ready(timeout_ms) and not self.is_loop_ready and self.is_waiting_for_loop:
-            timeout_ms = event_loop_timeout_ms()
+            timeout_ms = probe.limit_wait_ms(event_loop_timeout_ms())
         self.finish_iteration()
+        if probe.is_polled and not probe.limit_wait_ms(-1):
+            probe.on_due()
         if self.is_waiting_for_loop:
             self.pace.record_loop_event()
             if not self.pace.poller_waits:

@@ -23,19 +23,32 @@ cdef class StreamProbe:
 
     cpdef int update_timer(self) except -1:
         """Keep a timer running while a GETACK is postponed. A later write usually cancels it."""
-        cdef int64_t due_ms = 0 if self.writes is None else self.writes.get_postponed_getack_ms()
-        if due_ms and self.timer is None:
-            delay_s = max(1, due_ms - self.service.read_monotonic_ms()) / 1000.0
-            self.timer, self.service.needs_event_loop = self.service.loop.call_later(delay_s, self._on_timer), True
-        elif not due_ms and self.timer is not None:
+        self.due_ms = 0 if self.writes is None else self.writes.get_postponed_getack_ms()
+        cdef bint needs_timer = self.due_ms != 0 and not self.is_polled
+        if needs_timer and self.timer is None:
+            delay_s = max(1, self.due_ms - self.service.read_monotonic_ms()) / 1000.0
+            self.timer, self.service.needs_event_loop = self.service.loop.call_later(delay_s, self.on_due), True
+        elif not needs_timer and self.timer is not None:
             self.timer.cancel()
             self.timer = None
         return 0
 
-    def _on_timer(self):
+    cdef int set_polled(self, bint is_polled) except -1:
+        """Leave the call of `on_due` to the poller, or take it back. A timer costs two trips through the event loop."""
+        self.is_polled = is_polled
+        return self.update_timer()
+
+    cdef int limit_wait_ms(self, int timeout_ms) except -2:
+        """Return `timeout_ms`, which is -1 for no limit, or the time until `on_due` must be called if that is shorter."""
+        if not self.due_ms:
+            return timeout_ms
+        cdef int64_t left_ms = max(0, self.due_ms - self.service.read_monotonic_ms())
+        return left_ms if timeout_ms < 0 or left_ms < timeout_ms else timeout_ms
+
+    def on_due(self):
         """Send the GETACK for the last writes, or leave them to Python."""
         cdef NativeService service = self.service
-        self.timer = None
+        self.timer, self.due_ms = None, 0
         service.begin_iteration(1)
         cdef bint is_sent = (
             self.writes is not None

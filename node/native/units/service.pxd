@@ -42,9 +42,13 @@ cdef class StreamProbe:
     cdef NativeService service
     cdef object writes  # a `DelegatedWrites`, or None
     cdef object on_late, timer
+    cdef int64_t due_ms  # when the postponed GETACK is due, or 0
+    cdef bint is_polled  # the poller watches `due_ms`, so that no timer of the event loop is needed
 
     cdef bint is_in_time(self, now_ms) except -1
     cpdef int update_timer(self) except -1
+    cdef int set_polled(self, bint is_polled) except -1
+    cdef int limit_wait_ms(self, int timeout_ms) except -2
 
 
 # net/replication.pxi

@@ -1,8 +1,8 @@
 """A replica process applies and acknowledges the stream of a scripted primary, natively where it can."""
 
 import contextlib
-import random
 import os
+import random
 import signal
 import socket
 import ssl
