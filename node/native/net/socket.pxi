@@ -14,18 +14,6 @@ cdef enum:
 
 cdef list NO_LINKS = []
 
-cdef extern from "Python.h":
-    ctypedef struct PyThreadState:
-        PyThreadState *prev
-        PyThreadState *next
-    PyThreadState *PyThreadState_Get()
-
-
-cdef inline bint is_only_thread() noexcept:
-    """Return whether no other thread can need the GIL. A thread has its state from before it starts."""
-    cdef PyThreadState *state = PyThreadState_Get()
-    return state.prev == NULL and state.next == NULL
-
 
 cdef class SocketTransport(NativeTransport):
     """A client connection on a socket that the native engine polls."""
@@ -554,11 +542,8 @@ cdef class SocketPoller:
         cdef int i, count, client_count = 0
         if timeout_ms:
             start_ticks = ticks_now()
-            if is_only_thread():  # releasing the GIL would cost a few percent of a lone request
+            with nogil:
                 count = epoll_wait(self.epoll, self.events, EVENTS_MAX, timeout_ms)
-            else:
-                with nogil:
-                    count = epoll_wait(self.epoll, self.events, EVENTS_MAX, timeout_ms)
             event_loop_update_time()
             self.service.start_ticks += ticks_now() - start_ticks  # the wait does not count as busy time in INFO
         else:
