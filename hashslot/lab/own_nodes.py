@@ -115,7 +115,7 @@ class OwnNodes:
         return await self._bring_back(self._find_nodes(node))
 
     async def _bring_back(self, nodes: Sequence[str]) -> str:
-        """Resume or restart those of `nodes` that need it, and send them the state that they have forgotten or missed."""
+        """Restart the killed `nodes`, resume the paused ones and reconfigure them. Return the equivalent shell commands."""
         await self._cluster.send_command("status")  # Notices a node that was killed from outside the lab.
         faults, commands = self.list_faults(), {}
         for node in nodes:

@@ -140,7 +140,10 @@ class CatalogKeeper:
         self.is_current &= stamp <= self._search.catalog.stamp
 
     def store(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
-        """Install `catalog` on this primary, and send it to the replicas and the AOF."""
+        """Install `catalog` on this primary, and send it to the replicas and the AOF.
+
+        With `skips_scan`, a new index does not index the existing keys.
+        """
         core = self._core
         self._is_changed_locally = False
         self._search.install(catalog, skips_scan=skips_scan)

@@ -11,6 +11,7 @@ import struct
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Collection, Iterable, Sequence
+from enum import IntEnum
 from heapq import nlargest, nsmallest
 from operator import itemgetter, mul, sub
 from typing import Any, TypeAlias
@@ -22,6 +23,15 @@ VALUE_GAP = shared_constant("VALUE_GAP", 100)
 """The distance between the last word of a field's value and the first word of its next value."""
 FREQUENCY_MAX = shared_constant("FREQUENCY_MAX", 65535)
 """The highest frequency of a term in one field."""
+
+
+class RankOrder(IntEnum):
+    """The scores that rank best. Of equal scores, the lowest key or earliest write ranks best, except in the last order."""
+
+    LOWEST_FIRST = 0
+    HIGHEST_FIRST = 1
+    HIGHEST_AND_LATEST_FIRST = 2
+
 
 VALUE_PAGE_BITS = shared_constant("VALUE_PAGE_BITS", 10)
 
@@ -228,20 +238,20 @@ class DocumentTable:
             norm = (1, row.frequency_max, row.length)[divisor]
             matches.by_number[number] = score * row.score / norm if norm else 0.0
 
-    def select_best(self, matches: Matches, count: int, direction: int, by_key: bool) -> Matches:
-        """Return the first `count` of `matches`, in the order of their numbers.
+    def select_best(self, matches: Matches, count: int, direction: RankOrder, by_key: bool) -> Matches:
+        """Return the `count` best of `matches`, sorted by document number.
 
-        The first have the lowest score if `direction` is 0, and otherwise the highest. NaN comes last. Ties are broken by
-        key, or by write order: ascending, unless `direction` is 2.
+        A score of NaN is the worst. Ties are broken by key if `by_key`, and otherwise by write order.
         """
-        rows, sign = self.rows, -1 if direction == 1 else 1
+        rows, sign = self.rows, -1 if direction == RankOrder.HIGHEST_FIRST else 1
+        is_reversed = direction == RankOrder.HIGHEST_AND_LATEST_FIRST
 
         def order(pair: tuple[int, float]) -> tuple[bool, float, Any]:
             """Return the sort key of a document's number and score."""
             is_missing, row = pair[1] != pair[1], rows[pair[0]]
-            return is_missing != (direction == 2), 0.0 if is_missing else sign * pair[1], row.key if by_key else row.sequence
+            return is_missing != is_reversed, 0.0 if is_missing else sign * pair[1], row.key if by_key else row.sequence
 
-        return _collect(sorted((nlargest if direction == 2 else nsmallest)(count, matches.by_number.items(), order)))
+        return _collect(sorted((nlargest if is_reversed else nsmallest)(count, matches.by_number.items(), order)))
 
 
 def _is_alternative(term: bytes) -> bool:

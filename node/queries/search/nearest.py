@@ -11,7 +11,7 @@ from hashslot.node.search import plan, syntax
 from hashslot.node.search.graph_search import COMPARISONS_MAX, count_per_step, search_graph
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.kernels import Matches
-from hashslot.node.search.tables import Domain
+from hashslot.node.search.tables import Domain, RankOrder
 
 _COMPARISONS_MIN, _COMPARISONS_PER_EFFORT = 200, 5
 """A search of the graph compares at least about this many vectors, and this many more for each one that it returns."""
@@ -82,7 +82,8 @@ class NearestSearch:
     def _keep_nearest(self, matches: Matches) -> Steps[None]:
         """Keep the nearest of `matches`. A document that is found again counts once."""
         documents, clause, by_key, seen = self._filter.index.documents, self._clause, self._ties_by_key, self._seen
-        nearest = documents.select_best(self._table.measure(clause.vector, matches), clause.count, 0, by_key)
+        distances = self._table.measure(clause.vector, matches)
+        nearest = documents.select_best(distances, clause.count, RankOrder.LOWEST_FIRST, by_key)
         keys = documents.list_keys(nearest)
         rows = zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True)
         self._best.add([row for row in rows if row[2] not in seen])

@@ -32,6 +32,7 @@ from hashslot.node.search.options import (
     show,
 )
 from hashslot.node.search.schema import FieldKind
+from hashslot.node.search.tables import RankOrder
 from hashslot.node.search.text import find_words
 from hashslot.node.search.values import format_number
 from hashslot.node.settings.config import Config
@@ -160,7 +161,9 @@ class SearchTask(Struct):
             and request.offset + request.count <= loader.batch_size
             and (matches := selection.match_at_once()) is not None
         ):
-            best = selection.index.documents.select_best(matches, request.offset + request.count, 1, prepared.ties_by_key)
+            best = selection.index.documents.select_best(
+                matches, request.offset + request.count, RankOrder.HIGHEST_FIRST, prepared.ties_by_key
+            )
             yield from selection.visit_matches(
                 best, lambda part: loader.load(MatchBatch(selection, part)), loader.batch_size
             )
@@ -204,11 +207,12 @@ class SearchTask(Struct):
         def consume(matches: Matches) -> Steps[None]:
             """Keep the best of `matches`."""
             if field is not None and is_numeric:
+                order = RankOrder.HIGHEST_AND_LATEST_FIRST if request.is_descending else RankOrder.LOWEST_FIRST
                 matches = index.documents.select_best(
-                    index.numbers[field.name].score_by_value(matches), count, 2 * request.is_descending, by_key
+                    index.numbers[field.name].score_by_value(matches), count, order, by_key
                 )
             elif is_preselected:
-                matches = index.documents.select_best(matches, count, 1, by_key)
+                matches = index.documents.select_best(matches, count, RankOrder.HIGHEST_FIRST, by_key)
             batch = MatchBatch(selection, matches)
             values = batch.scores if request.sort_by is None else _list_sort_values(batch, request.sort_by)
             best.add(_make_rows(request, values, batch.ranks, batch.keys))

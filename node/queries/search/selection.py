@@ -478,7 +478,7 @@ class MatchBatch:
 
     @property
     def distances(self) -> dict[bytes, list[float | None]]:
-        """The distances that the vector clauses yield, by name. One is None if the document is outside that range."""
+        """Map each distance alias to one value per match, which is None for a match outside the clause's radius."""
         selection, numbers = self._selection, self.matches.list_numbers()
         found: dict[bytes, list[float | None]] = {name: [None] * len(numbers) for name in selection.prepared.distance_names}
         for clause in selection.planner.yielded:
