@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from functools import cache
 
-HASHSLOT_VERSION = "0.3.0"
+HASHSLOT_VERSION = "0.4.0"
 """The only statement of the version. The packages and the image's tag take it from this line."""
 
 REDIS_VERSION = "7.4.0"
