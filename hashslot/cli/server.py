@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
 
 VERSION_VARIABLE = "HASHSLOT_REDIS_VERSION"
-_USAGE = f"""\
+USAGE = f"""\
 Usage: hashslot-server [FILE] [--option value]... [-]
        hashslot-server -v | --version
        hashslot-server -h | --help
@@ -71,7 +71,7 @@ def parse_command_line(arguments: Sequence[str], default_lines: Sequence[str] = 
     release = choose_release(version) if version else REDIS_VERSION
     first = arguments[0] if arguments else ""
     if first in ("-h", "--help"):
-        sys.exit(_USAGE)  # As in Redis, on standard error and with status 1.
+        sys.exit(USAGE)  # As in Redis, on standard error and with status 1.
     if release is None:
         sys.exit(f"hashslot-server: {VERSION_VARIABLE} is {version!r}. Choose one of {', '.join(EMULATED_RELEASES)}.")
     if first in ("-v", "--version"):

@@ -70,7 +70,7 @@ class AccountGroup:
         self.active: MemoryAccount | None = None
 
     def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
-        """Bring the active account up to date and return it. Charge `account` from now on."""
+        """Charge later allocations to `account`. Return the previous account, after updating it."""
         previous, allocated = self.active, count_allocated()
         if previous is not None and previous.is_open:  # `resize`, inlined
             change = max(allocated - self._allocated, -previous.size)

@@ -1,7 +1,6 @@
 """Generate the settings reference: `docs/settings.md` and the output of `hashslot node --help-settings`.
 
-Run `python -m hashslot.node.settings.document` in the repository's root to regenerate the page. Performs I/O: writes
-that file.
+`python -m deploy.manual` writes the page.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ recognizes the settings of Redis up to 8.8 and its modules, and of Valkey up to 
 
 CONFIG SET cannot change a setting that is marked †, and changes one marked ‡ only if `enable-protected-configs` allows it.
 
-<!-- made by: python -m hashslot.node.settings.document -->
+<!-- made by: python -m deploy.manual -->
 """
 
 _NO_EFFECT_SECTION = """
@@ -119,7 +118,3 @@ def render_help_text() -> str:
         *(f"  {name:<42} {description}." for name, description in sorted(UNSUPPORTED.items())),
     ]
     return "\n".join(lines)
-
-
-if __name__ == "__main__":
-    PAGE.write_text(render_page(), encoding="utf-8")

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
-from hashslot.node.settings.document import PAGE, render_help_text, render_page
+from hashslot.node.settings.document import render_help_text, render_page
 
 
 def test_attributes_are_typed_plain_values() -> None:
@@ -111,10 +111,6 @@ def test_choices_of_newer_servers_are_accepted_but_not_listed_in_errors() -> Non
 def test_settings_of_newer_servers_are_checked(name: str, value: str, reason: str) -> None:
     with pytest.raises(ConfigError, match=reason):
         Config().set_many({name: value})
-
-
-def test_settings_page_is_up_to_date() -> None:
-    assert PAGE.read_text(encoding="utf-8") == render_page(), "run: python -m hashslot.node.settings.document"
 
 
 def test_settings_page_and_help_list_every_setting() -> None:

@@ -1,0 +1,45 @@
+"""The generated pages of the manual agree with the code."""
+
+import pytest
+
+from deploy.manual.commands import read_differences
+from deploy.manual.markup import DOCS, escape_text, format_code
+from deploy.manual.pages import GENERATED_PAGES
+from deploy.manual.python_api import convert_docstring
+from hashslot.node.assembly.node import COMMANDS
+
+
+@pytest.mark.parametrize("path", GENERATED_PAGES, ids=lambda path: path.name)
+def test_page_is_up_to_date(path):
+    assert path.read_text(encoding="utf-8") == GENERATED_PAGES[path](), "run: python -m deploy.manual"
+
+
+def test_differences_name_existing_commands():
+    named = {name for names, _ in read_differences() for name in names}
+    assert "MIGRATE" in named
+    assert named <= {command.name.upper().replace("|", " ") for command in COMMANDS.iter_with_subcommands()}
+
+
+@pytest.mark.parametrize(
+    ("command", "since"),
+    [
+        ("GET key", "1.0"),
+        ("CLUSTER SHARDS", "7.0"),
+        ("JSON.TOGGLE key path", "8.0"),
+        ("DELIFEQ key value", "Not in Redis; Valkey 9.0"),
+        ("DISCARDED LIST", "Not in Redis"),
+    ],
+)
+def test_command_is_listed_with_its_first_version(command, since):
+    assert f"| `{command}` | {since} |" in (DOCS / "reference/commands.md").read_text(encoding="utf-8")
+
+
+def test_text_is_not_taken_for_markup():
+    assert escape_text("user:{*}:* <id>\n  `a*<b` [x](y)") == r"user:{\*}:\* &lt;id> `a*<b` [x\](y)"
+    assert format_code("[NX | XX] *") == r"<code>[NX &#124; XX] \*</code>"
+
+
+def test_docstring_sections_become_a_table_and_an_example():
+    docstring = "Do it.\n\nArgs:\n    a, b: One\n        line: more.\n\nExample:\n    f(1)\n\n    f(2)"
+    table = "| Argument | Meaning |\n|---|---|\n| `a, b` | One line: more. |"
+    assert list(convert_docstring(docstring)) == ["Do it.", table, "```python\nf(1)\n\nf(2)\n```"]
