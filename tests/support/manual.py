@@ -36,6 +36,7 @@ RUN_ELSEWHERE = {
     "docs/simulation.md": {"plot": "tests/hashslot/simulation/test_documentation.py"},
     "docs/test-without-pytest.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
     "docs/testing.md": dict.fromkeys(("install", "options"), "tests/hashslot/testing/test_documented_examples.py"),
+    "docs/tutorials/first-cluster.md": {"install": "tests/system/packaging/test_readme.py"},
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
 

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.real
     [
         ("README.md", "redis-py", "Ada {'visits': '2', 'city': 'London'} ok\n"),
         ("docs/caching.md", "caching", "4\n"),
+        ("docs/tutorials/first-cluster.md", "first-cluster", "yellow\n"),
     ],
 )
 def test_example(six_nodes: SixNodes, page: str, name: str, printed: str) -> None:

@@ -2,6 +2,7 @@
 
 - The programs of Redis and Valkey, jq, curl, wget and nc are not on the PATH.
 - A command fails if its status is not 0, or if `hashslot cli` prints an error that the page does not show.
+- A command with the comment `# exit status 1` must end with that status.
 - In a `console` block, the output must equal the lines below the command, in which `...` stands for any text.
 - A command with a comment such as `# after a few seconds` is repeated until it passes.
 - A question is answered with yes.
@@ -202,7 +203,8 @@ class Terminal(ClosedOnExit):
         job.reader.join(2)  # A process in the background may keep the terminal open.
         output = job.read_output()
         failure = f"$ {command.text}\n{output}"
-        assert job.process.returncode == 0, f"status {job.process.returncode}: {failure}"
+        expected_status = 1 if command.text.endswith("# exit status 1") else 0
+        assert job.process.returncode == expected_status, f"status {job.process.returncode}: {failure}"
         if command.output is not None:
             assert matches_shown_output(output, command.output), f"{failure}\nThe page shows:\n{command.output}"
         else:

@@ -20,6 +20,21 @@ hashslot node --port 6379 --save ''
 hashslot cli set user:1:name Ada && hashslot cli save
 echo '1700000000.000001 [0 127.0.0.1:50000] "GET" "user:1:name"' > shop.log
 """
+EMERGENCIES = """
+hashslot up --detach --sync --cluster-node-timeout 2000
+hashslot cli set greeting hello
+first=$(hashslot cli -p 7000 cluster myid) third=$(hashslot cli -p 7002 cluster myid)
+hashslot cli -p 7000 cluster setslot 12714 node $first
+hashslot cluster list-discarded 7000 | grep 'saved in'  # after the claim has spread
+hashslot cli -p 7002 cluster setslot 866 importing $first
+hashslot cli -p 7000 cluster setslot 866 migrating $third
+primary=$(hashslot cli -p 7001 info server | sed -n 's/^process_id:\\([0-9]*\\).*/\\1/p')
+replica=$(hashslot cli -p 7004 info server | sed -n 's/^process_id:\\([0-9]*\\).*/\\1/p')
+kill -STOP $replica && hashslot cli -p 7001 set apple red && kill -KILL $primary && kill -CONT $replica
+hashslot logs | grep 'not in the in-sync set'  # after the node timeout
+hashslot cli -p 7000 cluster info | grep cluster_state:fail  # after the failure has spread
+"""
+"""A cluster with discarded keys, an open slot, and a shard whose replica has missed the last write of its killed primary."""
 GIVEN = {
     "README.md": SHOP_FILES,
     "docs/lab.md": SHOP_FILES + "hashslot up --nodes 3\n",
@@ -27,6 +42,8 @@ GIVEN = {
         f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> shop.log\n"
         for request in ('"KEYS" "*"', '"MGET" "product:1" "product:2"')
     ),
+    "docs/recovery.md": EMERGENCIES,
+    "docs/reference/persistence.md": "hashslot up --nodes 1 --dir ./data --detach\nhashslot cli set a 1\nhashslot down\n",
     "docs/simulation.md": "hashslot up\nhashslot cli set cart:1 tea\n",
     "docs/verify.md": "hashslot up\n",
 }
@@ -68,6 +85,7 @@ def test_only_the_blocks_about_redis_programs_need_them() -> None:
     ("language", "text", "error"),
     [
         ("sh", "true\nfalse | cat\n", "status 1"),
+        ("sh", "true  # exit status 1\n", "status 0"),
         ("sh", "false && true\n", "status 1"),
         ("sh", "echo '(error)' NO''AUTH\n", "NOAUTH"),
         ("sh", "hashslot node --no-such-setting 1\n", "not started"),

@@ -1,4 +1,4 @@
-"""Each start command in the README brings up six nodes from a fresh clone."""
+"""Each start command in the README and the first tutorial brings up six nodes from a fresh clone."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.manual import shell_blocks
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
@@ -21,6 +22,9 @@ COMMANDS = [
     *re.findall(r"<!-- command: start -->\n```sh\n(.*?)\n```", README),
     *(one.replace("URL", f"file://{ROOT}") for one in re.findall(r"`(uvx [^`]*)`", README)),
 ]
+(TUTORIAL_INSTALL,) = (
+    block.text.strip() for block in shell_blocks("docs/tutorials/first-cluster.md") if block.marker == "install"
+)
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +39,9 @@ def test_readme_has_three_start_commands() -> None:
 
 
 @pytest.mark.skipif(os.name != "posix", reason="is for a POSIX shell")
-@pytest.mark.parametrize("command", COMMANDS, ids=["pip", "uvx", "uvx-git"])
+@pytest.mark.parametrize(
+    "command", [*COMMANDS, f"{TUTORIAL_INSTALL} && hashslot up"], ids=["pip", "uvx", "uvx-git", "tutorial"]
+)
 def test_readme_command_starts_a_cluster(command: str, checkout: Path) -> None:
     """Uses free ports, and the Python engine so that nothing is compiled."""
     # pip installs uvx next to the interpreter.
