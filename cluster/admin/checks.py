@@ -120,7 +120,10 @@ def _check_unreachable_nodes(observed: ObservedCluster) -> Iterator[Problem]:
             elif not owned:
                 advice = "restart it, or run `forget` if it is gone for good"
             elif has_live_replica:
-                advice = f"it owns {owned:,} slots; if no replica takes over, run CLUSTER FAILOVER TAKEOVER on one"
+                advice = (
+                    f"it owns {owned:,} slots: restart it with its files. If they are gone and no replica takes over, run "
+                    "CLUSTER FAILOVER TAKEOVER on one, which gives up the writes that the replica lacks"
+                )
             else:
                 advice = (
                     f"it owns {owned:,} slots and has no reachable replica: restart it, or abandon its keys with "

@@ -108,7 +108,7 @@ def print_nodes(observed: ObservedCluster) -> None:
 
 def format_summary(observed: ObservedCluster) -> str:
     """Return a one-line summary of the cluster: its primaries, covered slots, keys, replicas and nodes."""
-    owning = [member for member in observed.primaries if observed.slots.get(member.id)]
+    owning = [member for member in observed.members.values() if member.is_primary and observed.slots.get(member.id)]
     covered = sum(len(slots) for slots in observed.slots.values())
     keys = sum(member.keys or 0 for member in owning)
     replicas = sum(not member.is_primary for member in observed.members.values())
@@ -311,4 +311,4 @@ class ProgressBars:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         """Stop the bars and print how many slots were done."""
         self._bars.stop()
-        self.print_line(f"{self.slots_moved:,} slots done.")
+        self.print_line(f"{_pluralize(self.slots_moved, 'slot', 'slots')} done.")

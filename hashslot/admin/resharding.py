@@ -81,7 +81,7 @@ def confirm_and_move(
     if not confirm_plan(yes, dry_run, f"Move {slots:,} slots with {count:,} keys?"):
         return False
     with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, count) as bars:
-        SlotMover(cluster, options, bars, interrupt).run(moves)
+        SlotMover(cluster, options, bars, interrupt, keys).run(moves)
     cluster.wait_until_agreed()
     return True
 

@@ -7,7 +7,7 @@ which `fix` completes. An atomic move leaves nothing behind, because the nodes r
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -85,12 +85,19 @@ class SlotMover:
     """Executes slot moves one after another, checking `interrupt` between steps."""
 
     def __init__(
-        self, cluster: RemoteCluster, options: MoveOptions, progress: ProgressReporter, interrupt: InterruptHandler
+        self,
+        cluster: RemoteCluster,
+        options: MoveOptions,
+        progress: ProgressReporter,
+        interrupt: InterruptHandler,
+        key_counts: Mapping[NodeId, Mapping[int, int]] | None = None,
     ) -> None:
         """Prepare to move slots between the nodes of `cluster` as `options` specify; nothing is sent until `run`.
 
-        `progress` is told of finished slots and keys, and `interrupt` is polled for Ctrl-C between steps.
+        `progress` is told of finished slots and keys, and `interrupt` is polled for Ctrl-C between steps. The servers do
+        not count the keys of an atomic move, so it reports those of `key_counts`, by source and slot.
         """
+        self._key_counts = key_counts or {}
         self._cluster = cluster
         self._options = options
         self._progress = progress
@@ -277,7 +284,8 @@ class SlotMover:
                         f"see `hashslot cluster check {self._cluster.seed}`"
                     )
                 time.sleep(_POLL_S)
-        self._progress.advance(len(move.slots), 0)
+        counts = self._key_counts.get(move.source, {})
+        self._progress.advance(len(move.slots), sum(counts.get(slot, 0) for slot in move.slots))
 
     def _query_slot_owners(self, node: NodeId) -> list[NodeId | None]:
         """Return the owner of each slot according to the CLUSTER NODES reply of `node`, indexed by slot."""

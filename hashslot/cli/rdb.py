@@ -111,7 +111,7 @@ def check(file: Path) -> None:
     """Check that a node could load the whole file."""
     summary = _summarize_file(file)
     checksum = "checksum OK" if summary.checksum_verified else "no checksum"
-    click.echo(f"{_format_path(file)} is valid: {summary.count:,} keys, {checksum}.")
+    click.echo(f"{_format_path(file)} is valid: {summary.count:,} key{'s' * (summary.count != 1)}, {checksum}.")
 
 
 @rdb.command()

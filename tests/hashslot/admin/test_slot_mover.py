@@ -1,4 +1,4 @@
-"""The fallback from an atomic move to the classic method."""
+"""The progress of an atomic move, and its fallback to the classic method."""
 
 from unittest.mock import Mock
 
@@ -17,3 +17,14 @@ def test_classic_move_starts_only_after_the_target_has_cleaned_up_the_failed_imp
     mover = slot_mover.SlotMover(Mock(execute=execute), slot_mover.MoveOptions(), Mock(), Mock(stop_requested=False))
     mover.run([Mock(source="source", target="target", ranges=[(1, 2)])])
     assert unread_at_start == [0]
+
+
+def test_atomic_move_reports_the_keys_of_its_slots(monkeypatch):
+    replies = [[], None, *[[[b"name", b"job", b"target_node", b"target", b"state", b"success"]]] * 2]
+    cluster, progress = Mock(execute=Mock(side_effect=replies)), Mock()
+    monkeypatch.setattr(slot_mover, "choose_protocol", lambda *_: slot_mover.BY_SOURCE)
+    monkeypatch.setattr(slot_mover.SlotMover, "_query_slot_owners", lambda *_: ["target"] * 3)
+    counts = {"source": {1: 5, 2: 7, 3: 100}, "target": {1: 100}}
+    mover = slot_mover.SlotMover(cluster, slot_mover.MoveOptions(), progress, Mock(stop_requested=False), counts)
+    mover.run([Mock(source="source", target="target", ranges=[(1, 2)], slots=[1, 2])])
+    progress.advance.assert_called_once_with(2, 12)
