@@ -1,4 +1,4 @@
-"""The cluster simulator, for programs and notebooks. docs/simulation.md describes its scenarios and metrics.
+"""The cluster simulator, for programs and notebooks. docs/reference/simulation.md describes its scenarios and metrics.
 
 Example:
     from hashslot import simulate

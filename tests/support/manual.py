@@ -2,6 +2,7 @@
 
 Every shell block of a user page runs in CI. `tests/system/manual` runs it, unless it has a marker such as
 `<!-- command: start -->` on the line above. `RUN_ELSEWHERE` then names the test that does.
+A block under a marker such as `<!-- file: shop.py -->` is a file that the reader saves, and that later commands can use.
 """
 
 from __future__ import annotations
@@ -17,9 +18,11 @@ _PATHS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "deploy" / "REA
 PAGES = {path.relative_to(ROOT).as_posix(): path for path in _PATHS}
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 SHELL = ("sh", "bash", "shell", "console")
-_MARKED_BLOCK = re.compile(r"^(?:<!-- commands?: (\S+) -->\n)?( *)```(\w*)\n(.*?)^\2```$", re.M | re.S)
+_MARKED_BLOCK = re.compile(r"^(?:<!-- (commands?|file): (\S+) -->\n)?( *)```(\w*)\n(.*?)^\3```$", re.M | re.S)
 
 USER_PAGES = sorted(page for page in PAGES if re.fullmatch(r"README\.md|docs/(?!internals/).+", page))
+TUTORIALS = [page for page in USER_PAGES if page.startswith("docs/tutorials/")]
+SIMULATION_PAGES = [page for page in USER_PAGES if page.startswith(("docs/simulation", "docs/reference/simulation"))]
 
 RUN_ELSEWHERE = {
     "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/run"},
@@ -33,10 +36,11 @@ RUN_ELSEWHERE = {
     "docs/outgrowing.md": {"outgrow": "tests/system/interop/test_rolling_replacement.py"},
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
-    "docs/simulation.md": {"plot": "tests/hashslot/simulation/test_documentation.py"},
-    "docs/test-without-pytest.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
-    "docs/testing.md": dict.fromkeys(("install", "options"), "tests/hashslot/testing/test_documented_examples.py"),
-    "docs/tutorials/first-cluster.md": {"install": "tests/system/packaging/test_readme.py"},
+    **{page: {"plot": "tests/hashslot/simulation/test_documentation.py"} for page in SIMULATION_PAGES},
+    "docs/test-options.md": {"options": "tests/hashslot/testing/test_documented_examples.py"},
+    "docs/test-other-languages.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
+    "docs/testing.md": {"install": "tests/hashslot/testing/test_documented_examples.py"},
+    **{page: {"install": "tests/system/packaging/test_readme.py"} for page in TUTORIALS},
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
 
@@ -53,6 +57,13 @@ class ShellBlock(NamedTuple):
     text: str
 
 
+class SavedFile(NamedTuple):
+    """A block that the reader saves under `name`, in the current directory."""
+
+    name: str
+    text: str
+
+
 def read_page(page: str) -> str:
     return PAGES[page].read_text(encoding="utf-8")
 
@@ -61,10 +72,18 @@ def blocks(page: str, *languages: str) -> Iterator[str]:
     return (found[2] for found in _BLOCK.finditer(read_page(page)) if found[1] in languages)
 
 
+def list_steps(page: str) -> list[ShellBlock | SavedFile]:
+    """Return the shell blocks of a page and the files that its reader saves, in order."""
+    return [
+        SavedFile(marker, dedent(text)) if kind == "file" else ShellBlock(marker, language, dedent(text))
+        for kind, marker, _, language, text in _MARKED_BLOCK.findall(read_page(page))
+        if kind == "file" or language in SHELL
+    ]
+
+
 def shell_blocks(page: str) -> list[ShellBlock]:
     """Return the shell blocks of a page in order, including those inside lists."""
-    found = _MARKED_BLOCK.findall(read_page(page))
-    return [ShellBlock(marker, language, dedent(text)) for marker, _, language, text in found if language in SHELL]
+    return [step for step in list_steps(page) if isinstance(step, ShellBlock)]
 
 
 def shell_lines(page: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The examples in docs/simulation.md run, and each plot equals the output of the command next to it."""
+"""The examples of the pages on the simulator run, and each plot equals the output of the command next to it."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from click.testing import CliRunner
 from hashslot.simulation.cli import simulate
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
-from tests.support.manual import blocks, shell_blocks
+from tests.support.manual import SIMULATION_PAGES, blocks, shell_blocks
 from tests.support.tools import ROOT
 
-PAGE = "docs/simulation.md"
-COMMANDS = [block.text.strip() for block in shell_blocks(PAGE) if block.marker == "plot"]
+PAGE = "docs/simulation-scenarios.md"
+COMMANDS = [block.text.strip() for page in SIMULATION_PAGES for block in shell_blocks(page) if block.marker == "plot"]
 
 
 @pytest.mark.timeout(600)
@@ -42,3 +42,10 @@ def test_example_scenarios_run(language: str, tmp_path: Path) -> None:
     scenario = load_scenario(path)
     results = run_sweep(scenario, {"node_timeout": "500ms"}, range(1, 2), 1)
     assert scenario.question.endswith("?") and results[0].figures["without_owner_ms"] > 500
+
+
+def test_example_program_runs(capsys: pytest.CaptureFixture[str]) -> None:
+    """Uses one seed instead of ten, to save time."""
+    _, program = blocks(PAGE, "python")
+    exec(program.replace("seeds=10", "seeds=1"), {})
+    assert "without_owner_ms" in capsys.readouterr().out

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.closing import ClosedOnExit
-from tests.support.manual import REDIS_PROGRAM, ShellBlock
+from tests.support.manual import REDIS_PROGRAM, SavedFile, ShellBlock
 from tests.support.processes.namespaces import NamespaceHosts
 from tests.support.processes.polling import GiveUp, until
 from tests.support.processes.up import COMMAND, READY
@@ -42,6 +42,8 @@ UNTIL_CTRL_C = {
 """Patterns of the commands that run until Ctrl-C, each with a pattern of the output that shows that it has started."""
 
 _DEFAULT_PORTS = {"hashslot up": "7000", "hashslot node": "6379"}
+_HIDDEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER", "CI", "PYTEST_ADDOPTS")
+"""The first three would let the lab open a browser, and the others change pytest's output."""
 _ESCAPES = re.compile(r"\x1b\[[\d;?]*[a-zA-Z]|\r")
 
 
@@ -154,7 +156,7 @@ class Terminal(ClosedOnExit):
         self._state.write_text(f"cd {shlex.quote(str(directory))}\n")
         path = [programs, Path(COMMAND[0]).parent, system_programs]
         self._environment = {
-            **{name: value for name, value in os.environ.items() if name not in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")},
+            **{name: value for name, value in os.environ.items() if name not in _HIDDEN_VARIABLES},
             "PATH": os.pathsep.join(map(str, path)),
             "PYTHONPATH": str(ROOT),
             "TMPDIR": str(directory),
@@ -178,6 +180,10 @@ class Terminal(ClosedOnExit):
                 until(lambda command=command: self._run(command), f"passing: {command.text}", TIMEOUT_S, interval_s=0.2)
             else:
                 self._run(command)
+
+    def save_file(self, file: SavedFile) -> None:
+        """Write `file` into the shell's current directory."""
+        self._run(PrintedCommand(f"printf %s {shlex.quote(file.text)} > {shlex.quote(file.name)}"))
 
     def _spawn(self, script: str) -> _Job:
         """Start the shell script `script` with the variables and directory that earlier commands have left."""

@@ -8,7 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import ABOUT_REDIS_PROGRAMS, REDIS_PROGRAM, USER_PAGES, ShellBlock, shell_blocks
+from tests.support.manual import (
+    ABOUT_REDIS_PROGRAMS,
+    REDIS_PROGRAM,
+    USER_PAGES,
+    SavedFile,
+    ShellBlock,
+    list_steps,
+    shell_blocks,
+)
 from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
 from tests.support.tools import skip_or_fail
 from tests.system.manual.terminal import Terminal, link_common_programs
@@ -37,15 +45,16 @@ hashslot cli -p 7000 cluster info | grep cluster_state:fail  # after the failure
 """A cluster with discarded keys, an open slot, and a shard whose replica has missed the last write of its killed primary."""
 GIVEN = {
     "README.md": SHOP_FILES,
-    "docs/lab.md": SHOP_FILES + "hashslot up --nodes 3\n",
-    "docs/plan.md": "".join(
+    "docs/lab-existing.md": "hashslot up --nodes 3\n",
+    "docs/lab-traffic.md": SHOP_FILES,
+    "docs/plan-ci.md": "".join(
         f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> shop.log\n"
         for request in ('"KEYS" "*"', '"MGET" "product:1" "product:2"')
     ),
     "docs/recovery.md": EMERGENCIES,
     "docs/reference/persistence.md": "hashslot up --nodes 1 --dir ./data --detach\nhashslot cli set a 1\nhashslot down\n",
-    "docs/simulation.md": "hashslot up\nhashslot cli set cart:1 tea\n",
-    "docs/verify.md": "hashslot up\n",
+    "docs/simulation-rebalance.md": "hashslot up\nhashslot cli set cart:1 tea\n",
+    "docs/verify-existing.md": "hashslot up\n",
 }
 """For each page, commands that provide the files and servers which it assumes that the reader has."""
 
@@ -70,8 +79,11 @@ def list_unmarked_blocks(page: str) -> list[ShellBlock]:
 
 @pytest.mark.parametrize("page", [page for page in USER_PAGES if list_unmarked_blocks(page)])
 def test_commands_run_as_printed(page: str, terminal: Terminal) -> None:
-    for block in [ShellBlock("", "sh", GIVEN.get(page, "")), *list_unmarked_blocks(page)]:
-        terminal.run_block(block)
+    for step in [ShellBlock("", "sh", GIVEN.get(page, "")), *list_steps(page)]:
+        if isinstance(step, SavedFile):
+            terminal.save_file(step)
+        elif not step.marker:
+            terminal.run_block(step)
 
 
 def test_only_the_blocks_about_redis_programs_need_them() -> None:

@@ -1,4 +1,4 @@
-"""Each start command in the README and the first tutorial brings up six nodes from a fresh clone."""
+"""Each start command in the README and the tutorials brings up six nodes from a fresh clone."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import shell_blocks
+from tests.support.manual import TUTORIALS, shell_blocks
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
@@ -22,8 +22,8 @@ COMMANDS = [
     *re.findall(r"<!-- command: start -->\n```sh\n(.*?)\n```", README),
     *(one.replace("URL", f"file://{ROOT}") for one in re.findall(r"`(uvx [^`]*)`", README)),
 ]
-(TUTORIAL_INSTALL,) = (
-    block.text.strip() for block in shell_blocks("docs/tutorials/first-cluster.md") if block.marker == "install"
+INSTALL, INSTALL_WITH_PYTEST = sorted(
+    {block.text.strip() for page in TUTORIALS for block in shell_blocks(page) if block.marker == "install"}, key=len
 )
 
 
@@ -40,7 +40,9 @@ def test_readme_has_three_start_commands() -> None:
 
 @pytest.mark.skipif(os.name != "posix", reason="is for a POSIX shell")
 @pytest.mark.parametrize(
-    "command", [*COMMANDS, f"{TUTORIAL_INSTALL} && hashslot up"], ids=["pip", "uvx", "uvx-git", "tutorial"]
+    "command",
+    [*COMMANDS, f"{INSTALL} && hashslot up", f"{INSTALL_WITH_PYTEST} && .venv/bin/pytest --version && hashslot up"],
+    ids=["pip", "uvx", "uvx-git", "tutorial", "tutorial-with-pytest"],
 )
 def test_readme_command_starts_a_cluster(command: str, checkout: Path) -> None:
     """Uses free ports, and the Python engine so that nothing is compiled."""

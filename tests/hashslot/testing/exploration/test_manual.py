@@ -1,4 +1,4 @@
-"""Runs the examples of docs/exploring.md and of the README, and compares their reports."""
+"""Runs the examples of the pages on exploration and of the README, and compares their reports."""
 
 import os
 import re
@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from tests.support.manual import blocks, read_page
 from tests.support.processes.nodejs import SCRIPTS_DIR
 from tests.support.processes.up import COMMAND
 from tests.support.tools import ROOT, require_tool
@@ -14,7 +15,8 @@ from tests.support.tools import ROOT, require_tool
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
 
-PAGE = (ROOT / "docs" / "exploring.md").read_text(encoding="utf-8")
+PAGE = "\n".join(read_page(f"docs/{name}.md") for name in ("exploring", "exploring-fixes", "exploring-without-pytest"))
+RUNS_PAGE = "docs/reference/exploration-runs.md"
 
 
 def list_blocks(name, page=PAGE):
@@ -47,8 +49,20 @@ def test_readme_example_gives_its_report_and_can_be_replayed(run):
 
 
 def test_script_passes(capsys):
-    exec(list_blocks("script.py")[0], {})
-    assert capsys.readouterr().err == "6 runs with faults at 1 request: 5 passed, and 1 ended with the injected error.\n"
+    script, summary, *_ = list_blocks("script.py")
+    exec(script, {})
+    assert capsys.readouterr().err == summary
+
+
+def test_each_example_has_the_number_of_runs_that_its_page_shows(run):
+    examples, summaries = list(blocks(RUNS_PAGE, "python")), blocks(RUNS_PAGE, "text")
+    run.makepyfile(test_runs="\n".join(examples))
+    run.makeconftest("def pytest_runtest_call(item):\n    print(item.name, file=open('calls', 'a'), flush=True)")
+    output = run.runpytest_subprocess().stdout.str()
+    for example, summary in zip(examples, summaries, strict=True):
+        name = re.search(r"def (test_\w+)", example)[1]
+        assert summary.strip() in re.search(rf"::{name}: .*(\n    .*)*", output)[0]
+    assert (run.path / "calls").read_text().split().count("test_one_write") == 9
 
 
 def test_nodejs_example_passes_and_fails_with_a_counter(tmp_path):
