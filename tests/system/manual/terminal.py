@@ -5,6 +5,7 @@
 - A command with the comment `# exit status 1` must end with that status.
 - In a `console` block, the output must equal the lines below the command, in which `...` stands for any text.
 - A command with a comment such as `# after a few seconds` is repeated until it passes.
+- A command that ends with `&` runs on its own terminal, until it ends or the page does.
 - A question is answered with yes.
 - A command that runs until Ctrl-C passes when it has started. A server then keeps running, as if in another terminal,
   until the page starts another one on the same port. Any other such command gets its Ctrl-C at once.
@@ -148,6 +149,7 @@ class Terminal(ClosedOnExit):
     def __init__(self, hosts: NamespaceHosts, directory: Path, system_programs: Path) -> None:
         self._namespace = hosts.name(0)
         self._servers: dict[str, _Job] = {}
+        self._background_jobs: list[_Job] = []
         programs = directory / ".venv" / "bin"
         programs.mkdir(parents=True)
         (programs / "hashslot").write_text(f'#!/bin/sh\nexec {shlex.join(COMMAND)} "$@"\n')
@@ -176,6 +178,8 @@ class Terminal(ClosedOnExit):
             started = next((output for pattern, output in UNTIL_CTRL_C.items() if re.search(pattern, command.code)), None)
             if started:
                 self._start(command, started)
+            elif command.text.endswith(" &"):
+                self._background_jobs.append(self._spawn(command.code))
             elif " # after " in command.text:
                 until(lambda command=command: self._run(command), f"passing: {command.text}", TIMEOUT_S, interval_s=0.2)
             else:
@@ -220,7 +224,7 @@ class Terminal(ClosedOnExit):
     def close(self) -> None:
         """Kill all that the commands have left running. Nothing else is in this network namespace."""
         until(self._kill_processes, "rid of the page's processes")
-        for job in self._servers.values():
+        for job in (*self._servers.values(), *self._background_jobs):
             job.process.wait()
 
     def _kill_processes(self) -> bool:

@@ -57,7 +57,7 @@ def test_script_passes(capsys):
 def test_each_example_has_the_number_of_runs_that_its_page_shows(run):
     examples, summaries = list(blocks(RUNS_PAGE, "python")), blocks(RUNS_PAGE, "text")
     run.makepyfile(test_runs="\n".join(examples))
-    run.makeconftest("def pytest_runtest_call(item):\n    print(item.name, file=open('calls', 'a'), flush=True)")
+    run.makeconftest("def pytest_runtest_call(item):\n    with open('calls', 'a') as file: print(item.name, file=file)")
     output = run.runpytest_subprocess().stdout.str()
     for example, summary in zip(examples, summaries, strict=True):
         name = re.search(r"def (test_\w+)", example)[1]
