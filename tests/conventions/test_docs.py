@@ -67,11 +67,14 @@ def test_the_readme_shows_how_to_start_and_use_it() -> None:
     assert len(shell_lines("README.md")) >= 2
 
 
-def index_of(page: str) -> str:
-    """Return the page that must link to `page`."""
-    return "ARCHITECTURE.md" if page.startswith("docs/internals/") else "README.md"
+def is_linked_from_its_index(page: str) -> bool:
+    if page.startswith("docs/internals/"):
+        return f"({page}" in read_page("ARCHITECTURE.md")
+    if page == "docs/README.md":
+        return f"({page}" in read_page("README.md")
+    return f"({page.removeprefix('docs/')}" in read_page("docs/README.md")
 
 
 def test_every_page_is_linked_from_its_index() -> None:
-    missing = [page for page in PAGES if page.startswith("docs/") and f"({page}" not in read_page(index_of(page))]
+    missing = [page for page in PAGES if page.startswith("docs/") and not is_linked_from_its_index(page)]
     assert not missing

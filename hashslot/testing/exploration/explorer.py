@@ -179,7 +179,8 @@ class _BlockExplorer:
             yield from self._explore_sequence(self._get_remainder(result.recording), result.plan.injections, place, is_poll)
         if self._runs_left < 0:
             self._findings.gaps.append(
-                f"The limit of {self._options.max_runs} runs left out {-self._runs_left} more. "
+                f"The limit of {self._options.max_runs} run{'s' * (self._options.max_runs != 1)} "
+                f"left out {-self._runs_left} more. "
                 "Raise `max_runs`, or explore a smaller block."
             )
 
