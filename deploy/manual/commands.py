@@ -16,7 +16,8 @@ _INTRODUCTION = """
 
 These are the commands that a hashslot node accepts. The column "Since" names the first version of Redis that has the
 command, which is what [version emulation](../compatibility.md#emulating-a-redis-version) goes by. Commands that Redis
-lacks are marked as such.
+lacks are marked as such. The commands of JSON, search, time series and the probabilistic types count from Redis 8.0,
+although Redis Stack had most of them earlier.
 
 Below a group's table are the deliberate differences from Redis in that group's commands. [Compatibility with Redis and
 Valkey](../compatibility.md) lists what is not supported, and the differences that concern no single command.
@@ -40,16 +41,23 @@ def _describe_origin(command: Command, parent: Command) -> str:
     """Return the first server version that has `command`. `parent` is the command itself, unless it is a subcommand."""
     redis_since = NOT_IN_REDIS if parent.redis_since == NOT_IN_REDIS else command.redis_since
     version = parse_version(command.since if redis_since in ("", NOT_IN_REDIS) else redis_since)
+    if command.is_always_accepted:  # Redis accepted QUIT long before COMMAND listed it.
+        version = min(version, parse_version(command.since))
     if redis_since != NOT_IN_REDIS and version < _FIRST_VALKEY_ONLY:
         major, minor = max(version, parse_version(MODULES_SINCE)) if command.group == "module" else version
         return f"{major}.{minor}"
     return f"Not in Redis; Valkey {version[0]}.{version[1]}" if version[0] else "Not in Redis"
 
 
+def _format_tokens(change: NewOptions, command: Command) -> str:
+    """Return the options that `change` has added to `command`, with commas unless they are one phrase, like NO ONE."""
+    return change.tokens if change.tokens in command.syntax else ", ".join(change.tokens.split())
+
+
 def _describe_command(command: Command, parent: Command) -> tuple[str, str, str]:
     """Return the table row of a command."""
     notes = [
-        f"{', '.join(change.tokens.split())}: "
+        f"{_format_tokens(change, command)}: "
         + ("not in Redis." if change.since == NOT_IN_REDIS else "since {}.{}.".format(*parse_version(change.since)))
         for change in command.changes
         if isinstance(change, NewOptions)
@@ -62,7 +70,7 @@ def _describe_command(command: Command, parent: Command) -> tuple[str, str, str]
 def _list_commands() -> Iterator[tuple[Command, Command]]:
     """Yield each command and subcommand that clients can send, with its parent, in alphabetical order."""
     by_name = {command.name: command for command in COMMANDS.iter_with_subcommands()}
-    for name, command in sorted(by_name.items()):
+    for name, command in sorted(by_name.items(), key=lambda item: item[0].split("|")):
         is_only_container = command.subcommands and command.min_args > 1
         if not is_only_container and "._" not in name:
             yield command, by_name[name.partition("|")[0]]

@@ -36,15 +36,20 @@ from hashslot import factories, plan, simulate
 from hashslot.containers import HashslotClusterContainer
 ```
 
-The signatures use these type aliases:
+The signatures use these further types:
 
-| Alias | Meaning |
+| Type | Meaning |
 |---|---|
 | `AllowedErrors` | An exception class, or a tuple of them. |
+| `ClientT` | The type of the client that `connect` creates. |
+| `ConnectOptions` | A login and TLS settings. A `redis://` or `rediss://` URL as the source can give the login instead. |
 | `DataLoader` | A function that receives a redis-py client and writes data through it. |
+| `InjectedFault` | One of the names that [`answer`](#answer) lists, such as `"LOST"`. |
 | `Key` | A key, as `str` or `bytes`. |
 | `Moment` | A `datetime`, a Unix time in seconds, or an ISO 8601 string. Without a time zone, it is local time. |
 | `NodeName` | A node's handle, number, port, address or ID. Any other string is a key, and stands for its primary. |
+| `Run` | One run of an exploration, which you use in a `with` statement. |
+| `SeedLayer` | A set of changes to the servers. Pass it on to `keep_changes` or `drop_changes` as it is. |
 | `Version` | A Redis version, such as `"7.2"`, `7` or `(7, 2)`. |
 """
 _SHARED_NOTE = """\
@@ -56,7 +61,7 @@ In `settings`, the directives `rename-command`, `user`, `include` and `loadmodul
 generates certificates with `openssl`, unless `settings` has `tls-cert-file`, `tls-key-file` and `tls-ca-cert-file`."""
 _SHARED_MEMBERS = {
     "Starting and connecting": "start close host port ports url connect node",
-    "Seed data and the reset": "reset renew load keep_changes drop_changes",
+    "Seed data and the reset": "reset renew load read_changes keep_changes drop_changes",
     "The clock": "advance set_time freeze unfreeze time",
     "Faults of nodes": "kill pause partition lag slow restart lose_writes checkpoint heal",
     "Faults of requests": "answer delay",
@@ -150,7 +155,7 @@ def _describe_tools() -> Iterator[str]:
     yield from _describe(2, "HashslotClusterContainer", HashslotClusterContainer)
     yield _CONTAINER_NOTE
     yield from _describe_members(3, "HashslotClusterContainer.", HashslotClusterContainer, "start stop")
-    yield from ("## `plan`", "This module does what [`hashslot plan`](plan.md) does.")
+    yield from ("## `plan`", "This module does what [`hashslot plan`](plan.md) does. Its report has the fields of `--json`.")
     yield from _describe_members(3, "plan.", plan, "run")
     yield from _describe(3, "PlanReport", PlanReport, is_called=False)
     yield from _describe_members(4, "PlanReport.", PlanReport, "passes_check text json html")
@@ -158,6 +163,7 @@ def _describe_tools() -> Iterator[str]:
     yield from (
         "## `simulate`",
         "This module runs [the simulator](simulation.md). `simulate.READY` names the built-in scenarios.",
+        "`simulate.SimulatedCluster` is another name for `simulate.Cluster`.",
     )
     yield from _describe_members(3, "simulate.", simulate, "run")
     yield from _describe(3, "simulate.Report", simulate.Report, is_called=False)

@@ -69,7 +69,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         tls: Whether clients and nodes connect with TLS, with generated certificates.
         sync: Whether replication is synchronous. Short for the setting `sync-eligible yes`.
         follow_time: Whether the nodes' clock follows freezegun and time-machine.
-        version: The Redis version to behave as: "6.2", "7.0", "7.2", "7.4" or "8". Short for the setting `redis-version`.
+        version: The Redis version to behave as, from "6.2" to "8.8". Short for the setting `redis-version`.
         settings: redis.conf settings for all nodes, such as `{"maxmemory": "100mb"}`.
         **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
 

@@ -336,7 +336,7 @@ class ManagedServers(ExplorableServers):
         """Wait until `replica` has applied the stream up to `offset`, unless the test has stopped it with CLIENT PAUSE."""
 
         def has_caught_up() -> bool:
-            """Return whether waiting is over."""
+            """Return whether the replica has reached the offset, or cannot reach it because of CLIENT PAUSE."""
             info = self._fetch_info(replica, "replication", "clients")
             return int(info["master_repl_offset"]) >= offset or info.get("paused_reason") == "client_pause"
 
@@ -487,7 +487,7 @@ class Server(ManagedServers):
         unixsocket: The path of a Unix socket, or True for a temporary one. Clients and `url` then use it, and `port`
             still works.
         follow_time: Whether the server's clock follows freezegun and time-machine.
-        version: The Redis version to behave as: "6.2", "7.0", "7.2", "7.4" or "8". Short for the setting `redis-version`.
+        version: The Redis version to behave as, from "6.2" to "8.8". Short for the setting `redis-version`.
         settings: redis.conf settings, such as `{"maxmemory": "100mb"}`.
         **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
 

@@ -242,7 +242,7 @@ class ResettableServers(ClockedServers):
     # Seed layers ------------------------------------------------------------------------------------------------------
 
     def read_changes(self) -> SeedLayer | None:
-        """Return what a reset would undo, for `keep_changes`. Return None after a failure, when that is unknown."""
+        """Return the changes that a reset would undo, to pass to `keep_changes`, or None after an injected failure."""
         if self.is_disturbed or self._launcher is None:
             return None
         try:
@@ -259,7 +259,7 @@ class ResettableServers(ClockedServers):
         Args:
             since: An earlier result of `read_changes`, to keep only the changes after it.
 
-        Returns None if nothing has changed, or if a failure has been injected.
+        Returns the changes that are kept, or None if nothing has changed or a failure has been injected.
         """
         current = self.read_changes()
         if current is None:
