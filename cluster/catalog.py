@@ -77,7 +77,7 @@ def admit_loaded_catalog(loaded: Catalog, recorded: Stamp | None, shard_has_slot
 
 
 def choose_catalog_without_slots(own: Catalog, *, is_alone: bool, is_joining_empty: bool) -> Catalog:
-    """Return the catalog that a primary without slots keeps of its `own`.
+    """Return the catalog that a primary without slots keeps, given its current catalog `own`.
 
     A node that `is_alone` may join any cluster. One that `is_joining_empty` has no keys, and knows nodes with slots.
     """
@@ -124,7 +124,7 @@ class CatalogRound:
         return [node for node in voters if node not in self._answers]
 
     def is_disputed(self, node: NodeId) -> bool:
-        """Return whether some answer does not count `node` among the voters."""
+        """Return whether some answer leaves `node` out of its list of voters, so that `node` may have been replaced."""
         return any(answer.voters and node not in answer.voters for answer in self._answers.values())
 
     def choose_newest(self, voters: Collection[NodeId]) -> Catalog | None:

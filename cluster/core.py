@@ -174,7 +174,11 @@ class ClusterCore:
         return member.primary if member.primary is not None and member.is_replica else member
 
     def find_shard_primary(self, shard: str) -> Member | None:
-        """Return the primary of the shard named `shard`, or None. A replaced one may not have said so yet."""
+        """Return the primary of the shard named `shard`, or None.
+
+        After a failover, two nodes may both appear as its primary. One with slots is preferred, then the higher config
+        epoch.
+        """
         primaries = [each for each in self.members.values() if each.is_primary and (each.shard_id or each.id) == shard]
         return max(primaries, key=lambda primary: (primary.slot_count > 0, primary.config_epoch), default=None)
 

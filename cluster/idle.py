@@ -53,7 +53,7 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
 
 
 def _awaits_replica(core: ClusterCore) -> bool:
-    """Return whether this primary is timing a replica that is behind, or has a sync epoch to take."""
+    """Return whether this synchronous primary has a replica that is behind, or lacks a confirmed sync epoch."""
     sync = core.sync
     is_behind = any(offset < core.stream_end for offset in sync.acks.values())
     return sync.is_in_use and core.myself.is_primary and (is_behind or sync.confirmed != sync.won or not sync.confirmed)

@@ -273,7 +273,7 @@ class ClusterMachine(ClusterCore):
         self.is_confirmed = restarts.is_confirmed(self)
 
     def _is_idle(self) -> bool:
-        """Return whether the last step has left nothing to wait for. Sync statuses may have news at any time."""
+        """Return whether the last step has left nothing to wait for. A node that uses synchronous mode is never idle."""
         return self.idle_until_ms > 0 and not self.sync.is_in_use
 
     def _finish_routine_step(self, now_ms: int) -> list[Effect]:
@@ -431,7 +431,10 @@ class ClusterMachine(ClusterCore):
         sync_epochs.on_loading_done(self, sources)
 
     def set_storage(self, storage: str, now_ms: int) -> list[Effect]:
-        """Record where this node's data is stored, as a word that `on_loading_done` gets again. Return the effects."""
+        """Record `storage`, the name of the files that hold this node's data. Return the effects.
+
+        After a restart, `on_loading_done` compares that name with the sources that the data was loaded from.
+        """
         saved, was_incomplete = self._get_storage_to_save(), self.sync.storage == INCOMPLETE_STORAGE
         self.sync.storage = storage
         self.sync.must_announce |= was_incomplete != (storage == INCOMPLETE_STORAGE)
@@ -440,7 +443,10 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def _get_storage_to_save(self) -> str:
-        """Return the storage for nodes.conf. It matters to a primary with incomplete files, and to a synchronous node."""
+        """Return the storage name for nodes.conf.
+
+        It is `NO_STORAGE` unless this node lacks data, is a primary with incomplete files, or holds a sync epoch.
+        """
         if self.recovery.lacks_data:
             return INCOMPLETE_STORAGE
         sync = self.sync
@@ -457,7 +463,7 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def request_committed_offset(self, now_ms: int) -> list[Effect]:
-        """Ping this replica's primary, whose answer has the committed offset, unless it is awaited. Return the effects."""
+        """Ping this replica's primary to learn the committed offset, unless a ping is pending. Return the effects."""
         primary = self.myself.primary
         if primary is not None and primary.link is not None and primary.link.opened and not primary.link.pending_pings:
             self.gossip.ping_now(primary, primary.link, now_ms, with_gossip=False)

@@ -127,7 +127,7 @@ def _set_environment(config: pytest.Config, flags: argparse.Namespace) -> None:
 
 
 def _check_run_id(text: str) -> str:
-    """Return `text`.
+    """Check that `text`, the value of `--hashslot-replay`, is the ID of a run, and return it.
 
     Raises: pytest.UsageError if it is not the ID of a run.
     """

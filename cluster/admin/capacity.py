@@ -23,7 +23,7 @@ class NodeMemory(Struct, frozen=True):
         return self.max_bytes > 0 and self.policy == "noeviction"
 
     def has_room(self, size_bytes: float) -> bool:
-        """Return whether `size_bytes` more would stay within the limit. Nothing always fits."""
+        """Return whether `size_bytes` more would stay within the limit. A size of 0 fits even on a node that is full."""
         return not self.max_bytes or size_bytes <= max(0, self.max_bytes - self.used_bytes)
 
 

@@ -218,13 +218,19 @@ class _Packing:
         self.heavy = sorted(self.homes, key=lambda slot: (-costs[slot], slot))
 
     def _count_shed(self, node: int, load: float, placed: int) -> int:
-        """Return how many more slots `node` must give away if its first `placed` are decided, and it has got `load`."""
+        """Return how many more slots `node` must give away to stay within its capacity.
+
+        The first `placed` of its slots have been decided already, and `load` is what it has received so far.
+        """
         sums = self._problem.sums[node]
         needed = load + sums[-1] - self._capacities[node]
         return min(bisect_left(sums, needed, placed), len(sums) - 1) - placed
 
     def _score(self, node: int, load: float) -> float:
-        """Return the light slots that `node` must give away beside a heavy `load`, plus a penalty if that is too high."""
+        """Return the cost of giving `node` heavy slots with the total `load`. A lower cost is better.
+
+        The cost is the number of light slots that the node must give away, plus a penalty if `load` exceeds its capacity.
+        """
         overflow = max(0.0, load - self._capacities[node]) / self._problem.mean
         # The square makes it worthwhile to spread an overflow, which smaller slots can then resolve.
         return _OVERFLOW_PENALTY * (overflow + overflow**2) + self._count_shed(node, load, self._heavy_counts[node])

@@ -185,7 +185,10 @@ class WatchPolicy:
         return max(0, self._settings.max_slots_per_minute - sum(count for _, count in self._recent_moves))
 
     def _find_new_hot_slots(self, plan: LoadPlan, estimates: Sequence[float], now_s: float) -> dict[int, float]:
-        """Return the share of each slot that is too hot beyond doubt, and that was not too hot in the last minute."""
+        """Return the load share of each newly hot slot: one that exceeds any node's fair share by more than the noise.
+
+        A slot is not new if it has been hot within the last minute, or within the history of samples if that is longer.
+        """
         memory_s = max(_MINUTE_S, _HISTORY_LENGTH * self._settings.interval_s)
         self._hot_at_s = {slot: at_s for slot, at_s in self._hot_at_s.items() if at_s > now_s - memory_s}
         noise = -min(self._history.discount_noise(dict.fromkeys(plan.weights, 0.0), _STANDARD_ERRORS).values())

@@ -132,7 +132,11 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
 
 
 def may_have_successor(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether a replica may have replaced this primary: its lease has expired, and one has not answered lately."""
+    """Return whether a replica may have replaced this primary.
+
+    That is possible if this node has voted for its own replacement, or if its lease has expired and some other node of its
+    shard has not answered as its replica within the node timeout.
+    """
     is_voted_out = now_ms < core.myself.lease_blocked_until_ms
     return is_voted_out or (has_expired(core, now_ms) and not _is_followed_by_whole_shard(core, now_ms))
 

@@ -15,7 +15,7 @@ from hashslot.gossip.sync_status import SyncStage
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """Have this replica's link checked if the last event has brought such news of its primary."""
+    """Have this replica's link checked if its primary has just been flagged as failed, restarted, or become reachable."""
     primary, seen = core.myself.primary, core.primary_health
     if primary is None:
         return

@@ -271,7 +271,10 @@ def _extend_open_votes(core: ClusterCore, now_ms: int) -> None:
 
 
 def _update_lease_withholding(core: ClusterCore, now_ms: int) -> None:
-    """Renew no lease while silent candidates may have a majority, and announce any change to that."""
+    """Decide whether this voter refuses to renew any primary's lease, and announce a change of that decision.
+
+    It refuses while the silent candidates for which it has voted could have a majority behind a partition.
+    """
     primaries = [
         primary
         for primary in _list_maybe_replaced(core, now_ms)
@@ -333,7 +336,10 @@ def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
 
 
 def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_ms: int) -> str:
-    """Return the reason for denying `candidate` a vote, or "" to grant it. If that is a lease, stop renewing it."""
+    """Return the reason for denying `candidate` a vote, or "" to grant it.
+
+    If the reason is that its primary's lease is still valid, this node also stops renewing that lease.
+    """
     forced = bool(header.message_flags & MessageFlag.FORCE_VOTE)
     if header.current_epoch < core.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({core.current_epoch})"

@@ -154,7 +154,7 @@ def postponed_request_ms(core: ClusterCore) -> int | None:
 
 
 def _postponement_ms(core: ClusterCore) -> int:
-    """Return the longest time between two GETACKs while there are writes that none has followed."""
+    """Return how long after one GETACK the next may be postponed, if there have been writes since."""
     return _base_window_ms(core) * 6 // 10
 
 
@@ -170,7 +170,10 @@ def _voter_fallback_ms(core: ClusterCore) -> int:
 
 
 def find_probe_terms(core: ClusterCore, now_ms: int) -> ProbeTerms | None:
-    """Return the terms under which the caller may have the replicas confirm writes, or None if it must report them."""
+    """Return the replicas and time limits with which the caller may send GETACKs and confirm writes by itself.
+
+    None means that the caller must report its writes to `on_writes` instead.
+    """
     confirmation = core.confirmation
     if confirmation.required_offset is not None or confirmation.stalled or idle.is_waiting(core):
         return None
@@ -187,7 +190,10 @@ def find_probe_terms(core: ClusterCore, now_ms: int) -> ProbeTerms | None:
 
 
 def delegate(core: ClusterCore) -> tuple[int, int]:
-    """Leave the unconfirmed writes to the caller. Return the time of the oldest, or 0, and that of the last GETACK."""
+    """Hand the confirmation of writes over to the caller, until `end_delegation`.
+
+    Returns the time of the oldest unconfirmed write, or 0 if there is none, and the time of the last GETACK.
+    """
     confirmation = core.confirmation
     since_ms, confirmation.unconfirmed_since_ms, confirmation.is_delegated = confirmation.unconfirmed_since_ms, None, True
     return since_ms or 0, confirmation.getack_sent_ms

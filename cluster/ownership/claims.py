@@ -45,7 +45,10 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
 
 
 def _is_new_epoch(member: Member, epoch: int) -> bool:
-    """Return whether no earlier ping of `member` had the config `epoch`. It may have changed shard since the last one."""
+    """Return whether `epoch` is above the config epoch in the last trusted ping of `member`, or there was no such ping.
+
+    A member with a new epoch may have changed shard since that ping.
+    """
     return member.verified_header is None or member.verified_header.config_epoch < epoch
 
 
@@ -122,7 +125,11 @@ def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
 
 
 def _find_disowned_bits(core: ClusterCore, owner: Member, link: BusLink) -> int:
-    """Return the bitmask of the closed slots that `owner` does not claim, although it has this node's numbers on `link`."""
+    """Return the bitmask of the slots that are assigned to `owner`, but that it no longer claims.
+
+    Slots that this node is importing are left out. The result is 0 unless `link` shows that `owner` has the same handover
+    numbers as this node.
+    """
     bits = core.slotmap.bits(owner.id) & core.slotmap.unclaimed & ~core.slotmap.hinted
     is_current = bits and link.peer_digest == core.handovers.digest and handovers.is_numbered_move(core, owner)
     return bits & ~slots_to_bits(core.slotmap.importing) if is_current else 0

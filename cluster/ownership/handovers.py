@@ -133,7 +133,10 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
-    """Return whether this node knows no primary of `shard`, although it may be in the cluster, or in a voter's records."""
+    """Return whether this node knows no primary of `shard`, but cannot be sure that the shard has left the cluster.
+
+    It cannot be sure while some node may belong to the shard, or a live voter has other handover records.
+    """
     return not core.find_shard_primary(shard) and any(
         each.shard_id in (None, shard)
         or (each.is_voter and not each.is_failed and (each.handovers or NO_HANDOVERS).digest != core.handovers.digest)
@@ -143,7 +146,10 @@ def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
 
 
 def _find_uninformed_replicas(core: ClusterCore, now_ms: int) -> dict[Record, list[Member]]:
-    """Return the pending handovers that some replicas which could replace this primary have not repeated, with those."""
+    """Return, for each pending handover, the replicas that could replace this primary and have not acknowledged it.
+
+    A handover that all such replicas have acknowledged is left out.
+    """
     replicas, missing = write_confirmation.failover_candidates(core, now_ms), dict[Record, list[Member]]()
     if core.sync.stage is SyncStage.ACTIVE:
         replicas = [core.members[node] for node in core.sync.counted if node in core.members]

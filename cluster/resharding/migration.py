@@ -255,7 +255,10 @@ class ImportJob(MigrationJob):
             self._give_up(Stage.FAILED, CANNOT_CLAIM_ERROR, now_ms)
 
     def _on_replicas_synced(self, now_ms: int) -> None:
-        """Ask the source to pause writes if the replicas now have the snapshot, or for the slots if they have all."""
+        """Send the source the next request, now that this node's replicas have caught up.
+
+        After the snapshot, that is the request to pause writes. After the last write, it is the request for the slots.
+        """
         self._replicas_due_ms = 0
         if self.stage is Stage.RECEIVING_SNAPSHOT:
             self._effects.append(SendToPeer(SyncSlotsMessage.REQUEST_PAUSE))
@@ -289,7 +292,10 @@ class ImportJob(MigrationJob):
             self._give_up(Stage.FAILED, f"Slots {reason}", now_ms)
 
     def _settle(self, status: OwnershipStatus, now_ms: int, failure: str = "") -> None:
-        """End the import if `status` shows that the grant has come, or cannot come. Otherwise give up on a `failure`."""
+        """Complete the import if `status` shows that the slots were granted, and abort it if the grant is ruled out.
+
+        While neither is known, the import goes on, unless `failure` gives a reason to give up.
+        """
         if status.taken_bits:
             self._log(Level.NOTICE, "completed successfully. This node is now the owner of the slots")
             if stale_bits := self.bits & ~status.taken_bits:  # They have moved on since.
@@ -312,7 +318,11 @@ class ImportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _give_up(self, stage: Stage, message: str, now_ms: int) -> None:
-        """Have the job end in `stage` for the reason `message`, unless its grant comes after all."""
+        """Abort the import, so that it ends in `stage` with `message` as the reason.
+
+        If a numbered grant has been requested already, the keys stay until the owner rules it out. The grant may still
+        arrive.
+        """
         self._final_stage = stage
         if self.stage is Stage.FAILOVER_REQUESTED and self.grant.number:
             self.message = message or "Cancelled"

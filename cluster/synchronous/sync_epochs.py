@@ -129,7 +129,10 @@ def _passes_fence(record: ShardRecord, held: int) -> bool:
 
 
 def _is_being_replaced(core: ClusterCore, sender: Member, status: SyncStatus) -> bool:
-    """Return whether the primary `sender` has a successor, or this node has voted for one. It must not fence that out."""
+    """Return whether the primary `sender` has a successor, or this node has voted for one.
+
+    Such a primary must not win a new sync epoch, which would fence out its successor.
+    """
     owners = [core.members[node] for node in core.slotmap.owners()]
     has_successor = not sender.slot_count and any(owner.shard_id == status.shard for owner in owners)
     return has_successor or bool(sender.lease_blocked_until_ms)
@@ -185,7 +188,10 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _may_ignore_fence(core: ClusterCore) -> bool:
-    """Return whether this primary may take a sync epoch without holding the last: it is forced, or has no keys."""
+    """Return whether this primary may take a sync epoch without holding the previous one.
+
+    It may if an operator has forced it, or if it neither owns nor receives slots, and so has no writes to lose.
+    """
     return core.sync.is_forced or not sync_queries.may_have_keys(core)
 
 
@@ -449,7 +455,7 @@ def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
 
 
 def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
-    """Return whether `status` passes its sender's standing to this primary, and no other primary came between the two."""
+    """Return whether the sender of `status` names this primary as its heir, and no other primary came between the two."""
     sync = core.sync
     is_offered = status.heir == core.myself.id and status.shard == core.shard_name and bool(status.records)
     return is_offered and core.myself.is_voter and not sync.is_established and _is_direct_successor(core, status.won)
@@ -474,7 +480,10 @@ def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
 
 
 def establish(core: ClusterCore, epoch: int) -> None:
-    """Let this primary answer for its shard alone, until a sync epoch after `epoch` and after its own last one is won."""
+    """Make this primary established, so that its answer alone counts for its shard.
+
+    That lasts until its shard wins a sync epoch that is later than both `epoch` and this node's own last one.
+    """
     sync = core.sync
     assert core.myself.is_primary, "only a primary answers for its shard"
     sync.is_established = sync.must_announce = True
@@ -483,14 +492,17 @@ def establish(core: ClusterCore, epoch: int) -> None:
 
 
 def force(core: ClusterCore) -> None:
-    """Let this primary lead its shard and vote for it whatever it lacks, as an operator has ordered."""
+    """Let this primary lead its shard and answer for it even if it lacks acknowledged writes, as an operator has ordered."""
     if core.sync.is_in_use:
         core.sync.is_forced = True
         establish(core, core.sync.get_record(core.shard_name).accepted)
 
 
 def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
-    """Give up the sync epoch that this node held before it restarted, unless its storage is among the data's `sources`."""
+    """Give up the sync epoch that this node held before it restarted, if the loaded data may lack writes of that epoch.
+
+    The node keeps the epoch only if the storage that nodes.conf names is among the `sources` of the data.
+    """
     sync = core.sync
     if sync.held and set(sync.storage.split()).isdisjoint(sources):
         sync.held = 0

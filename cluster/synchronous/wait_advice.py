@@ -8,7 +8,7 @@ _TAKEOVER = "run CLUSTER FAILOVER TAKEOVER"
 
 
 def explain_wait(state: str, awaited: Sequence[str]) -> tuple[str, str] | None:
-    """Return what a node waits for, as a predicate, and what the operator can do. None if it does not wait.
+    """Return the text that follows a waiting node's name in a message, and the remedy. None if the node does not wait.
 
     `state` is the node's `sync_state` in INFO replication, and `awaited` has the names of the nodes in `sync_waiting_for`.
     """

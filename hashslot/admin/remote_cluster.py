@@ -282,7 +282,9 @@ class RemoteCluster:
         return self._supported[key]
 
     def count_keys(self, slots: Sequence[int]) -> dict[NodeId, dict[int, int]]:
-        """Return node -> slot -> number of keys in all databases, for `slots` on every reachable primary, unless it is 0.
+        """Return the number of keys in each of `slots`, by reachable primary and by slot, in all databases together.
+
+        Slots without keys are left out.
 
         Raises: AdminError if a primary does not answer.
         """

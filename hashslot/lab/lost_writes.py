@@ -107,7 +107,7 @@ class CheckedWriter:
         return True
 
     def abandon_lists(self) -> None:
-        """Stop checking the current lists, and forget all losses. Their TTLs remove them."""
+        """Stop checking the current lists, which later expire, and reset the count of lost writes."""
         self._lists, self._lost_in_deleted_lists = deque(), 0
 
     async def _delete_oldest_list(self) -> None:
@@ -140,7 +140,7 @@ class LostWriteCounter:
         return self._lost_in_abandoned_lists + sum(writer.lost for writer in self._writers)
 
     def abandon_lists(self, lost: int) -> None:
-        """Stop checking the current lists, which may have been evicted. `lost` is the count from before that could be."""
+        """Stop checking the current lists, which may have been evicted. `lost` is the count before evictions began."""
         self._lost_in_abandoned_lists = lost
         for writer in self._writers:
             writer.abandon_lists()

@@ -61,7 +61,9 @@ class InjectedFaults:
         return not is_separated and frozenset((node, other)) not in self._cut_links
 
     def build_cut(self, node: str, members: Iterable[str], *, clients: bool = False) -> tuple[str, ...]:
-        """Return the request that gives `node` exactly its partitions. With `clients`, it loses its clients in any case.
+        """Return the REHEARSE CUT request that partitions `node` from exactly the nodes that it cannot reach now.
+
+        With `clients`, the request also disconnects the node's clients, even if no partition includes them.
 
         `members` are all nodes of the cluster.
         """
@@ -69,7 +71,7 @@ class InjectedFaults:
         return "REHEARSE", "CUT", scope, *(other for other in members if not self.can_reach(node, other))
 
     def build_delays(self, node: str, *, lags: bool = False) -> list[tuple[str, ...]]:
-        """Return the requests that give `node` exactly its lag and latency. With `lags`, it lags in any case."""
+        """Return the requests that set the current lag and latency of `node`. `lags` forces the lag on."""
         slowness = self.slow.get(node, Slowness(0, clients=True))
         return [
             ("REHEARSE", "LAG", "1" if lags or node in self.lagging else "0"),

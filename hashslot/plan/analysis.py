@@ -139,7 +139,10 @@ def _describe_group(group: OperationGroup) -> ClusterProblem:
 
 
 def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: SlotTotals, metric: str) -> ShardLayout:
-    """Return the load of each shard that owns `slots`, also if balanced by `metric`, and the moves from `previous`."""
+    """Return the load of each shard in the layout `slots`, both as it is and after balancing by `metric`.
+
+    The result also has the load that moves when the layout `previous` is resized to this one.
+    """
 
     def sum_slots(owned: Sequence[int]) -> ShardLoad:
         """Return the totals of the `owned` slots."""
@@ -194,7 +197,10 @@ def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[by
 def _find_limit(
     metric: str, costs: list[float], keys: Mapping[bytes, KeyUsage], by_tag: Mapping[bytes, KeyUsage], tags: TagRules
 ) -> ShardLimit:
-    """Return the limit that the slot with the highest of `costs` sets, and which of `keys` or `by_tag` is its cause."""
+    """Return the number of shards beyond which more do not help, because the slot with the highest cost cannot be split.
+
+    The result names the hash tag in `by_tag` or the key in `keys` that causes more than half of that cost, if one does.
+    """
     highest = max(costs)
     slot = costs.index(highest)
     causes = [

@@ -90,7 +90,7 @@ def tag_shared_name(patterns: Sequence[str]) -> Iterator[list[str]]:
 
 
 def add_existing_tag(keys: Sequence[bytes], find_pattern: Callable[[bytes], str]) -> Iterator[list[str]]:
-    """Yield the hash tag of some of `keys` as a prefix for the others, if they have only one."""
+    """Yield rules that prefix the untagged `keys` with the hash tag of the others, if those all have the same tag."""
     tags = {tag for key in keys if (tag := hash_tag(key)) != key}
     if len(tags) == 1 and re.fullmatch(rb"[\w:.-]+", tag := tags.pop()):
         yield from add_prefix(sorted({find_pattern(key) for key in keys if hash_tag(key) == key}), tag.decode())

@@ -47,7 +47,7 @@ class OperationGroup:
     is_sampled: bool = False
 
     def format_patterns(self) -> list[str]:
-        """Return the patterns as a report has them."""
+        """Return the group's key patterns in order, as printable text that is shortened for the report."""
         return [format_key(pattern, MAX_REPORTED_BYTES) for pattern in sorted(self.patterns)]
 
 
@@ -64,7 +64,10 @@ class OperationGroups:
     def add(
         self, kind: str, operation: LoggedOperation | None, keys: Sequence[bytes], source: str, database: int = 0
     ) -> None:
-        """Count `operation`, which concerns `keys`, or with None a stored key. Each `database` has its own groups."""
+        """Count a problem of `kind` with `keys` in the group that has the same command, key patterns and `database`.
+
+        `operation` is the operation that has the problem, or None if the problem is a stored key.
+        """
         command = "" if operation is None else format_command(operation)
         patterns = frozenset(map(self.patterns.find, keys))
         if len(patterns) > _MAX_PATTERNS:

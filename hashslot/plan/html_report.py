@@ -94,7 +94,7 @@ def _format_matches(all_matches: Sequence[TagMatches]) -> str:
 
 
 def _format_problems(report: PlanReport) -> Iterator[str]:
-    """Yield the answer to the first question."""
+    """Yield the HTML of the section "Will it run on a cluster?"."""
     yield f'<h2>Will it run on a cluster?</h2><p class="{report.verdict}">{escape(wording.state_verdict(report))}</p>'
     yield from (f'<p class="box">{escape(text)}</p>' for text in (*wording.describe_accepted(report), *report.doubts))
     yield from (f'<p class="dim">{escape(caveat)}</p>' for caveat in report.caveats)
@@ -123,7 +123,7 @@ def _format_problem_table(report: PlanReport, problems: Sequence[ClusterProblem]
 
 
 def _format_fixes(report: PlanReport) -> Iterator[str]:
-    """Yield the answer to the second question."""
+    """Yield the HTML of the section "What would fix it?", unless there are no problems."""
     if not report.problems:
         return
     yield "<h2>What would fix it?</h2>"
@@ -168,7 +168,7 @@ def _list_shares(shards: Sequence[ShardLoad], metric: str) -> list[float]:
 
 
 def _format_layouts(report: PlanReport) -> Iterator[str]:
-    """Yield the answer to the third question: a chart and a table of all layouts, and the details of each."""
+    """Yield the HTML of the section "How many shards?": a chart and a table of all layouts, and the details of each."""
     layouts, metric = report.layouts, report.metric
     label = f"% of all {wording.METRIC_NAMES[metric]}"
     yield "<h2>How many shards?</h2>"

@@ -103,7 +103,10 @@ class KeyTable:
         return heavy
 
     def _draw_sample(self, max_size: int) -> tuple[int, list[bytes]]:
-        """Return a limit of hashes, no higher than the current one, and the at most `max_size` keys below it."""
+        """Sample at most `max_size` keys: those whose hash is below a limit. Return that limit and the keys.
+
+        The limit never rises, so that the sample has no key whose earlier uses were dropped.
+        """
         limit = _ALL_HASHES * max_size // max(max_size + 1, len(self.usage)) if self.is_exact else self._hash_limit
         sample = [key for key in self.usage if xxh3_64_intdigest(key) < limit]
         while len(sample) > max_size:

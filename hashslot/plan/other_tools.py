@@ -50,7 +50,9 @@ _SAMPLE_BYTES = 32_768
 
 
 def refuse_other_output(start: bytes, notes: list[str]) -> None:
-    """Check the `start` of a text file, and add any doubt to `notes`. The header `key` marks any text as keys.
+    """Check that the text file that begins with `start` is not another tool's output, and add any doubt to `notes`.
+
+    A file whose first line is `key` is always accepted as a list of keys.
 
     Raises: PlanError, which names the tool, if it is one of `_OUTPUTS`.
     """

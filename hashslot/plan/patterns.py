@@ -103,7 +103,7 @@ class KeyPatterns:
             nodes += node.children.values()
 
     def learn_shared_ids(self, operations: Iterable[Iterable[bytes]]) -> None:
-        """Treat a part as an ID if it varies between `operations`, but is shared by the patterns of each.
+        """Treat a part of keys as an ID if the keys of one operation share it, and it differs between `operations`.
 
         An example is stock:tea with reserved:tea, and stock:mug with reserved:mug.
         """

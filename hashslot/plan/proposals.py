@@ -141,7 +141,10 @@ class TagSearch:
         return families[:_MAX_FAMILIES] + ([_join_families(rest)] if (rest := families[_MAX_FAMILIES:]) else [])
 
     def _list_candidates(self, family: _KeyFamily, rules: list[str]) -> Iterator[list[str]]:
-        """Yield `rules`, and then `rules` with each candidate for `family` in place of the given tags of its keys."""
+        """Yield the sets of tag rules to try for `family`: first `rules`, and then `rules` with each candidate added.
+
+        A candidate replaces the user's own rules for the family's keys.
+        """
         yield rules
         key_sets, patterns = self._list_key_sets(family.groups, MIN_SAMPLES), sorted(family.patterns)
         keys = list(chain.from_iterable(key_sets))

@@ -16,12 +16,12 @@ class NoClusterScripts:
     """The scripts and functions with that flag whose code has been seen so far."""
 
     def __init__(self) -> None:
-        """Start with none."""
+        """Start without any known `no-cluster` script or function."""
         self._shas: set[bytes] = set()
         self._functions: set[bytes] = set()
 
     def add_script(self, source: bytes) -> bool:
-        """Remember the script `source` if it has the flag, and return whether it does."""
+        """Return whether the script `source` has the flag `no-cluster`, and if so remember it for EVALSHA."""
         try:
             flags = parse_shebang(source)[0]
         except CommandError:  # No server has run it.
@@ -38,7 +38,7 @@ class NoClusterScripts:
                 update((match[1] or match[2]).lower())
 
     def is_run_by(self, command: str, script: bytes) -> bool:
-        """Return whether `command`, such as "evalsha", runs one of them if its first argument is `script`."""
+        """Return whether `command`, such as "evalsha", with the first argument `script` runs `no-cluster` code."""
         if command in ("eval", "eval_ro"):
             return self.add_script(script)
         return script.lower() in (self._functions if command.startswith("fcall") else self._shas)

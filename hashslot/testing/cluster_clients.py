@@ -135,7 +135,7 @@ def _make_slot_keys(first: int, last: int) -> dict[int, None]:
 
 
 def _allow_refresh(client: Any) -> None:
-    """Let the new `client` look for a new primary at once, as an older one would. redis-py 8.2 would wait for a second."""
+    """Let the new `client` reload its slot map at once. redis-py 8.2 would refuse that during the first second."""
     if hasattr(client.nodes_manager, "_last_refresh_at"):
         client.nodes_manager._last_refresh_at = None
 

@@ -93,7 +93,7 @@ class ClusteredServers(ManagedServers):
         polls, nodes = itertools.count(1), self._reachable_nodes
 
         def do_views_agree() -> bool:
-            """Return whether they do. If they have not for a while, make the nodes gossip, which would take a second."""
+            """Return whether all nodes report the same layout. After repeated failures, make them gossip at once."""
             first = expected or self._fetch_layout(nodes[0])
             for node in nodes if expected else nodes[1:]:
                 if self._fetch_layout(node) != first:

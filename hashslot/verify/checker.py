@@ -163,7 +163,7 @@ def _pick_higher_rank(first: _RankedOperation, second: _RankedOperation) -> _Ran
 
 
 def _find_rank_inversions(ranked: Sequence[_RankedOperation]) -> Iterator[Violation]:
-    """Yield a violation for each operation that of `ranked` that began after the end of one with a higher rank."""
+    """Yield a violation for each operation of `ranked` that began after the end of one with a higher rank."""
     by_end = sorted(ranked, key=lambda pair: pair[1].latest_effect_s)
     ends = [operation.latest_effect_s for _, operation in by_end]
     highest_so_far = list(accumulate(by_end, _pick_higher_rank))

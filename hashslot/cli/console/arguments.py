@@ -39,7 +39,7 @@ class ConsoleOptions:
     cluster_yes = cluster_search_multiple_owners = False
 
     def __init__(self, is_redis_cli: bool) -> None:
-        """Start with the defaults of `redis-cli`, or else with those of `hashslot cli`."""
+        """Start with the defaults of `redis-cli` if `is_redis_cli`, and otherwise with those of `hashslot cli`."""
         self.is_redis_cli = is_redis_cli
         self.command: list[str] = []
 
@@ -172,9 +172,10 @@ SUPPORTED_CLUSTER_COMMANDS = ("create", "check", "info")
 
 
 def parse_arguments(arguments: Sequence[str], is_redis_cli: bool) -> ConsoleOptions:
-    """Parse the command line of `redis-cli`, or else of `hashslot cli`, which may also have an address before the command.
+    """Parse the command line of `redis-cli` if `is_redis_cli`, and otherwise that of `hashslot cli`.
 
-    Everything from the command's name on belongs to the command, except with --cluster.
+    Only `hashslot cli` accepts an address before the command. Everything from the command's name on belongs to the command,
+    except with --cluster.
 
     Raises: ConsoleError if an option is unknown, unsupported, invalid or has no effect.
     """

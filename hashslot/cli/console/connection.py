@@ -81,7 +81,7 @@ class ConsoleConnection:
     """A connection whose methods raise `ServerUnavailable` if it fails. Received replies wait in `parser.replies`."""
 
     def __init__(self, endpoint: Endpoint, options: ConsoleOptions, default_timeout_s: float = 0) -> None:
-        """Connect to `endpoint` with the TLS settings and timeouts of `options`, or else with `default_timeout_s`."""
+        """Connect to `endpoint` with the TLS settings and timeouts of `options`. `default_timeout_s` is the fallback."""
         self.endpoint, self.parser = endpoint, TypedReplyParser()
         self._timeout_s = options.timeout_s or default_timeout_s
         self._may_need_tls = bool(endpoint[1]) and not (options.tls or options.is_redis_cli)

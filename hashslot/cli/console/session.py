@@ -85,13 +85,16 @@ class ConsoleSession:
         return connection
 
     def switch_to(self, endpoint: Endpoint) -> None:
-        """Make `endpoint` the current node and connect to it. Raises: ConsoleError if that fails, and then stays."""
+        """Make `endpoint` the current node and connect to it.
+
+        Raises: ConsoleError if that fails. The current node then stays the same.
+        """
         connection = self.open_connection(endpoint)
         self.close()
         self.endpoint, self._connection = endpoint, connection
 
     def _redirect_to(self, endpoint: Endpoint) -> None:
-        """Do as `switch_to`, but keep the connection for later: most lines of a file are redirected."""
+        """Make `endpoint` the current node, and keep the previous connection open, because redirects often lead back."""
         connection = self._idle.pop(endpoint, None)
         if connection is not None:
             try:

@@ -87,7 +87,10 @@ class MonitoredNode:
         self.last_input_s = 0.0
 
     def add_lines(self, lines: Sequence[TypedReply]) -> list[TypedReply]:
-        """Take in `lines`, and return those that precede the latest request of a client."""
+        """Add the MONITOR `lines`, and return the lines that are ready to print.
+
+        The latest request of a client is held back, because the commands of its script may still follow.
+        """
         complete = 0
         for line in lines:
             client = line.text.partition(b'] "')[0].rpartition(b" ")[2]

@@ -45,7 +45,10 @@ METRICS = {"cpu": CPU_USEC, "requests": BYTES_IN, "memory": MEMORY_BYTES, "keys"
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
-    """Compare numbers of shards if they are `given` or there is no cluster yet, and otherwise drop `shards`."""
+    """Adjust `values` to compare numbers of shards if the user has `given` them, or if the sources are no clusters.
+
+    Otherwise the parameter `shards` is removed.
+    """
     if "shards" not in given:
         del values["shards"]
         if "plan" not in given and all(STANDALONE in _get_slot_loads(of).slots for of in values["of"]):

@@ -45,7 +45,10 @@ class EarlyTimeout:
             yield
 
     def arm(self) -> bool:
-        """Turn the next connection error into a timeout, if the thread only waits for that. Return whether it does."""
+        """Make the client's next connection error look like a timeout, and return whether that is possible.
+
+        It is possible if the thread is reading a reply, and waits for nothing but that read's timeout.
+        """
         reads = list(self._reads)
         self._is_armed = bool(reads) and all(reads)
         return self._is_armed

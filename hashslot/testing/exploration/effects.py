@@ -35,7 +35,7 @@ class Baseline:
     """The effects of a block without faults."""
 
     def __init__(self, recording: Recording) -> None:
-        """Take them from `recording`."""
+        """Collect the requests of `recording`, a run without faults, and the keys to which they have given a TTL."""
         self._requests, self._options = recording.requests, recording.options
         self._ttl_setters: dict[tuple[int, bytes], Request | None] = {}
         """By database and key, the request that has given a written key its TTL, or None if it has none at last."""
@@ -46,7 +46,7 @@ class Baseline:
         self._patterns = KeyGeneralizer(key for _, key in self._ttl_setters)
 
     def compare(self, run: RunResult) -> Iterator[SideEffect]:
-        """Yield the damage that the only fault of `run` has done."""
+        """Yield the double writes and missing TTLs in `run`, provided that it has exactly one fault, which has fired."""
         if len(run.plan.injections) == 1 and run.has_fired:
             yield from self._find_double_write(run, run.plan.injections[0].breakpoint)
             yield from self._find_missing_ttls(run)
@@ -80,7 +80,10 @@ class Baseline:
                 yield SideEffect("missing TTL", run, request, setter, state.key)
 
     def _find_ttl_setter(self, state: KeyState) -> Request | None:
-        """Return the request that sets the TTL of the key of `state`. For a random key, all like it must have a TTL."""
+        """Return the request that gave the key of `state` its TTL in the run without faults, or None.
+
+        That run may lack the key, because its name is random. All keys with a similar name must then have got a TTL.
+        """
         if (state.database, state.key) in self._ttl_setters:
             return self._ttl_setters[state.database, state.key]
         pattern = self._patterns.choose(state.key)
@@ -122,5 +125,5 @@ def _list_key_states(recording: Recording) -> Iterator[tuple[Request, KeyState]]
 
 
 def _count_writes(requests: list[Request], at: Breakpoint) -> int:
-    """Count the `requests` that have an effect, and the command and key of `at`."""
+    """Count the `requests` that have an effect and that match the command and key of the breakpoint `at`."""
     return sum(request.has_effect and at.matches(request.arrived) for request in requests)

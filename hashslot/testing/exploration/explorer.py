@@ -83,7 +83,7 @@ class Explorer:
         """The plan of the next run, or None at the end."""
 
     def add_result(self, result: RunResult) -> None:
-        """Take the result of `plan`, and choose the next."""
+        """Record `result`, the outcome of the run `self.plan`, and set `self.plan` to the next run, or None at the end."""
         try:
             self.plan = self._runs.send(result)
         except StopIteration:
@@ -144,7 +144,10 @@ def _judge(findings: Findings, result: RunResult, place: Hashable, *, is_poll: b
 
 
 def _add_warnings(findings: Findings, baseline: Baseline, result: RunResult) -> None:
-    """Add the damage in `result`, unless the assertion of an explicit block has failed, which says more."""
+    """Add the double writes and missing TTLs in `result` to the warnings of `findings`.
+
+    They are left out if the test has failed after an `explore()` block, because that failure says more.
+    """
     options = result.recording.options
     if result.error is None or result.has_raised_injected_error or options.counts_errors:
         for effect in baseline.compare(result):

@@ -127,7 +127,7 @@ class TracedBlock:
         self._reader.read()
 
     def _list_impossible_faults(self) -> dict[Fault, str]:
-        """Return `Recording.impossible`."""
+        """Return the faults that these servers cannot have, each with the reason."""
         nodes, impossible = self._target.list_nodes(), {}
         if self._target.primary_count == 1:
             impossible[Fault.SLOT_MOVE] = "there is only one primary" if self._target.is_clustered else NO_SLOTS

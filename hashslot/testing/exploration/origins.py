@@ -16,7 +16,7 @@ class CallOrigin(NamedTuple):
 
 
 def find_origin() -> CallOrigin:
-    """Return the origin of the current call."""
+    """Return the calling thread, and the current line of the innermost test function on its stack."""
     frame: FrameType | None = sys._getframe()
     while frame is not None and not frame.f_code.co_name.startswith("test"):
         frame = frame.f_back

@@ -50,7 +50,10 @@ class RequestSequence:
         return {request.arrived.key for request in self._requests if request.arrived.key is not None}
 
     def count_commands(self, *, polls: bool = False) -> Counter[str]:
-        """Count the requests that every run must have or, with `polls`, the others."""
+        """Count the explored requests by command. Polls are left out or, with `polls`, are the only ones counted.
+
+        A poll is a read that found nothing, or a repeated request that wrote nothing. Their number can differ between runs.
+        """
         return Counter(request.arrived.command for request in self.explored if (request in self.polls) == polls)
 
     def count_writes(self) -> Counter[str]:
@@ -96,7 +99,7 @@ class KeyGeneralizer:
     """Separates the fixed parts of keys from the random ones, by comparison with the keys of another run."""
 
     def __init__(self, other_keys: Iterable[bytes]) -> None:
-        """Take the keys of the other run."""
+        """Index `other_keys`, the keys of another run of the same test, by their prefixes and suffixes."""
         self._keys = set(other_keys)
         self._prefixes = {prefix for key in self._keys for prefix in _list_prefixes(key)}
         self._reversed_suffixes = {prefix for key in self._keys for prefix in _list_prefixes(key[::-1])}

@@ -109,7 +109,10 @@ class SuiteSummary:
 
 
 def _identify_cause(kind: str, culprit: LoggedOperation, site: str) -> tuple[str, str]:
-    """Return what the problems of `kind` have in common if one change fixes them. `culprit` was sent at `site`."""
+    """Return a key that is equal for problems of `kind` that one change would fix.
+
+    `culprit` is the command with the problem, and `site` is the source line that sent it.
+    """
     if kind == DATABASE and (database := find_database(culprit)):
         return "", str(database)
     return "" if kind == BROADCAST else site.rpartition(LIBRARY_SEPARATOR)[2], format_command(culprit)
