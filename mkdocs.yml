@@ -14,7 +14,7 @@ hooks: [deploy/manual/mkdocs_hooks.py]
 
 plugins:
   - search:
-      separator: '[\s\-,:()\[\]"`/]+|\.(?!\d)'
+      separator: '[\s\-,:()\[\]"`/]+'  # Not the dot, which belongs to names such as JSON.SET.
 
 markdown_extensions:
   - pymdownx.highlight

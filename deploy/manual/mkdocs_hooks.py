@@ -23,6 +23,7 @@ _OUTSIDE_PAGES = {
     "deploy/README.md": "internals/packaging.md",
 }
 """The path on the site for each page outside docs/."""
+_INTERNALS_BOOST = 0.2
 _CODE_OR_LINK = re.compile(r"^```.*?^```$|\[(?P<text>[^\[\]]*)\]\((?P<path>[^)#:\s]+)(?P<anchor>#[^)]*)?\)", re.M | re.S)
 
 
@@ -51,5 +52,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, **_context: object) -> str:
-    """Adapt the links of `page`."""
+    """Adapt the links of `page`, and rank it lower in searches if it is for contributors."""
+    if page.file.src_uri.startswith("internals/"):
+        page.meta["search"] = {"boost": _INTERNALS_BOOST}
     return convert_links(markdown, page.file.src_uri)
