@@ -233,6 +233,7 @@ class Node:
             remove_client=self.remove_client,
             execute=lambda client, args: self.executor.execute(client, args),
             is_saving_keys=lambda: self.migrations.cleaner.is_saving,
+            needs_full_sync=lambda: self.migrations.needs_full_sync(),
             on_following=lambda: disconnect_blocked_clients(core, self.blocking, self.reply_gate),
             on_keys_replaced=lambda: self.tracking.invalidate_all(),
             on_partial_resync=lambda: self.migrations.on_partial_resync(),

@@ -137,6 +137,8 @@ class SlotMigrations:
         self._senders: dict[ExportJob, ExportSender] = {}
         self._imports_by_client: dict[int, ImportJob] = {}
         self._client_seen_ms: dict[int, int] = {}
+        self._unreplayed_imports: set[str] = set()
+        """The names of the imports that nodes.conf listed at startup, and whose start the AOF has not replayed."""
         self._has_postponed_clients = False
         self._handover_waits = HandoverWaits()
         self._pending_bits = 0
@@ -181,6 +183,14 @@ class SlotMigrations:
         """Return the import whose source is connected as `client`, or None."""
         return self._imports_by_client.get(client.id)
 
+    def needs_full_sync(self) -> bool:
+        """Return whether this node may have an import that is not part of its data's replication history.
+
+        After a power loss, nodes.conf can be ahead of the AOF. A successor that never received the import accepts a partial
+        resync, and never ends the import. If this node were elected later, it would delete the slots' keys as that import's.
+        """
+        return any(job.name in self._unreplayed_imports for job in self.active_jobs(ImportJob))
+
     def accepts_chunks(self) -> bool:
         """Return whether an import may use RESTORE-CHUNK: every connected replica has announced that command."""
         return all(replica.capabilities.value_chunks for replica in self._replication.primary_side.replicas.values())
@@ -222,6 +232,7 @@ class SlotMigrations:
         for grant in cluster.slotmap.imports.values():
             job = ImportJob.from_saved(grant, cluster.shard_primary(cluster.myself).id, self.clock_ms())
             self._add_job(job)
+            self._unreplayed_imports.add(job.name)
             self._core.databases[0].hidden.update(job.slots)
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
@@ -234,6 +245,7 @@ class SlotMigrations:
         core, cluster = self._core, self._core.cluster
         assert cluster is not None
         tracking = client.is_primary
+        self._unreplayed_imports.discard(name)
         if tracking and any(job.name == name and job.stage not in FINAL_STAGES for job in self.jobs):
             return  # Repeated for another replica (`propagate_active_imports`).
         target = cluster.shard_primary(cluster.myself).id

@@ -17,6 +17,7 @@ class ReplicationHooks(Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_saving_keys: Returns whether keys are being saved that a sync could delete, so that none may begin.
+        needs_full_sync: Returns whether the node has state that a partial resync would not bring in line with its primary.
         on_following: Called when the node starts to follow a new primary.
         on_keys_replaced: Called when a full sync has replaced or discarded all keys.
         on_partial_resync: Called on the primary after it has sent the backlog, and on the replica before it applies that.
@@ -29,6 +30,7 @@ class ReplicationHooks(Struct, frozen=True, kw_only=True):
     remove_client: Callable[[Client], None]
     execute: Callable[[Client, Args], Reply]
     is_saving_keys: Callable[[], bool]
+    needs_full_sync: Callable[[], bool]
     on_following: Callable[[], None]
     on_keys_replaced: Callable[[], None]
     on_partial_resync: Callable[[], None]

@@ -52,6 +52,7 @@ The first slice is smaller: its keys are parsed in Python, because the kind of s
 _LONG_COMMAND_BYTES, _SLICE_NS = 1024, 2_000_000
 """A slice also ends once commands of this size have taken this long. Shorter ones are not worth timing."""
 _BUSY = int(SlowPathFlags.BUSY)
+_UNKNOWN_REPLICATION_ID = "f" * 40
 _FLUSHING_MODES = ("flush-before-load", "flushdb")
 """Valkey's and Redis's names for the same value of `repl-diskless-load`."""
 _EXTRA_ACKS = 10
@@ -187,13 +188,15 @@ class ReplicaSide:
         config = self._core.config
         replication, cluster = self._replication, self._core.cluster
         primary = cluster.myself.primary if cluster is not None else None
+        # The offset is sent in either case, so that a primary with less data refuses the sync.
+        replid = _UNKNOWN_REPLICATION_ID if replication.hooks.needs_full_sync() else replication.id
         return HandshakeInfo(
             port=config.replica_announce_port or (config.tls_replication and config.tls_port) or config.port,
             ip=config.replica_announce_ip,
             user=config.masteruser,
             password=config.masterauth,
             version=REPLICA_VERSION,
-            replid=replication.id if self._has_history else "?",
+            replid=replid if self._has_history else "?",
             offset=replication.offset + 1 if self._has_history else -1,
             failover=replication.failover.in_progress,
             relaxed=config.rdb_version_check == "relaxed",

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from hashslot.cluster.resharding.migration import ImportJob
+from hashslot.cluster.slotmap import name_migration
 from hashslot.cluster.slots import key_slot
 from hashslot.node.state.client import SlowPathFlags
 from tests.support.fakes.machines import ME, B, C, D
@@ -57,6 +59,28 @@ def test_import_that_was_never_ended_spares_keys_that_arrive_one_by_one():
     replica = shards.nodes[D].node
     replica.migrations.start_import(replica.replication.replica_side.client, "f" * 40, C, [(SLOT, SLOT)])
     check_key_survives_migration_and_failover(shards)
+
+
+def test_import_that_only_nodes_conf_remembers_ends_when_the_target_returns_as_a_replica():
+    """A power loss has taken the start of the import from the AOF, and the target's successor never received it."""
+    shards = start_shards()
+    shards.advance(500)
+    target = shards.nodes[ME].node
+    grant = ImportJob(name_migration("f" * 40, 1), C, ME, [(SLOT, SLOT)], 0, timeout_ms=0).grant
+    target.io.apply_effects(target.cluster.operations.record_import(grant, target.io.monotonic_ms()))
+    shards.nodes[ME].loop.close()
+    shards.until(lambda: shards.nodes[D].node.cluster.myself.is_primary, 10_000)
+    shards.nodes[ME] = shards.node(PORTS[ME], **shards.nodes[ME].settings)
+    shards.advance(6000)
+
+    shards.query(D, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", C)
+    shards.query(C, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", D)
+    shards.query(C, "MIGRATE", "127.0.0.1", PORTS[D], "a", 0, 1000)
+    shards.query(D, "CLUSTER", "SETSLOT", SLOT, "NODE", D)
+    shards.advance(500)
+    shards.query(ME, "CLUSTER", "FAILOVER")
+    shards.advance(3000)
+    assert [shards.query(ME, "GET", key) for key in "ab"] == [b"1", b"1"]
 
 
 def test_restarted_target_reports_the_failure_only_once_its_offset_may_grow():
