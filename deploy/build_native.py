@@ -541,12 +541,13 @@ def _run_sanitized(command: Sequence[str]) -> int:
     """
     queries = [[*find_compiler(), f"-print-file-name={name}"] for name in ("libasan.so", "libstdc++.so")]
     libraries = [subprocess.run(query, capture_output=True, text=True, check=True).stdout.strip() for query in queries]
+    suppressions = ROOT / "deploy" / "sanitizer_suppressions.txt"
     settings = {
         "HASHSLOT_NATIVE": "1",
         "LD_PRELOAD": " ".join(libraries),
         "PYTHONMALLOC": "malloc",
         # Python does not free everything at exit, so tests/node/native/player.py checks for leaks while it runs.
-        "ASAN_OPTIONS": "detect_leaks=1:leak_check_at_exit=0:abort_on_error=1",
+        "ASAN_OPTIONS": f"detect_leaks=1:leak_check_at_exit=0:abort_on_error=1:suppressions='{suppressions}'",
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }
     return subprocess.run(command, cwd=ROOT, env={**os.environ, **settings}, check=False).returncode
