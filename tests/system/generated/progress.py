@@ -15,7 +15,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.cluster.synchronous import sync_waits
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.sync_status import SyncStage
-from hashslot.verify.history import Action
+from hashslot.verify.history import Action, Outcome
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.platform import SimulatedPlatform
@@ -51,20 +51,29 @@ class ProgressChecker:
         world.note("the faults stay until the cluster serves")
         began_s, limit_s = world.now_s, PROGRESS_TIMEOUTS * max(world.node_timeout_s, 1)
         world.actors.sleep(DETECTION_TIMEOUTS * world.node_timeout_s)
-        unserved, excuse = list(KEYS), ""
+        unserved, excuse, detected_s = list(KEYS), "", world.now_s
         writers = [world.actors.spawn(self._write_until_served, key, unserved) for key in KEYS]
         while not world.actors.poll(lambda: not unserved, 0.5, 0.05):
             excuse = self._find_excuse(unserved)
             if excuse and not self._faults.ending_count:
                 break
             if not excuse and world.now_s > max(began_s, self._faults.last_change_s) + limit_s:
-                raise Finding("no progress", "\n".join([f"{unserved} are not served", *map(self._describe, world.hosts)]))
+                # A writer picks its first node at random, and may have spent all that time on a paused one.
+                unserved[:] = [key for key in unserved if not self._has_been_written(key, detected_s)]
+                if unserved:
+                    details = [f"{unserved} are not served", *map(self._describe, world.hosts)]
+                    raise Finding("no progress", "\n".join(details))
         outcome = f"waits for {excuse}" if unserved else "serves"
         world.note(f"the cluster {outcome}")
         world.counts[f"during a fault, the cluster {outcome}"] += 1
         self._faults.is_frozen = False
         unserved.clear()
         return writers
+
+    def _has_been_written(self, key: str, since_s: float) -> bool:
+        """Return whether any client's write to `key` that began after `since_s` has been acknowledged."""
+        writes = (each for each in self._history.operations if each.key == key and each.is_write)
+        return any(each.outcome is Outcome.OK and each.start_s >= since_s for each in writes)
 
     def _write_until_served(self, key: str, unserved: list[str]) -> None:
         """Append to `key` for as long as it is in `unserved`, and remove it from there when that succeeds."""
