@@ -23,6 +23,8 @@ from tests.support.simulated.network import Network, NetworkLoop, Socket
 from tests.support.simulated.server import SimulatedServer, install_simulation
 
 _PORT = 7000
+_NO_SLOW_REQUESTS = ("--slowlog-log-slower-than", "1000000000")
+"""The native engine times requests with the CPU's counter, so a busy machine would add slow ones and change the run."""
 _CLIENTS_IP = "127.0.0.1"
 
 
@@ -87,7 +89,7 @@ class SimulatedPlatform(logging.Handler):
 
         async def serve() -> None:
             try:
-                server = SimulatedServer(process.read_config(options), loop, disk.submit, random)
+                server = SimulatedServer(process.read_config([*_NO_SLOW_REQUESTS, *options]), loop, disk.submit, random)
             except process.StartError as error:
                 self.actors.report(Finding("lost node", f"{host.name} does not start: {error}"))
                 return
