@@ -25,7 +25,7 @@ class Difference(Enum):
     LETTER_CASE = "Letter case"
     PHRASE = "Phrases are split"
     TAG_WORDS = "tags of several words"
-    LENIENCE = "Some queries that it refuses"
+    LENIENCE = "Some queries that Redis Stack refuses"
     PARAMETER = "some parameters"
     KNN_FILTER = "filtered KNN"
     LAST_DOCUMENT = "`-@f:x y`"
