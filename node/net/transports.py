@@ -249,6 +249,7 @@ class TransportFactory:
                         await self._open(connection, host, port, encrypted)
             except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
                 connection.abort(error)
+                connection.connection_lost(error)  # If it has just opened, uvloop closes it without this call.
 
         if not self._is_closed:
             self._outbound[connection] = [(host, port)]
