@@ -67,7 +67,7 @@ _HELP = {
     "UNDOMOVE key": "Gives all keys of a half-migrated slot back to its owner.",
     "ADDSHARD [REPLICAS count] [SLOTS count]": "Adds a shard, by default with an equal share of slots. Returns its primary.",
     "REMOVESHARD node": "Moves the slots of the node's shard to the other shards, and removes its nodes.",
-    "LOSEWRITES node": "Crashes a primary, and loses its writes since the last RESET, CHECKPOINT or failure.",
+    "LOSEWRITES node": "Crashes a primary, and loses its writes since the last RESET, CHECKPOINT or node failure.",
     "CHECKPOINT": "Marks all writes so far as safe from LOSEWRITES.",
     ANSWER_SYNTAX: ANSWER_SUMMARY,
     "FIRED name": "Returns how many requests the fault with this ID has affected.",

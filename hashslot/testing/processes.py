@@ -216,7 +216,7 @@ class NodeProcesses(ClientEndpoint):
             which: A node's handle, number, port, `(host, port)`, "host:port" or ID. Any other string is a key, and
                 stands for the primary that serves it. None stands for the primary if there is only one.
 
-        Raises: ValueError if there is no such node; TypeError if `which` is of another type.
+        Raises: ValueError if there is no such node, or `which` names an availability zone; TypeError for other types.
         """
         self._require_launcher()
         if isinstance(which, NodeHandle):
@@ -228,6 +228,9 @@ class NodeProcesses(ClientEndpoint):
             for node in self.nodes:
                 if text in (node.id, str(node.port), f"{node.host}:{node.port}", f"localhost:{node.port}"):
                     return node
+            if members := self._list_zone_members(which):
+                numbers = [node.number for node in members]
+                raise ValueError(f"{text} is an availability zone, but one node is needed here. Pass one of {numbers}.")
             return self._find_primary(which)
         if not isinstance(which, int | tuple):
             raise TypeError(f"Expected a node, its index, port or address, or a key, but got {which!r}.")
@@ -240,9 +243,13 @@ class NodeProcesses(ClientEndpoint):
         """Return the nodes that `names` stand for, each once. The name of an availability zone stands for all its nodes."""
         selected: list[NodeHandle] = []
         for name in names or [None]:
-            text = name.decode("latin-1") if isinstance(name, bytes) else name
-            selected += [node for node in self.nodes if node.zone and node.zone == text] or [self.node(name)]
+            selected += self._list_zone_members(name) or [self.node(name)]
         return list(dict.fromkeys(selected))
+
+    def _list_zone_members(self, name: NodeName | None) -> list[NodeHandle]:
+        """Return the nodes in the availability zone `name`. There are none if `name` is not the name of a zone."""
+        text = name.decode("latin-1") if isinstance(name, bytes) else name
+        return [node for node in self.nodes if node.zone and node.zone == text]
 
     def _find_primary(self, key: Key | None) -> NodeHandle:
         """Return the primary that serves `key`. A standalone server serves every key."""

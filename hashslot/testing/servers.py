@@ -208,8 +208,9 @@ class ManagedServers(ExplorableServers):
     def lose_writes(self, which: NodeName | None = None) -> None:
         """Crash a primary so that its latest acknowledged writes are lost, as asynchronous replication allows.
 
-        Every write to this primary since the last `reset`, `checkpoint` or failure is lost. A replica is promoted
-        without them. A primary that has no replica is restarted without them.
+        Every write to this primary since the last `reset` or `checkpoint` is lost. Methods that take a node down, change
+        roles or move slots also take a checkpoint. A replica is promoted without those writes. A primary that has no replica
+        is restarted without them.
 
         Args:
             which: The primary, or a key that it serves.
