@@ -43,6 +43,8 @@ class NodeConnection(asyncio.Protocol):
     is_open = _has_ended = False
     _factory: TransportFactory | None = None
     _attempt: asyncio.Task[None] | None = None
+    """The task that connects, until `on_open`. Nothing else may cancel it: if it is cancelled after `on_open`, uvloop closes
+    the transport without calling `connection_lost`, and without making `is_closing` true."""
 
     def on_open(self) -> None:
         """Start using the connection."""
@@ -57,6 +59,11 @@ class NodeConnection(asyncio.Protocol):
     def on_connecting(self, factory: TransportFactory, attempt: asyncio.Task[None]) -> None:
         """Record that `factory` is opening this connection in the task `attempt`."""
         self._factory, self._attempt = factory, attempt
+
+    def on_connect_timeout(self) -> None:
+        """Fail the attempt to connect, unless it has just succeeded."""
+        if not self.is_open:
+            self.abort(TimeoutError())
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Report the open connection, unless it is no longer wanted or crosses a partition."""
@@ -243,13 +250,14 @@ class TransportFactory:
 
         async def attempt() -> None:
             """Connect, or report why that failed."""
+            timer = self.loop.call_later(timeout_s, connection.on_connect_timeout)
             try:
-                async with asyncio.timeout(timeout_s):
-                    if not self._abort_if_partitioned(connection):
-                        await self._open(connection, host, port, encrypted)
+                if not self._abort_if_partitioned(connection):
+                    await self._open(connection, host, port, encrypted)
             except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
                 connection.abort(error)
-                connection.connection_lost(error)  # If it has just opened, uvloop closes it without this call.
+            finally:
+                timer.cancel()
 
         if not self._is_closed:
             self._outbound[connection] = [(host, port)]
