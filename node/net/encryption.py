@@ -317,7 +317,11 @@ async def connect_tls(
     """
     handshake_done: asyncio.Future[None] = loop.create_future()
     transport = create_transport(handshake_done)
-    await loop.create_connection(lambda: transport, *address, local_addr=local)
+    try:
+        await loop.create_connection(lambda: transport, *address, local_addr=local)
+    except BaseException:
+        handshake_done.cancel()  # Otherwise asyncio logs its exception as never retrieved.
+        raise
     try:
         await handshake_done
     except asyncio.CancelledError:
