@@ -229,8 +229,8 @@ class NodeProcesses(ClientEndpoint):
                 if text in (node.id, str(node.port), f"{node.host}:{node.port}", f"localhost:{node.port}"):
                     return node
             if members := self._list_zone_members(which):
-                numbers = [node.number for node in members]
-                raise ValueError(f"{text} is an availability zone, but one node is needed here. Pass one of {numbers}.")
+                ports = [node.port for node in members]
+                raise ValueError(f"{text} is an availability zone, but one node is needed. Pass one of the ports {ports}.")
             return self._find_primary(which)
         if not isinstance(which, int | tuple):
             raise TypeError(f"Expected a node, its index, port or address, or a key, but got {which!r}.")

@@ -126,7 +126,7 @@ def test_cluster_survives_the_loss_of_each_zone():
         assert all(cluster.replicas_of(key)[0].zone != primary.zone for key, primary in keys.items())
         assert ask(cluster.nodes[1], "INFO", "server")["availability_zone"] == cluster.nodes[1].zone == "zone-2"
         for method in (cluster.lag, cluster.failover, cluster.lose_writes):
-            with pytest.raises(ValueError, match=r"zone-2 is an availability zone.* Pass one of \[1, \d\]"):
+            with pytest.raises(ValueError, match=f"zone-2 is an availability zone.* ports .{cluster.ports[1]},"):
                 method("zone-2")
         for count, (fault, zone) in enumerate([("kill", "zone-1"), ("partition", "zone-2"), ("pause", "zone-3")], 1):
             getattr(cluster, fault)(zone)
