@@ -265,7 +265,7 @@ class ControlPort:
         self._config = config = launcher.settings
         manifest, first = launcher.manifest, launcher.children[0].address
         servers = Cluster(nodes=len(launcher.children), replicas=manifest.replicas) if launcher.is_clustered else Server()
-        servers.attach(_OwnLauncher(launcher))
+        servers.attach(_OwnLauncher(launcher), may_have_clients=True)
         self._commands = RehearseCommands(servers, launcher.is_persistent)
         self._tls = self._create_tls_context() if config.tls_cluster else None
         self._listener = _listen(manifest.bind, [port] if port is not None else [max(0, manifest.port - 1), 0])

@@ -79,8 +79,11 @@ class NodeProcesses(ClientEndpoint):
                 raise
         return self
 
-    def attach(self, launcher: LauncherChannel) -> None:
-        """Take control of the nodes of `launcher`. `start` calls this, and so does the control port of `hashslot up`."""
+    def attach(self, launcher: LauncherChannel, *, may_have_clients: bool = False) -> None:
+        """Take control of the nodes of `launcher`. `start` calls this, and so does the control port of `hashslot up`.
+
+        With `may_have_clients`, the nodes are not reset, so what their clients have done lasts until the first `reset`.
+        """
         self._launcher = launcher
         try:
             self._last_reply = details = launcher.start()
@@ -89,13 +92,13 @@ class NodeProcesses(ClientEndpoint):
             self._connections.credentials = [CONTROL_USER, details.secret]
             self._use_tls(details.tls, details.tls_key_password)
             self.starts += 1
-            self._on_attached()
+            self._on_attached(may_have_clients)
         except BaseException:
             self.close()
             raise
 
     @abstractmethod
-    def _on_attached(self) -> None:
+    def _on_attached(self, may_have_clients: bool) -> None:
         """Finish the start, once the nodes accept connections."""
 
     def _use_tls(self, files: Mapping[str, str], key_password: str) -> None:

@@ -67,7 +67,7 @@ class ResettableServers(ClockedServers):
         super().__init__(plan, settings, follow_time)
         self._load = load
         self._topology: dict[int, Any] = {}
-        """The replies to the first REHEARSE RESET. Different replies later mean that the topology has changed."""
+        """The replies to the first REHEARSE RESET or BASELINE. Different replies later mean a changed topology."""
         self._request_faults: list[RequestFault] = []
         self._fault_numbers = itertools.count(1)
         self._layers: list[SeedLayer] = []
@@ -79,20 +79,26 @@ class ResettableServers(ClockedServers):
         """The processes that have the state which REHEARSE RESET restores."""
         self._generation = 0
 
-    def _on_attached(self) -> None:
+    def _on_attached(self, may_have_clients: bool) -> None:
         """Record the initial state, and run the `load` function."""
         self._layers, self._are_layers_pinned = [], True
         self._clock = self._kept_clock = ClockState()
         self._on_all_started()
         if not self._details.persistent:  # REHEARSE RESET would delete its data.
-            self._topology = self._restore_data(self.nodes)
+            self._topology = self._set_baseline() if may_have_clients else self._restore_data(self.nodes)
             self._finish_reset()
+            self._needs_full_reset = may_have_clients  # The nodes do not report the clients that came before this.
         self.closing.callback(self._forget_faults)
         self._start_following()
         self._restore_clock(ClockState())
         if self._load is not None:
             self.load(self._load)
         self._clear_history()
+
+    def _set_baseline(self) -> dict[int, Any]:
+        """Prepare the nodes for later resets without resetting them. Return the topology as `_restore_data` does."""
+        replies = self._execute(self.nodes, ["REHEARSE", "BASELINE"])
+        return {node.number: reply for node, reply in zip(self.nodes, replies, strict=True)}
 
     def _on_all_started(self) -> None:
         """Forget what was true of the previous processes, after `start` or `renew`."""

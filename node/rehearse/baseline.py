@@ -73,6 +73,7 @@ class Baselines(Struct):
         kept_data: The data at the last KEEP.
         data: The data that RESET restores: `kept_data`, or the data at the last PIN.
         data_ms: The time from which the TTLs in `data` count; None if it has never been saved or restored.
+        startup_config: The configuration before the first client connected; None if no program controls the node.
         initial_config: The configuration before the first test.
         config: The configuration that RESET restores: `initial_config`, or the configuration at the last PIN.
         checkpoint: The data that ROLLBACK restores, and the time from which its TTLs count. None stands for `data`.
@@ -84,6 +85,7 @@ class Baselines(Struct):
     kept_data: BaselineData = field(default_factory=BaselineData)
     data: BaselineData = field(default_factory=BaselineData)
     data_ms: int | None = None
+    startup_config: BaselineConfig | None = None
     initial_config: BaselineConfig | None = None
     config: BaselineConfig | None = None
     checkpoint: tuple[BaselineData, int] | None = None

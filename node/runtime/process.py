@@ -34,6 +34,7 @@ from hashslot.node.base.files import LockHeldError, acquire_lock
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.subprocesses import build_node_command
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.commands.server.rehearse_state import record_startup_config
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
 from hashslot.node.native.choice import ENGINE
@@ -135,6 +136,8 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
+    if server.node.fault_injection.directory is not None:
+        record_startup_config(server.node)
     # Only once the ports are open, so that starting a server twice leaves the PID file of the running one alone.
     server.on_listening = partial(_write_pidfile, pidfile)
     gc.freeze()  # Everything allocated so far is long-lived, so exclude it from garbage collection.

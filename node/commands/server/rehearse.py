@@ -221,6 +221,7 @@ _ANY = 1 << 30
 _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"AGREED": (2, 2, _rehearse_agreed),
     b"ANSWER": (5, _ANY, _rehearse_answer),
+    b"BASELINE": (2, 2, rehearse_state.rehearse_baseline),
     b"CHANGES": (2, 3, rehearse_state.rehearse_changes),
     b"CHECKPOINT": (2, 2, rehearse_state.rehearse_checkpoint),
     b"CLOCK": (2, 4, rehearse_clock),

@@ -1,7 +1,8 @@
 """The subcommands of REHEARSE that save a node's state and return to it, so that each test starts from the same state.
 
-RESET restores a baseline. The baseline's data comes from KEEP, and its configuration is the one at the first RESET. PIN
-replaces both for a while, which is how the seed data of a module's fixtures survives the resets inside that module.
+RESET restores a baseline. The baseline's data comes from KEEP, and its configuration is the one at the first RESET, or
+after BASELINE the one at startup. PIN replaces both for a while, which is how the seed data of a module's fixtures
+survives the resets inside that module.
 
 The caller sends RESET, PIN and UNPIN to every node. A primary handles its data and propagates the command, so that its
 replicas handle theirs at the same point of the replication stream. Each node handles its own configuration and clients.
@@ -43,6 +44,28 @@ _REPLICA_TIMEOUT_MS = 5000
 """How long RESET waits for replicas to reset too."""
 _LOSSLESS = SaveOptions(version=RDB_VERSION_FIELD_EXPIRY)
 """The default options would drop the expiry times of hash fields."""
+
+
+def record_startup_config(node: Node) -> None:
+    """Save the configuration for REHEARSE BASELINE. Call this before the node accepts clients."""
+    node.baselines.startup_config = _copy_config(node)
+
+
+def rehearse_baseline(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE BASELINE`: stand in for the first RESET on a node that has clients, and undo none of their changes.
+
+    Later, RESET and ROLLBACK return to the state at startup. The reply describes the topology, as that of RESET does.
+    """
+    node, baselines = ctx.node, ctx.node.baselines
+    if baselines.config is None:
+        baselines.initial_config = baselines.config = baselines.startup_config
+    if baselines.data_ms is None:
+        baselines.data_ms = ctx.now_ms
+    if not _handles_data(ctx) or node.replication.must_keep_offset:
+        return []
+    if node.replication.is_feeding:  # CLUSTER SLOTS lists a replica only once it has received something.
+        node.replication.feed(0, [b"PING"])
+    return _describe_topology(node)
 
 
 def rehearse_keep(ctx: Context, args: Args) -> Reply:
@@ -115,12 +138,9 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
         _restore_config(node, _get_baseline_config(node))
     if not _handles_data(ctx) or node.replication.must_keep_offset:
         return []
-    cluster, replicas = node.cluster, len(node.replication.primary_side.online_replicas)
-    reply: list[Reply] = [replicas]
-    if cluster is not None:
-        reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
-        if node.search.catalog != baselines.data.catalog:
-            reply.append(CATALOG_RESTORED)
+    reply, replicas = _describe_topology(node), len(node.replication.primary_side.online_replicas)
+    if node.cluster is not None and node.search.catalog != baselines.data.catalog:
+        reply.append(CATALOG_RESTORED)
     baselines.drop_checkpoint()
     baselines.data_ms = baselines.data.get_base_ms(ctx.now_ms)
     if (
@@ -145,6 +165,14 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     return node.reply_gate.wait(
         offset, lambda: reply, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS
     )
+
+
+def _describe_topology(node: Node) -> list[Reply]:
+    """Return the number of replicas and, in cluster mode, the epoch, the slot map's version and the number of nodes."""
+    numbers: list[Reply] = [len(node.replication.primary_side.online_replicas)]
+    if (cluster := node.cluster) is not None:
+        numbers += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
+    return numbers
 
 
 def rehearse_changes(ctx: Context, args: Args) -> Reply:

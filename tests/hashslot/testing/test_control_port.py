@@ -3,6 +3,7 @@
 import json
 import socket
 import subprocess
+import sys
 
 import pytest
 import redis
@@ -75,6 +76,79 @@ def test_every_fault_the_clock_and_the_reset(hashslot):
     pids = [up["pid"], *(node["pid"] for node in rehearse("NODES"))]
     assert hashslot("down") == f"Stopped {up['url']}.\n"
     assert not any(map(is_alive, pids[1:])) and not is_listening(up["control"]["port"])
+
+
+UP_WITH_LATE_CONTROL_PORT = """
+import os, sys
+from hashslot.cli import main
+
+def open_on_request(launcher, port, open_control_port=main._open_control_port):
+    print(launcher.children[0].address.port, file=output, flush=True)
+    sys.stdin.readline()
+    return open_control_port(launcher, port)
+
+output = open(os.dup(1), "w")
+main._open_control_port = open_on_request
+main.main()
+"""
+
+
+@pytest.fixture(params=["--standalone", "--shards 2 --replicas 1"])
+def early_client(request, hashslot):
+    """Yields a client of `hashslot up` whose control port is not open yet, and a function that opens that port."""
+    command = [sys.executable, "-c", UP_WITH_LATE_CONTROL_PORT, "up", "--json", "--rehearse", "--port", "0"]
+    with subprocess.Popen([*command, *request.param.split()], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+
+        def open_control_port():
+            process.stdin.close()
+            return connect_control(json.loads(process.stdout.readline()), protocol=3)
+
+        try:
+            client_class = redis.Redis if request.param == "--standalone" else redis.RedisCluster
+            with client_class(host="127.0.0.1", port=int(process.stdout.readline()), socket_timeout=10) as client:
+                yield client, open_control_port
+        finally:
+            process.stdin.close()
+            process.terminate()
+
+
+def test_changes_before_the_control_port_opens_last_until_the_first_reset(early_client):
+    client, open_control_port = early_client
+    client.set("a", 1)
+    client.set("b", 2)
+    client.config_set("maxmemory-policy", "allkeys-lru")
+    client.acl_setuser("early", enabled=True)
+    sha = client.script_load("return 1")
+    with client.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=10)["type"] == "subscribe"
+        rehearse = open_control_port()
+        assert (client.get("a"), client.get("b")) == (b"1", b"2")
+        assert client.config_get("maxmemory-policy") == {"maxmemory-policy": "allkeys-lru"}
+        assert "early" in client.acl_users() and client.script_exists(sha) == [True]
+        client.publish("news", "hello")
+        assert subscriber.get_message(timeout=10)["data"] == b"hello"
+    nodes = rehearse("NODES")
+    rehearse("RESET")
+    assert rehearse("NODES") == nodes and client.get("a") is None and client.get("b") is None
+    assert client.config_get("maxmemory-policy") == {"maxmemory-policy": "noeviction"}
+    assert "early" not in client.acl_users() and client.script_exists(sha) == [False]
+
+
+def test_first_reset_includes_nodes_that_were_used_only_before_the_control_port_opened(early_client):
+    client, open_control_port = early_client
+    client.set("a", 1)
+    open_control_port()("RESET")
+    assert client.get("a") is None
+
+
+def test_writes_can_be_lost_without_an_earlier_reset(early_client):
+    client, open_control_port = early_client
+    client.set("{a}early", 1)
+    rehearse = open_control_port()
+    client.set("{a}late", 1)
+    assert rehearse("LOSEWRITES a") == "OK"
+    assert client.exists("{a}early", "{a}late") == 0
 
 
 def test_half_migrated_slot_and_shards(hashslot):
