@@ -64,7 +64,7 @@ class PrimaryHealth(Struct):
     is_failed: bool = False
     has_restarted: bool = False
     isolated_since_ms: int = 0
-    """Since when it has lacked a majority that this replica reaches, or 0. See `isolated_primary.py`."""
+    """Since when it has been unable to serve while this replica reaches a majority, or 0. See `isolated_primary.py`."""
 
 
 class DataOrigin(Enum):

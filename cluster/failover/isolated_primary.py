@@ -1,17 +1,22 @@
-"""Replace a primary that is running, but cannot renew its lease because of a partial partition.
+"""Replace a primary that is running, but cannot serve because of a partial partition.
 
-Such a primary serves nobody, yet too few voters may report it as failed: with four shards it may reach exactly one other
-primary, or the others may reach it although it cannot connect to them. In Redis, the first case stops the shard too.
+A primary that cannot renew its lease serves nobody, yet too few voters may report it as failed: with four shards it may
+reach exactly one other primary, or the others may reach it although it cannot connect to them. In Redis, the first case
+stops the shard too.
 
 So the primary sets NO_MAJORITY in its messages. A replica that reaches both the primary and a majority of the other
 voters then requests votes as if the primary had restarted with less data (`restarts.py`). The primary may regain its lease
 at any moment, so the winner serves only once the primary has stepped down or that lease has ended.
+
+The partition may also separate the primary from its replica. The primary then cannot ask to be replaced, for this reason
+or because it has lost data, and may lack the replica's answer in a round of `sync_epochs.py`. So the nodes that reach such
+a *stalled* primary report it to its replicas (`gossip/detector.py`), which then request votes in the same way.
 """
 
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.failover import lease
+from hashslot.cluster.failover import lease, voting
 from hashslot.cluster.failover.hidden_majority import is_silent
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import Member
@@ -31,11 +36,16 @@ def announce_isolation(core: ClusterCore, now_ms: int) -> None:
 
 
 def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether this replica has been better connected than its isolated `primary` for long enough to replace it."""
-    health = core.primary_health
-    is_better_connected = _is_isolated(primary) and not is_silent(core, primary, now_ms) and _reaches_majority(core, now_ms)
+    """Return whether this replica has been better connected than its stalled `primary` for long enough to replace it."""
+    health, timeout_ms = core.primary_health, core.settings.node_timeout_ms
+    if is_silent(core, primary, now_ms):
+        patience_ms = voting.grace_period_ms(timeout_ms)  # A sibling that reaches the primary may have more data.
+        is_better_connected = _is_reported_as_stalled(core, primary, now_ms)
+    else:
+        patience_ms = timeout_ms // PATIENCE_DIVISOR
+        is_better_connected = _is_isolated(primary) and _reaches_majority(core, now_ms)
     health.isolated_since_ms = (health.isolated_since_ms or now_ms) if is_better_connected else 0
-    return is_better_connected and now_ms - health.isolated_since_ms >= core.settings.node_timeout_ms // PATIENCE_DIVISOR
+    return is_better_connected and now_ms - health.isolated_since_ms >= patience_ms
 
 
 def _is_isolated(primary: Member) -> bool:
@@ -47,3 +57,15 @@ def _is_isolated(primary: Member) -> bool:
 def _reaches_majority(core: ClusterCore, now_ms: int) -> bool:
     """Return whether a majority of the voters, including this replica's primary, answers this replica's pings."""
     return sum(not is_silent(core, voter, now_ms) for voter in lease.other_voters(core)) >= quorum(core.slotmap.owner_count)
+
+
+def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> bool:
+    """Return whether this replica reaches a majority of the voters, one of which reports its silent `primary` as stalled.
+
+    In synchronous mode, only established voters count. Without a majority of those, this replica could stall as well after
+    its election, and the two nodes would replace each other for as long as the partition lasts.
+    """
+    reached = [voter for voter in lease.other_voters(core) if not is_silent(core, voter, now_ms)]
+    established = [voter for voter in reached if voter.sync is None or voter.sync.is_established]
+    is_reported = any(voter.stalled_primary == primary.id for voter in reached)
+    return is_reported and not primary.is_failed and len(established) >= quorum(core.slotmap.owner_count)

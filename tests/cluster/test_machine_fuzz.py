@@ -230,6 +230,8 @@ class MemberFuzzer(MachineFuzzer):
         )  # fmt: skip
         shard = ShardId(self._node()) if random.random() < self._oddity / 4 else member.shard_id
         extensions = Extensions(shard_id=shard, sync=self._status(member), handovers=self._handover_status())
+        if cluster.myself.primary is not None and epoch % 2:
+            extensions = replace(extensions, stalled_primary=cluster.myself.primary.id)
         pong = ping(head, kind=MessageType.PONG, extensions=extensions)
         request = FailoverAuthRequest(replace(head, current_epoch=epoch + 1, message_flags=MessageFlag.FORCE_VOTE))
         other = self._message()

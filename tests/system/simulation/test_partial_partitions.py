@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from hashslot.cluster.failover import isolated_primary
 from hashslot.cluster.ownership import claims
+from hashslot.cluster.synchronous import sync_epochs
+from hashslot.gossip.sync_status import SyncStage
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
 BOTH_MODES = pytest.mark.parametrize("sync", [False, True], ids=["default", "sync"])
@@ -35,6 +37,70 @@ def test_replica_replaces_a_primary_that_reaches_exactly_half_of_the_voters(sync
     shard = Shard(shards=4, sync_eligible=sync)
     separate(shard, shard.primary, *shard.voters[:2])
     check_that_replica_takes_over(shard, 3)
+
+
+@BOTH_MODES
+def test_replica_replaces_a_primary_that_reaches_half_of_the_voters_and_not_the_replica(sync):
+    shard = Shard(shards=4, sync_eligible=sync)
+    separate(shard, shard.primary, shard.replica, *shard.voters[:2])
+    check_that_replica_takes_over(shard, 6)
+
+
+def test_sibling_that_reaches_the_isolated_primary_replaces_it_before_one_that_does_not():
+    shard = Shard(replicas=2, shards=4, sync_eligible=False)
+    separate(shard, shard.siblings[0], shard.primary, shard.replica)
+    assert any(shard.write(shard.primary) for _ in range(10))
+    separate(shard, shard.primary, *shard.voters[:2])
+    check_that_replica_takes_over(shard, 3)
+
+
+def test_replica_replaces_a_fenced_primary_that_it_cannot_reach():
+    shard = Shard()
+    separate(shard, shard.primary, shard.replica)
+    shard.primary.kill()
+    shard.primary.start()
+    shard.world.run_until(lambda: shard.primary.cluster.sync.stage is SyncStage.FENCED, TIMEOUT_MS)
+    check_that_replica_takes_over(shard, 6)
+
+
+def stall_successor(shard):
+    """Fail over, and leave the winner only one other shard. It keeps its lease, but no majority can confirm it."""
+    shard.fail_over(shard.replica)
+    while not shard.replica.cluster.myself.is_voter:
+        shard.world.run(1)
+    separate(shard, shard.replica, shard.primary, shard.voters[0], *shard.list_replicas()[1])
+    shard.primary, shard.replica = shard.replica, shard.primary
+    shard.world.run(TIMEOUT_MS)
+    assert shard.primary.cluster.sync.stage is SyncStage.PENDING and shard.replica.cluster.myself.is_replica
+
+
+def test_former_primary_replaces_a_successor_that_cannot_be_confirmed():
+    shard = Shard()
+    stall_successor(shard)
+    check_that_replica_takes_over(shard, 6)
+
+
+def test_replica_leaves_a_stalled_primary_alone_if_it_could_not_be_confirmed_either(monkeypatch):
+    shard, build_status = Shard(), sync_epochs.build_status
+    stall_successor(shard)
+
+    def deny_standing(core, **options):
+        status = build_status(core, **options)
+        return replace(status, is_established=False) if core is shard.voters[0].cluster else status
+
+    monkeypatch.setattr(sync_epochs, "build_status", deny_standing)
+    epoch = shard.replica.cluster.current_epoch
+    shard.world.run(10 * TIMEOUT_MS)
+    assert shard.replica.cluster.current_epoch == epoch
+
+
+@BOTH_MODES
+def test_replica_does_not_replace_a_serving_primary_that_it_cannot_reach(sync):
+    shard = Shard(sync_eligible=sync)
+    separate(shard, shard.primary, shard.replica)
+    epoch = shard.replica.cluster.current_epoch
+    shard.world.run(10 * TIMEOUT_MS)
+    assert shard.replica.cluster.current_epoch == epoch and shard.write(shard.primary, TIMEOUT_MS)
 
 
 def refuse_connections_to_primary(shard, monkeypatch, hosts):
