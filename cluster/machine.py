@@ -524,7 +524,8 @@ class ClusterMachine(ClusterCore):
         """Return this node's sync status for a ping to `receiver`, or None if either has no use for it."""
         if not self.sync.is_in_use or not receiver.is_hashslot:
             return None
-        return sync_epochs.build_status(self, with_records=sync_epochs.needs_records(self, receiver))
+        with_records, stalled = sync_epochs.needs_records(self, receiver), isolated_primary.find_stalled_primary(receiver)
+        return sync_epochs.build_status(self, with_records=with_records, stalled_primary=stalled)
 
     def get_handover_digest(self) -> int:
         """Return the checksum of this node's handover numbers."""

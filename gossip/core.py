@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.gossip.detector import has_stalled_primary, should_mark_failed
+from hashslot.gossip.detector import should_mark_failed
 from hashslot.gossip.events import Connect, Level, LinkId
 from hashslot.gossip.handover_status import NO_HANDOVERS
 from hashslot.gossip.ids import Address, NodeId, RandomSource
@@ -201,8 +201,6 @@ class GossipCore:
             extensions = build_own_extensions(self.members, receiver, now_ms)
         if receiver is not None and (status := self.cluster.build_sync_status(receiver)) is not None:
             extensions = replace(build_own_extensions(self.members, receiver, now_ms), sync=status)
-        if receiver is not None and receiver.primary is not None and has_stalled_primary(receiver) and receiver.is_hashslot:
-            extensions = replace(extensions, stalled_primary=receiver.primary.id)
         if link.peer_digest is not None:
             # The receiver trusts only a link that it has opened, so no records are sent on the others.
             known_digest = link.peer_digest if link.is_inbound else None

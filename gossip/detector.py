@@ -14,8 +14,6 @@ from __future__ import annotations
 
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, REPLICA, Member
-from hashslot.gossip.messages import MessageFlag
-from hashslot.gossip.sync_status import SyncStage
 
 REPORT_LIFETIMES = 2
 """A failure report expires after this many node timeouts."""
@@ -72,21 +70,6 @@ def is_own_primary_reported(member: Member, myself: Member, voters: int, now_ms:
 def has_recovered_for_majority(member: Member, voters: int) -> bool:
     """Return whether the failed voter `member` forms a majority with the voters that reach it again."""
     return member.is_voter and 1 + len(member.reached_by) >= quorum(voters)
-
-
-def has_stalled_primary(replica: Member) -> bool:
-    """Return whether the primary of `replica` answers this node, but says that it cannot serve.
-
-    Such a primary is never flagged as FAIL. This node reports it to `replica`, which may be unable to reach it.
-    """
-    primary = replica.primary
-    if primary is None or (header := primary.verified_header) is None or header.cluster_ok:
-        return False
-    if primary.flags & (PFAIL | FAIL) or not primary.is_hashslot:
-        return False
-    is_unconfirmed = primary.sync is not None and primary.sync.stage in (SyncStage.PENDING, SyncStage.FENCED)
-    has_less_data = MessageFlag.RECOVERING in header.message_flags and primary.offset < replica.offset
-    return is_unconfirmed or has_less_data or MessageFlag.NO_MAJORITY in header.message_flags
 
 
 def can_clear_fail(member: Member, now_ms: int, timeout_ms: int) -> bool:

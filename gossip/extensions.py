@@ -60,7 +60,6 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     shard_id: ShardId | None = None
     sync: SyncStatus | None = None
     handovers = NO_HANDOVERS
-    stalled: NodeId | None = None
     ipv4: str | None = None
     ipv6: str | None = None
     ports = {int(ExtensionType.CLIENT_PORT): 0, int(ExtensionType.CLIENT_TLS_PORT): 0}
@@ -99,17 +98,11 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
             sync = decode_sync_status(data)
         elif kind == ExtensionType.HANDOVER_STATUS:
             handovers = decode_handover_status(data)
-        elif kind == ExtensionType.STALLED_PRIMARY:
-            if len(data) != ID_LENGTH:
-                raise CodecError(f"a stalled primary's id takes {ID_LENGTH} bytes, not {len(data)}")
-            stalled = decode_id(data)
         else:
             unknown.append((kind, data))
     expect_length(frame, offset)
     client_address = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
-    return Extensions(
-        hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync, handovers, stalled
-    )
+    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync, handovers)
 
 
 def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
@@ -161,8 +154,6 @@ def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
         parts.append(_encode_extension(ExtensionType.SYNC_STATUS, encode_sync_status(extensions.sync)))
     if extensions.handovers != NO_HANDOVERS:
         parts.append(_encode_extension(ExtensionType.HANDOVER_STATUS, encode_handover_status(extensions.handovers)))
-    if extensions.stalled_primary is not None:
-        parts.append(_encode_extension(ExtensionType.STALLED_PRIMARY, encode_id(extensions.stalled_primary)))
     if len(parts) > MAX_EXTENSIONS:
         raise CodecError(f"{len(parts)} extensions in one message")
     return b"".join(parts), len(parts)

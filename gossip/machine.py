@@ -295,7 +295,6 @@ class Gossip(GossipCore):
         sender.flags = sender.flags & ~SELF_REPORTED_FLAGS | int(header.flags) & SELF_REPORTED_FLAGS
         if kind is MessageType.PONG:
             self._on_pong(sender, link, now_ms)
-        sender.stalled_primary = message.extensions.stalled_primary
         if message.extensions.sync is not None:
             self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)
         if header.primary is None:  # Its shard decides whether its claim is a failover, and handover records may name it.

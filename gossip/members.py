@@ -164,8 +164,6 @@ class Member(Struct, eq=False):
     """The last sync status in its verified pings. None if it has sent none."""
     handovers: HandoverStatus | None = None
     """The last handover status in its verified pings, without the records. None if it has sent none."""
-    stalled_primary: NodeId | None = None
-    """The primary that its last verified ping reported as unable to serve. See `detector.has_stalled_primary`."""
     lacks_numbers: bool = False
     """It is known to have no handover numbers: it is a Redis or Valkey node, or hashslot 0.3 or earlier."""
     has_joined_empty: bool = False

@@ -105,7 +105,6 @@ class ExtensionType(IntEnum):
     CLIENT_TLS_PORT = 7
     SYNC_STATUS = 0x4853
     HANDOVER_STATUS = 0x4854
-    STALLED_PRIMARY = 0x4855
 
 
 class BusHeader(Struct, frozen=True):
@@ -162,8 +161,6 @@ class Extensions(Struct, frozen=True):
     """What clients are given instead of the header's address and ports, if they use a different network."""
     sync: SyncStatus | None = None
     handovers: HandoverStatus = NO_HANDOVERS
-    stalled_primary: NodeId | None = None
-    """The receiver's primary, if that answers the sender but says that it cannot serve."""
 
 
 NO_EXTENSIONS = Extensions()

@@ -64,6 +64,8 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     records: tuple[ShardRecord, ...] = ()
     heir: str | None = None
     """The node to which it has passed its standing, or "". None if its version cannot do that."""
+    stalled_primary: str = ""
+    """The receiver's primary, if that answers the sender but says that it cannot serve."""
 
     def differs_from(self, other: SyncStatus | None) -> bool:
         """Return whether this status has news that the receiver must act on, compared with the `other` one."""

@@ -8,19 +8,22 @@ So the primary sets NO_MAJORITY in its messages. A replica that reaches both the
 voters then requests votes as if the primary had restarted with less data (`restarts.py`). The primary may regain its lease
 at any moment, so the winner serves only once the primary has stepped down or that lease has ended.
 
-The partition may also separate the primary from its replica. The primary then cannot ask to be replaced, for this reason
-or because it has lost data, and may lack the replica's answer in a round of `sync_epochs.py`. So the nodes that reach such
-a *stalled* primary report it to its replicas (`gossip/detector.py`), which then request votes in the same way.
+The partition may also separate the primary from its replica. The primary then cannot ask to be replaced, for this reason or
+because it is fenced, and may lack the replica's answer in a round of `sync_epochs.py`. The nodes that reach such a *stalled*
+primary report it to its replicas, which request votes in the same way. They do so only in a synchronous shard. In any other,
+the primary may have acknowledged writes without them, so the shard waits.
 """
 
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.failover import lease, voting
+from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.hidden_majority import is_silent
+from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.members import Member
+from hashslot.gossip.members import FAIL, PFAIL, Member
 from hashslot.gossip.messages import MessageFlag
+from hashslot.gossip.sync_status import SyncStage
 
 PATIENCE_DIVISOR = 2
 """A replica waits for the node timeout divided by this, because leases also lapse briefly on a busy machine."""
@@ -35,17 +38,23 @@ def announce_isolation(core: ClusterCore, now_ms: int) -> None:
             core.gossip.push_state(replica, now_ms)
 
 
+def find_stalled_primary(replica: Member) -> str:
+    """Return the ID of the primary of `replica` if it answers this node but says that it cannot serve, and otherwise ""."""
+    primary = replica.primary
+    if primary is None or primary.sync is None or primary.flags & (PFAIL | FAIL):
+        return ""
+    return primary.id if primary.sync.stage in (SyncStage.PENDING, SyncStage.FENCED) or _is_isolated(primary) else ""
+
+
 def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:
     """Return whether this replica has been better connected than its stalled `primary` for long enough to replace it."""
-    health, timeout_ms = core.primary_health, core.settings.node_timeout_ms
+    health = core.primary_health
     if is_silent(core, primary, now_ms):
-        patience_ms = voting.grace_period_ms(timeout_ms)  # A sibling that reaches the primary may have more data.
         is_better_connected = _is_reported_as_stalled(core, primary, now_ms)
     else:
-        patience_ms = timeout_ms // PATIENCE_DIVISOR
         is_better_connected = _is_isolated(primary) and _reaches_majority(core, now_ms)
     health.isolated_since_ms = (health.isolated_since_ms or now_ms) if is_better_connected else 0
-    return is_better_connected and now_ms - health.isolated_since_ms >= patience_ms
+    return is_better_connected and now_ms - health.isolated_since_ms >= core.settings.node_timeout_ms // PATIENCE_DIVISOR
 
 
 def _is_isolated(primary: Member) -> bool:
@@ -60,12 +69,13 @@ def _reaches_majority(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether this replica reaches a majority of the voters, one of which reports its silent `primary` as stalled.
+    """Return whether this synchronous replica reaches a majority of the voters, one of which reports `primary` as stalled.
 
-    In synchronous mode, only established voters count. Without a majority of those, this replica could stall as well after
-    its election, and the two nodes would replace each other for as long as the partition lasts.
+    Only established voters count for the majority. Without them, this replica could stall as well after its election, and
+    the two nodes would replace each other for as long as the partition lasts.
     """
-    reached = [voter for voter in lease.other_voters(core) if not is_silent(core, voter, now_ms)]
-    established = [voter for voter in reached if voter.sync is None or voter.sync.is_established]
-    is_reported = any(voter.stalled_primary == primary.id for voter in reached)
-    return is_reported and not primary.is_failed and len(established) >= quorum(core.slotmap.owner_count)
+    if primary.is_failed or not sync_queries.get_required_epoch(core, core.myself):
+        return False
+    statuses = [voter.sync for voter in lease.other_voters(core) if voter.sync and not is_silent(core, voter, now_ms)]
+    is_reported = any(status.stalled_primary == primary.id for status in statuses)
+    return is_reported and sum(status.is_established for status in statuses) >= quorum(core.slotmap.owner_count)

@@ -44,7 +44,7 @@ RETRY_MS = 200
 """After losing a round, a primary waits for a random time up to this before the next."""
 
 
-def build_status(core: ClusterCore, *, with_records: bool) -> SyncStatus:
+def build_status(core: ClusterCore, *, with_records: bool, stalled_primary: str = "") -> SyncStatus:
     """Return this node's sync status, including its records of all shards if `with_records`."""
     sync, is_primary = core.sync, core.myself.is_primary
     return SyncStatus(
@@ -63,6 +63,7 @@ def build_status(core: ClusterCore, *, with_records: bool) -> SyncStatus:
         committed=min(in_sync_set.get_committed_offset(core), core.stream_end),
         records=tuple(sync.records.values()) if with_records else (),
         heir=sync.heir,
+        stalled_primary=stalled_primary,
     )
 
 

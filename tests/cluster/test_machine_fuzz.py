@@ -196,6 +196,8 @@ class MemberFuzzer(MachineFuzzer):
         shard = cluster.get_shard_name(member)
         won, records = sync.get_record(shard).accepted, tuple(sync.records.values())
         status = SyncStatus(shard, SyncStage.ACTIVE, True, member.is_voter, held=won, won=won, link=1, records=records)
+        if cluster.myself.primary is not None and member.config_epoch % 2:
+            status = replace(status, stalled_primary=cluster.myself.primary.id)
         return self._distort(
             replace(status, heir=cluster.myself.id, members=((cluster.myself.id, sync.link),)),
             shard=cluster.shard_name, stage=random.choice(list(SyncStage)), is_forced=True, held=epoch, won=epoch,
@@ -230,8 +232,6 @@ class MemberFuzzer(MachineFuzzer):
         )  # fmt: skip
         shard = ShardId(self._node()) if random.random() < self._oddity / 4 else member.shard_id
         extensions = Extensions(shard_id=shard, sync=self._status(member), handovers=self._handover_status())
-        if cluster.myself.primary is not None and epoch % 2:
-            extensions = replace(extensions, stalled_primary=cluster.myself.primary.id)
         pong = ping(head, kind=MessageType.PONG, extensions=extensions)
         request = FailoverAuthRequest(replace(head, current_epoch=epoch + 1, message_flags=MessageFlag.FORCE_VOTE))
         other = self._message()

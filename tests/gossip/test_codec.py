@@ -213,7 +213,6 @@ def test_unknown_node_flags_are_kept() -> None:
         (Ping(MessageType.PING, header(), (), Extensions(hostname="1234567")), 2256 + 16),
         (Ping(MessageType.PING, header(), (), Extensions(hostname="12345678")), 2256 + 24),
         (Ping(MessageType.PING, header(), (), Extensions(shard_id=ShardId(ME), forgotten=((OTHER, 9),))), 2256 + 104),
-        (Ping(MessageType.PING, header(), (), Extensions(stalled_primary=OTHER)), 2256 + 48),
         (Fail(header(), OTHER), 2256 + 40),
         (Update(header(), 1, OTHER, bytes(2048)), 2256 + 2096),
         (Publish(header(), b"c", b"mm"), 2256 + 11),

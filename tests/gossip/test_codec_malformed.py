@@ -125,7 +125,6 @@ def test_random_bodies_are_decoded_or_refused(body: bytes, kind: int, count: int
         (patched(NAMED, 2264, b"aaaaaaaa"), "not terminated"),
         (patched(NAMED, 2261, b"\3"), "shard id takes"),
         (patched(NAMED, 2261, b"\2"), "forgotten node takes"),
-        (patched(NAMED, 2260, b"\x48\x55"), "stalled primary's id takes"),
     ],
 )
 def test_refusals_say_which_rule_was_broken(frame: bytes, reason: str) -> None:

@@ -39,19 +39,23 @@ def test_replica_replaces_a_primary_that_reaches_exactly_half_of_the_voters(sync
     check_that_replica_takes_over(shard, 3)
 
 
-@BOTH_MODES
-def test_replica_replaces_a_primary_that_reaches_half_of_the_voters_and_not_the_replica(sync):
-    shard = Shard(shards=4, sync_eligible=sync)
+def test_replica_replaces_a_synchronous_primary_that_reaches_half_of_the_voters_and_not_the_replica():
+    shard = Shard(shards=4)
     separate(shard, shard.primary, shard.replica, *shard.voters[:2])
     check_that_replica_takes_over(shard, 6)
 
 
-def test_sibling_that_reaches_the_isolated_primary_replaces_it_before_one_that_does_not():
-    shard = Shard(replicas=2, shards=4, sync_eligible=False)
-    separate(shard, shard.siblings[0], shard.primary, shard.replica)
+def test_replica_that_may_lack_writes_does_not_replace_a_stalled_primary():
+    shard = Shard(shards=4, sync_eligible=False)
+    shard.configure(*shard.others, sync_eligible=True)  # So that they send reports.
+    separate(shard, shard.primary, shard.replica)
     assert any(shard.write(shard.primary) for _ in range(10))
     separate(shard, shard.primary, *shard.voters[:2])
-    check_that_replica_takes_over(shard, 3)
+    shard.world.run(6 * TIMEOUT_MS)
+    assert shard.replica.cluster.members[shard.voters[2].id].sync.stalled_primary == shard.primary.id
+    shard.world.network.heal()
+    shard.world.run_until(lambda: shard.write(shard.primary), 4 * TIMEOUT_MS)
+    assert shard.has_all_acknowledged(shard.primary)
 
 
 def test_replica_replaces_a_fenced_primary_that_it_cannot_reach():
@@ -70,7 +74,7 @@ def stall_successor(shard):
         shard.world.run(1)
     separate(shard, shard.replica, shard.primary, shard.voters[0], *shard.list_replicas()[1])
     shard.primary, shard.replica = shard.replica, shard.primary
-    shard.world.run(TIMEOUT_MS)
+    shard.world.run(TIMEOUT_MS // 4)
     assert shard.primary.cluster.sync.stage is SyncStage.PENDING and shard.replica.cluster.myself.is_replica
 
 
