@@ -49,10 +49,11 @@ def find_stalled_primary(replica: Member) -> str:
 def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:
     """Return whether this replica has been better connected than its stalled `primary` for long enough to replace it."""
     health = core.primary_health
-    if is_silent(core, primary, now_ms):
+    if primary.flags & PFAIL:  # From then on, this replica also asks the voters whether its shard is still synchronous.
         is_better_connected = _is_reported_as_stalled(core, primary, now_ms)
     else:
-        is_better_connected = _is_isolated(primary) and _reaches_majority(core, now_ms)
+        is_reached = not is_silent(core, primary, now_ms)
+        is_better_connected = _is_isolated(primary) and is_reached and _reaches_majority(core, now_ms)
     health.isolated_since_ms = (health.isolated_since_ms or now_ms) if is_better_connected else 0
     return is_better_connected and now_ms - health.isolated_since_ms >= core.settings.node_timeout_ms // PATIENCE_DIVISOR
 
@@ -74,7 +75,7 @@ def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> 
     Only established voters count for the majority. Without them, this replica could stall as well after its election, and
     the two nodes would replace each other for as long as the partition lasts.
     """
-    if primary.is_failed or not sync_queries.get_required_epoch(core, core.myself):
+    if not sync_queries.get_required_epoch(core, core.myself):
         return False
     statuses = [voter.sync for voter in lease.other_voters(core) if voter.sync and not is_silent(core, voter, now_ms)]
     is_reported = any(status.stalled_primary == primary.id for status in statuses)

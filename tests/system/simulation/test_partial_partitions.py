@@ -67,6 +67,16 @@ def test_replica_replaces_a_fenced_primary_that_it_cannot_reach():
     check_that_replica_takes_over(shard, 6)
 
 
+def test_synchronous_primary_that_restarts_with_its_data_behind_a_partition_keeps_its_role():
+    shard = Shard()
+    separate(shard, shard.primary, shard.replica)
+    shard.primary.durable = True
+    shard.primary.kill()
+    shard.primary.start()
+    shard.world.run(4 * TIMEOUT_MS)
+    assert shard.write(shard.primary) and shard.has_all_acknowledged(shard.primary)
+
+
 def stall_successor(shard):
     """Fail over, and leave the winner only one other shard. It keeps its lease, but no majority can confirm it."""
     shard.fail_over(shard.replica)
