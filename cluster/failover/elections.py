@@ -82,8 +82,17 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
-    else:
+    elif is_manual or primary.is_failed or _could_win(core):
         _request_votes_when_due(core, primary, is_manual, now_ms)
+
+
+def _could_win(core: ClusterCore) -> bool:
+    """Return whether a majority of the voters may still answer this replica.
+
+    Otherwise it would only bind the votes that a sibling needs, and a restarted primary waits for a limited time.
+    """
+    silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in lease.other_voters(core))
+    return core.slotmap.owner_count - silent >= quorum(core.slotmap.owner_count)
 
 
 def reset_election(core: ClusterCore) -> None:
@@ -183,10 +192,12 @@ def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) ->
     If so, it may skip the election delay. Every other reachable, electable replica must have reported a lower offset
     (on a tie, have a higher ID) since the election was scheduled. If other primaries with lower IDs have failed too,
     the result is false for a short time, so that their replicas request votes first.
+
+    Unless `primary` has failed, an unreachable sibling counts too, because the voters protect it only once it has stood.
     """
     election, myself = core.election, core.myself
     for sibling in _eligible_siblings(core, primary):
-        if sibling.flags & PFAIL:
+        if sibling.flags & PFAIL and primary.is_failed:
             continue
         if sibling.offset_updated_ms < election.planned_ms or (-sibling.offset, sibling.id) < (
             -core.advertised_offset,

@@ -117,6 +117,35 @@ def test_replica_does_not_replace_a_serving_primary_that_it_cannot_reach(sync):
     assert shard.replica.cluster.current_epoch == epoch and shard.write(shard.primary, TIMEOUT_MS)
 
 
+def test_replicas_that_have_lost_contact_compare_offsets_before_they_replace_a_restarted_primary():
+    shard = Shard(replicas=2, sync_eligible=False)
+    behind, ahead = shard.replica, shard.siblings[0]
+    separate(shard, behind, shard.primary, ahead)
+    assert any(shard.write(shard.primary) for _ in range(10))
+    separate(shard, shard.primary, ahead)
+    shard.primary.kill()
+    shard.primary.start()
+    shard.world.run(2 * TIMEOUT_MS)
+    shard.world.network.heal()
+    separate(shard, ahead, shard.primary, behind)  # So that the other replica learns of the restart first.
+    shard.world.run_until(lambda: behind.cluster.challenge.is_open or behind.cluster.myself.is_voter, TIMEOUT_MS)
+    shard.world.network.heal()
+    shard.world.run_until(lambda: ahead.cluster.myself.is_voter, TIMEOUT_MS)
+    assert shard.has_all_acknowledged(ahead)
+
+
+def test_replica_that_cannot_win_leaves_the_votes_to_its_sibling_before_the_restarted_primary_stops_waiting():
+    shard = Shard(replicas=2, shards=4, sync_eligible=False)
+    separate(shard, shard.replica, shard.primary)
+    assert any(shard.write(shard.primary) for _ in range(10))
+    shard.primary.kill()
+    shard.world.network.heal()
+    separate(shard, shard.siblings[0], shard.replica, *shard.voters[:2])
+    shard.primary.start()
+    shard.world.run_until(lambda: shard.replica.cluster.myself.is_voter, 5 * TIMEOUT_MS)
+    assert shard.replica.writes
+
+
 def refuse_connections_to_primary(shard, monkeypatch, hosts):
     """Close the connections from `hosts` to the primary, and refuse new ones. Its own connections go on working."""
     world, connect = shard.world, shard.world.connect
