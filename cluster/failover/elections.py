@@ -82,17 +82,22 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
-    elif is_manual or primary.is_failed or _could_win(core):
+    elif not (is_manual or primary.is_failed) and _would_obstruct_sibling(core, primary):
+        election.due_ms = max(election.due_ms, now_ms + DELAY_MS + election.rank * RANK_DELAY_MS)  # The delay starts later.
+    else:
         _request_votes_when_due(core, primary, is_manual, now_ms)
 
 
-def _could_win(core: ClusterCore) -> bool:
-    """Return whether a majority of the voters may still answer this replica.
+def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
+    """Return whether this replica has a sibling, and too few voters answer for it to win itself.
 
-    Otherwise it would only bind the votes that a sibling needs, and a restarted primary waits for a limited time.
+    It would then only bind the votes that the sibling needs, while a restarted `primary` waits for a limited time. That
+    primary may be muted and still vote.
     """
-    silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in lease.other_voters(core))
-    return core.slotmap.owner_count - silent >= quorum(core.slotmap.owner_count)
+    voters = [voter for voter in lease.other_voters(core) if voter is not primary]
+    silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in voters)
+    count = core.slotmap.owner_count
+    return count - silent < quorum(count) and bool(_eligible_siblings(core, primary))
 
 
 def reset_election(core: ClusterCore) -> None:

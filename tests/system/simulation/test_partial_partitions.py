@@ -146,6 +146,25 @@ def test_replica_that_cannot_win_leaves_the_votes_to_its_sibling_before_the_rest
     assert shard.replica.writes
 
 
+def test_delay_of_a_replica_with_less_data_starts_only_when_it_reaches_the_voters_again():
+    shard = Shard(replicas=2, shards=2, sync_eligible=False)
+    ahead = shard.siblings[0]
+    separate(shard, shard.replica, shard.primary)
+    assert all(shard.write(shard.primary, 50) for _ in range(5))
+    shard.primary.kill()
+    shard.world.network.heal()
+    shard.isolate(shard.primary, shard.replica, ahead)
+    shard.world.run(TIMEOUT_MS * 3 // 2)
+    shard.primary.start()
+    shard.world.run(2500)
+    shard.world.network.heal()
+    separate(shard, ahead, *shard.others)
+    shard.world.run(300)
+    shard.world.network.heal()
+    shard.world.run_until(lambda: ahead.cluster.myself.is_voter, 2 * TIMEOUT_MS)
+    assert shard.has_all_acknowledged(ahead)
+
+
 def refuse_connections_to_primary(shard, monkeypatch, hosts):
     """Close the connections from `hosts` to the primary, and refuse new ones. Its own connections go on working."""
     world, connect = shard.world, shard.world.connect
