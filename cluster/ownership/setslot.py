@@ -85,6 +85,8 @@ def choose_procedure(core: ClusterCore, request: SetSlotRequest, has_keys_in_slo
         if own_primary.lacks_numbers:  # Others follow each move with SETSLOT STABLE.
             return Procedure.IGNORED
     if _find_primary(core, request, "ERR I don't know about node {}") is own_primary:
+        if request.from_primary:  # The node that it names has joined this shard since.
+            return Procedure.IGNORED
         raise ClusterError(errors[not is_migrating])  # Redis accepts this, and then redirects clients to itself.
     return Procedure.REPLICATED
 

@@ -329,6 +329,13 @@ def test_replica_ignores_an_old_setslot_for_a_slot_that_its_shard_has_received_s
     assert fake.owner(OTHERS) == B
 
 
+@pytest.mark.parametrize(("slot", "action"), [(OTHERS, IMPORTING), (THEIRS, MIGRATING)])
+def test_replica_ignores_an_old_setslot_that_names_a_node_which_has_joined_its_shard_since(slot, action):
+    fake = FakeCluster.of_replica()
+    assert run(fake, slot, action, ME, from_primary=True)[0] is Procedure.IGNORED
+    assert not fake.cluster.slotmap.importing and not fake.cluster.slotmap.migrating
+
+
 def test_replicated_setslot_that_names_a_replaced_primary_applies_to_its_successor():
     fake = FakeCluster(primary(B, 2), primary(C, 3), replica(D, C), replica(ME, B, NodeFlag.MYSELF), redis=[C, D])
     run(fake, THEIRS, MIGRATING, D, from_primary=True)
