@@ -91,13 +91,14 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
 def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
     """Return whether this replica has a sibling, and too few voters answer for it to win itself.
 
-    It would then only bind the votes that the sibling needs, while a restarted `primary` waits for a limited time. That
-    primary may be muted and still vote.
+    It would then only bind the votes that the sibling needs, while a restarted `primary` waits for a limited time. For a
+    Redis or Valkey sibling, that primary may mute itself, and still votes.
     """
-    voters = [voter for voter in lease.other_voters(core) if voter is not primary]
+    siblings = _eligible_siblings(core, primary)
+    may_be_muted = not all(sibling.is_hashslot for sibling in siblings)
+    voters = [voter for voter in lease.other_voters(core) if not (voter is primary and may_be_muted)]
     silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in voters)
-    count = core.slotmap.owner_count
-    return count - silent < quorum(count) and bool(_eligible_siblings(core, primary))
+    return bool(siblings) and core.slotmap.owner_count - silent < quorum(core.slotmap.owner_count)
 
 
 def reset_election(core: ClusterCore) -> None:

@@ -146,6 +146,21 @@ def test_replica_that_cannot_win_leaves_the_votes_to_its_sibling_before_the_rest
     assert shard.replica.writes
 
 
+def test_replica_that_loses_its_restarted_primary_no_longer_counts_on_its_vote():
+    shard = Shard(replicas=2, shards=4, sync_eligible=False)
+    ahead = shard.siblings[0]
+    separate(shard, shard.replica, shard.primary)
+    assert any(shard.write(shard.primary) for _ in range(10))
+    shard.primary.kill()
+    shard.world.network.heal()
+    separate(shard, ahead, shard.replica, shard.voters[0])
+    shard.primary.start()
+    shard.world.run_until(lambda: ahead.cluster.challenge.is_open, TIMEOUT_MS)
+    separate(shard, ahead, shard.primary)
+    shard.world.run_until(lambda: shard.replica.cluster.myself.is_voter, 5 * TIMEOUT_MS)
+    assert shard.replica.writes
+
+
 def test_delay_of_a_replica_with_less_data_starts_only_when_it_reaches_the_voters_again():
     shard = Shard(replicas=2, shards=2, sync_eligible=False)
     ahead = shard.siblings[0]
