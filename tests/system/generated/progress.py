@@ -160,9 +160,16 @@ class ProgressChecker:
         """
         migrating = {slot for host in self._world.hosts for slot in self._get_view(host).slotmap.migrating}
         for key in (*KEYS, SPARE_KEY, *(f"{{{key}}}absent" for key in KEYS if key_slot(key.encode()) in migrating)):
+            number = self._get_handover_number(key)
             ends = {self._follow_redirects(host, key) for host in self._world.hosts}
+            if self._get_handover_number(key) != number:  # A migration has ended between two of those requests.
+                ends = {self._follow_redirects(host, key) for host in self._world.hosts}
             if len(ends - {None}) > 1:
                 raise Finding("two owners", f"{key} is served by {[host and host.name for host in ends]}")
+
+    def _get_handover_number(self, key: str) -> int:
+        """Return the highest handover number that any node has for the slot of `key`."""
+        return max(self._get_view(host).handovers.table.get_number(key_slot(key.encode())) for host in self._world.hosts)
 
     def _follow_redirects(self, host: Host, key: str) -> Host | None:
         """Return the node that serves `key`, or None if the target of its open slot is a primary that is not importing."""
