@@ -233,7 +233,7 @@ def test_replies_are_sent_after_the_stream_they_depend_on() -> None:
 @pytest.mark.parametrize("size", [1, 50, 1000, 1 << 20])
 def test_stream_is_the_same_whichever_engine_sends_it(size: int) -> None:
     """Replicas and the backlog get the same bytes from native sends, from Python, and from both in one iteration."""
-    served, wire = native()
+    served, wire = native(settings={"slowlog-log-slower-than": "-1"})  # Logging a slow request passes the stream to Python.
     replication, stats = served.node.replication, served.node.stats
     served.node.config.repl_backlog_size = size
     served.service.time_slice_factor = 10_000  # On a busy machine, a chunk must still be served in one iteration.
