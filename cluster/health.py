@@ -14,7 +14,7 @@ from hashslot.cluster.failover import lease, restarts
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.gossip.sync_status import SyncStage
+from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
 REJOIN_DELAY_MIN_MS = 500
 REJOIN_DELAY_MAX_MS = 5000
@@ -76,7 +76,7 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
             core.last_minority_ms = now_ms
     if is_primary and restarts.is_waiting_for_former_primary(core, now_ms):
         ok = False
-    if core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED):
+    if core.sync.stage in NON_SERVING_STAGES:
         ok = False
     if ok == core.ok:
         return

@@ -31,6 +31,10 @@ class SyncStage(IntEnum):
     """It may lack acknowledged writes. It serves no client and no replica, and waits to be replaced."""
 
 
+NON_SERVING_STAGES = (SyncStage.PENDING, SyncStage.FENCED)
+"""The stages in which a primary serves no client and no replica."""
+
+
 class ShardRecord(Struct, frozen=True, array_like=True):
     """What one node has saved about the sync epochs of a shard. Invariant: `accepted` <= `promised`."""
 

@@ -23,7 +23,7 @@ from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, PFAIL, Member
 from hashslot.gossip.messages import MessageFlag
-from hashslot.gossip.sync_status import SyncStage
+from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
 PATIENCE_DIVISOR = 2
 """A replica waits for the node timeout divided by this, because leases also lapse briefly on a busy machine."""
@@ -43,7 +43,7 @@ def find_stalled_primary(replica: Member) -> str:
     primary = replica.primary
     if primary is None or primary.sync is None or primary.flags & (PFAIL | FAIL):
         return ""
-    return primary.id if primary.sync.stage in (SyncStage.PENDING, SyncStage.FENCED) or _is_isolated(primary) else ""
+    return primary.id if primary.sync.stage in NON_SERVING_STAGES or _is_isolated(primary) else ""
 
 
 def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:

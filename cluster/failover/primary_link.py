@@ -11,7 +11,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DropSilentLink
 from hashslot.gossip.members import FAIL, PFAIL, Member
 from hashslot.gossip.messages import MessageFlag
-from hashslot.gossip.sync_status import SyncStage
+from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
@@ -31,6 +31,6 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 def _has_restarted(primary: Member) -> bool:
     """Return whether `primary` says that it is waiting to serve, as it does after a restart."""
     header, status = primary.verified_header, primary.sync
-    if status is not None and status.stage in (SyncStage.PENDING, SyncStage.FENCED):
+    if status is not None and status.stage in NON_SERVING_STAGES:
         return True
     return header is not None and MessageFlag.RECOVERING in header.message_flags

@@ -40,7 +40,7 @@ from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin,
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Member
 from hashslot.gossip.messages import BusHeader, MessageFlag
-from hashslot.gossip.sync_status import SyncStage
+from hashslot.gossip.sync_status import NON_SERVING_STAGES, SyncStage
 
 _DOWN = PFAIL | FAIL
 
@@ -205,7 +205,7 @@ def refuses_replica(core: ClusterCore, offset: int | None = None) -> bool:
 
     `offset` is the replica's replication offset, if it has any data.
     """
-    if (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED):
+    if (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in NON_SERVING_STAGES:
         return True
     return (
         offset is not None
