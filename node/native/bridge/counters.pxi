@@ -9,6 +9,41 @@ cdef uint64_t *histogram_buckets(histogram) except NULL:
     return <uint64_t *><size_t>histogram.counts.buffer_info()[0]
 
 
+cdef int64_t CALIBRATION_NS = 1000000  # enough for an error of about 20 parts in a million
+cdef double measured_ns_per_tick = 0
+
+
+cdef (int64_t, uint64_t) read_time_and_ticks() noexcept:
+    """Return the monotonic time in ns and the tick count at the same instant.
+
+    An interrupt or a page fault between the two readings would skew them, so this keeps the quickest of several attempts.
+    """
+    cdef int64_t before_ns, gap_ns, best_gap_ns = 0, best_ns = 0
+    cdef uint64_t ticks, best_ticks = 0
+    cdef int attempt
+    for attempt in range(8):
+        before_ns = clock_ns(CLOCK_MONOTONIC)
+        ticks = ticks_now()
+        gap_ns = clock_ns(CLOCK_MONOTONIC) - before_ns
+        if attempt == 0 or gap_ns < best_gap_ns:
+            best_gap_ns, best_ns, best_ticks = gap_ns, before_ns + gap_ns // 2, ticks
+    return best_ns, best_ticks
+
+
+cdef double get_ns_per_tick() noexcept:
+    """Return the unit of `ticks_now`. The first call in a process measures it."""
+    global measured_ns_per_tick
+    cdef int64_t start_ns, end_ns
+    cdef uint64_t start_ticks, end_ticks
+    if measured_ns_per_tick == 0:
+        start_ns, start_ticks = read_time_and_ticks()
+        end_ns, end_ticks = start_ns, start_ticks
+        while end_ns - start_ns < CALIBRATION_NS or end_ticks == start_ticks:
+            end_ns, end_ticks = read_time_and_ticks()
+        measured_ns_per_tick = <double>(end_ns - start_ns) / <double>(end_ticks - start_ticks)
+    return measured_ns_per_tick
+
+
 @cython.final
 cdef class NativeCounters:
     """The counts since the last flush. `pending` is indexed like the shared slots of `Stats`."""
@@ -18,17 +53,7 @@ cdef class NativeCounters:
         self.node, self.stats = node, node.stats
         self.entries_view = memoryview(node.python_entries.counts)
         self.entries = <int64_t *><size_t>node.python_entries.counts.buffer_info()[0]
-        self.start_ns, self.start_ticks = clock_ns(CLOCK_MONOTONIC), ticks_now()
-        while clock_ns(CLOCK_MONOTONIC) - self.start_ns < 100000:  # 0.1 ms calibrates to one part in a thousand
-            pass
-        self.calibrate()
-
-    cdef int calibrate(self) except -1:
-        """Compute `ns_per_tick` from the time and the ticks that have elapsed since this object was created."""
-        cdef uint64_t ticks = ticks_now() - self.start_ticks
-        if ticks:
-            self.ns_per_tick = <double>(clock_ns(CLOCK_MONOTONIC) - self.start_ns) / <double>ticks
-        return 0
+        self.ns_per_tick = get_ns_per_tick()
 
     cdef int64_t ticks_to_ns(self, uint64_t ticks) noexcept:
         """Convert a duration from ticks to nanoseconds."""

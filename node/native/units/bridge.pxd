@@ -28,11 +28,8 @@ cdef class NativeCounters:
     cdef int64_t[16] pending
     cdef int64_t *entries  # `PythonEntries.counts`
     cdef object entries_view  # keeps them from being reallocated
-    cdef int64_t start_ns
-    cdef uint64_t start_ticks
     cdef double ns_per_tick  # the unit of `ticks_now`
 
-    cdef int calibrate(self) except -1
     cdef int64_t ticks_to_ns(self, uint64_t ticks) noexcept
     cdef int flush_to_python(self, Engine *engine) except -1
     cdef int flush_changes(self, Engine *engine) except -1
