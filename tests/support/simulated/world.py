@@ -74,7 +74,7 @@ class _Installation(logging.Handler):
             self.world = None
             self._patch.undo()
             logging.getLogger("hashslot").removeHandler(self)
-            shutil.rmtree(self.directory)
+            shutil.rmtree(self.directory, ignore_errors=True)  # The thread of an unfinished save may rename its file.
 
 
 INSTALLATION = _Installation()
