@@ -9,7 +9,7 @@ cdef uint64_t *histogram_buckets(histogram) except NULL:
     return <uint64_t *><size_t>histogram.counts.buffer_info()[0]
 
 
-cdef int64_t CALIBRATION_NS = 1000000  # enough for an error of about 20 parts in a million
+cdef int64_t CALIBRATION_NS = 1000000  # with a clock that counts ns, the error is about 20 parts in a million
 cdef double measured_ns_per_tick = 0
 
 
@@ -30,17 +30,24 @@ cdef (int64_t, uint64_t) read_time_and_ticks() noexcept:
     return best_ns, best_ticks
 
 
+cdef (int64_t, uint64_t) wait_for_time(int64_t due_ns) noexcept:
+    """Spin until the monotonic time is at least `due_ns`, and return the time and the tick count."""
+    cdef (int64_t, uint64_t) reading = read_time_and_ticks()
+    while reading[0] < due_ns:
+        reading = read_time_and_ticks()
+    return reading
+
+
 cdef double get_ns_per_tick() noexcept:
     """Return the unit of `ticks_now`. The first call in a process measures it."""
     global measured_ns_per_tick
     cdef int64_t start_ns, end_ns
     cdef uint64_t start_ticks, end_ticks
-    if measured_ns_per_tick == 0:
-        start_ns, start_ticks = read_time_and_ticks()
-        end_ns, end_ticks = start_ns, start_ticks
-        while end_ns - start_ns < CALIBRATION_NS or end_ticks == start_ticks:
-            end_ns, end_ticks = read_time_and_ticks()
-        measured_ns_per_tick = <double>(end_ns - start_ns) / <double>(end_ticks - start_ticks)
+    while measured_ns_per_tick == 0:
+        start_ns, start_ticks = wait_for_time(clock_ns(CLOCK_MONOTONIC) + 1)  # a coarse clock is exact only as it steps
+        end_ns, end_ticks = wait_for_time(start_ns + CALIBRATION_NS)
+        if end_ticks > start_ticks:  # the counter may have gone back after a move to another core
+            measured_ns_per_tick = <double>(end_ns - start_ns) / <double>(end_ticks - start_ticks)
     return measured_ns_per_tick
 
 
