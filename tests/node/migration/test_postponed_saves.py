@@ -9,6 +9,7 @@ import pytest
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.cluster.ownership.pacing import SAVE_PERIOD_MS
 from hashslot.cluster.slots import key_slot
+from tests.node.persistence.saving import wait_for_save
 from tests.support.fakes.machines import ME, B, D
 from tests.support.simulated.shards import Shards
 
@@ -40,6 +41,7 @@ def test_mark_is_saved_before_any_keys_and_otherwise_within_a_second(request_, n
     world.send(node_id, request_)
     world.advance(SAVE_PERIOD_MS + 200 if request_ == "PING" else 150)
     assert has_saved_mark(world, node_id)
+    wait_for_save(world, world.nodes[node_id])
 
 
 def test_mark_is_saved_when_the_bus_closes_at_shutdown():

@@ -314,7 +314,8 @@ class RoundTrip:
 
     def _read_copy(self, *, appendonly: bool) -> Contents:
         """Return the data of a node that has started from a copy of the primary's files."""
-        copy = shutil.copytree(self._directory / "primary", self._directory / "copy")
+        unfinished = shutil.ignore_patterns("temp-*.rdb")  # The thread of an aborted save may be deleting its file.
+        copy = shutil.copytree(self._directory / "primary", self._directory / "copy", ignore=unfinished)
         server = self._start(copy, appendonly=appendonly)
         contents = read_contents(server.node)
         if appendonly:
