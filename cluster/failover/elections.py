@@ -92,10 +92,10 @@ def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
     """Return whether this replica has a sibling, and too few voters answer for it to win itself.
 
     It would then only bind the votes that the sibling needs, while a restarted `primary` waits for a limited time. For a
-    Redis or Valkey sibling, that primary may mute itself, and still votes.
+    sibling that is known to be Redis or Valkey, that primary may mute itself, and still votes.
     """
     siblings = _eligible_siblings(core, primary)
-    may_be_muted = not all(sibling.is_hashslot for sibling in siblings)
+    may_be_muted = any(sibling.verified_header is not None and not sibling.is_hashslot for sibling in siblings)
     voters = [voter for voter in lease.other_voters(core) if not (voter is primary and may_be_muted)]
     silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in voters)
     return bool(siblings) and core.slotmap.owner_count - silent < quorum(core.slotmap.owner_count)

@@ -146,9 +146,15 @@ def test_replica_that_cannot_win_leaves_the_votes_to_its_sibling_before_the_rest
     assert shard.replica.writes
 
 
-def test_replica_that_loses_its_restarted_primary_no_longer_counts_on_its_vote():
+@pytest.mark.parametrize("has_heard_from_sibling", [True, False])
+def test_replica_that_loses_its_restarted_primary_no_longer_counts_on_its_vote(has_heard_from_sibling):
     shard = Shard(replicas=2, shards=4, sync_eligible=False)
     ahead = shard.siblings[0]
+    if not has_heard_from_sibling:
+        ahead.kill()
+        separate(shard, ahead, shard.replica)
+        ahead.start()
+        shard.world.run(TIMEOUT_MS + 100)
     separate(shard, shard.replica, shard.primary)
     assert any(shard.write(shard.primary) for _ in range(10))
     shard.primary.kill()
