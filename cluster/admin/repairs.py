@@ -201,7 +201,7 @@ class _RepairPlanner:
         target = self._views[owner].migrating.get(slot)
         if target is not None and target in self._observed.members:
             target = self._observed.members[target].entry.primary or target  # It may have been replaced by its replica.
-        if target in self._views:
+        if target != owner and target in self._views:  # The target may have become a replica of the owner.
             # A failover may have outdated the target's mark. Its keys cannot return, because the owner would redirect them.
             if self._keys.get(target, {}).get(slot):
                 return target, "partly migrated", False

@@ -203,7 +203,7 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --from 3f2a --from 91c0 --to blue --slots 500 --dry-run
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
-    from hashslot.admin.resharding import find_primary, parse_slot_list
+    from hashslot.admin.resharding import find_source_or_target, parse_slot_list
     from hashslot.cluster.admin import moves
     from hashslot.cluster.admin.observed import ObservedCluster
 
@@ -217,11 +217,11 @@ def reshard(
         They give the --to primary either the slots listed in --ranges, or --slots slots taken from the --from
         primaries.
         """
-        target_id = find_primary(observed, target).id
+        target_id = find_source_or_target(observed, target).id
         if slots is None:
             return moves.plan_reshard_of_slots(observed.slots, exact_slots, target_id)
         source_names = [NODE(name) for text in sources for name in text.split(",") if name and name != "all"]
-        source_ids = [find_primary(observed, name).id for name in source_names] or [
+        source_ids = [find_source_or_target(observed, name).id for name in source_names] or [
             node for node in observed.slots if node != target_id
         ]
         return moves.plan_reshard(observed.slots, source_ids, target_id, slots)

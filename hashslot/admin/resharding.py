@@ -54,6 +54,14 @@ def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
     return member
 
 
+def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
+    """Like `find_primary`, but also raise AdminError for a failed primary that has lost its slots."""
+    member = find_primary(observed, name)
+    if member.id not in observed.slots:
+        raise AdminError(f"{member.name} has failed and owns no slots; start it again, or name another primary")
+    return member
+
+
 def confirm_and_move(
     cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, yes: bool, dry_run: bool
 ) -> bool:

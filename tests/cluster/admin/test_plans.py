@@ -10,6 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from hashslot.admin.connection import AdminError
+from hashslot.admin.resharding import find_source_or_target
 from hashslot.cluster.admin import moves
 from hashslot.cluster.admin.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
 from hashslot.cluster.admin.layout import plan_layout
@@ -405,6 +407,19 @@ def test_migration_is_completed_although_the_target_has_lost_its_mark() -> None:
     fake = healthy_cluster()
     fake.opened = {A: ({1: B}, {})}
     assert repairs_by_slot(fake, {A: {1: 4}, B: {1: 1}}) == {1: (B, (A,), "partly migrated")}
+
+
+def test_slot_is_closed_on_its_owner_if_the_target_has_become_its_replica() -> None:
+    fake = healthy_cluster()
+    fake.replicas, fake.opened = {D: A}, {A: ({1: D}, {})}
+    assert repairs_by_slot(fake, {A: {1: 4}}) == {1: (A, (), "open")}
+
+
+def test_reshard_refuses_a_failed_primary_without_slots() -> None:
+    fake = healthy_cluster()
+    fake.slots[D], fake.dead = [], {D}
+    with pytest.raises(AdminError, match="has failed and owns no slots"):
+        find_source_or_target(fake.observe(), D)
 
 
 def test_a_target_that_has_taken_over_already_keeps_the_slot() -> None:
