@@ -9,8 +9,8 @@ import pytest
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.cluster.ownership.pacing import SAVE_PERIOD_MS
 from hashslot.cluster.slots import key_slot
-from tests.node.persistence.saving import wait_for_save
 from tests.support.fakes.machines import ME, B, D
+from tests.support.simulated.saving import wait_for_save
 from tests.support.simulated.shards import Shards
 
 SLOT = key_slot(b"c")

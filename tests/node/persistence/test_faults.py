@@ -13,9 +13,9 @@ from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.protocol.errors import CommandError
-from tests.node.persistence.saving import info, saving_node, wait_for_save
 from tests.support.fakes.disk_faults import CLEANUP_CALLS, Crash, FaultCase, FaultyDisk, every_fault
 from tests.support.harness import START_MS, make_single_node_cluster
+from tests.support.simulated.saving import info, saving_node, wait_for_save
 from tests.support.simulated.world import World, load
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")

@@ -9,7 +9,7 @@ import pytest
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, KeyRecord
 from hashslot.node.protocol.errors import CommandError
-from tests.node.persistence.saving import info, saving_node, wait_for_save
+from tests.support.simulated.saving import info, saving_node, wait_for_save
 from tests.support.simulated.world import World, follow
 
 
