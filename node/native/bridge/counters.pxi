@@ -9,45 +9,40 @@ cdef uint64_t *histogram_buckets(histogram) except NULL:
     return <uint64_t *><size_t>histogram.counts.buffer_info()[0]
 
 
-cdef int64_t CALIBRATION_NS = 1000000  # with a clock that counts ns, the error is about 20 parts in a million
+cdef int64_t CALIBRATION_NS = 2000000
 cdef double measured_ns_per_tick = 0
 
 
-cdef (int64_t, uint64_t) read_time_and_ticks() noexcept:
-    """Return the monotonic time in ns and the tick count at the same instant.
-
-    An interrupt or a page fault between the two readings would skew them, so this keeps the quickest of several attempts.
-    """
-    cdef int64_t before_ns, gap_ns, best_gap_ns = 0, best_ns = 0
-    cdef uint64_t ticks, best_ticks = 0
-    cdef int attempt
-    for attempt in range(8):
-        before_ns = clock_ns(CLOCK_MONOTONIC)
-        ticks = ticks_now()
-        gap_ns = clock_ns(CLOCK_MONOTONIC) - before_ns
-        if attempt == 0 or gap_ns < best_gap_ns:
-            best_gap_ns, best_ns, best_ticks = gap_ns, before_ns + gap_ns // 2, ticks
-    return best_ns, best_ticks
-
-
-cdef (int64_t, uint64_t) wait_for_time(int64_t due_ns) noexcept:
-    """Spin until the monotonic time is at least `due_ns`, and return the time and the tick count."""
-    cdef (int64_t, uint64_t) reading = read_time_and_ticks()
-    while reading[0] < due_ns:
-        reading = read_time_and_ticks()
-    return reading
+cdef (int64_t, int64_t, int64_t) wait_for_clock_step() noexcept:
+    """Spin until the monotonic clock changes. Return its new time, and tick counts from before and after the change."""
+    cdef int64_t before, next_before = ticks_now()
+    cdef int64_t old_ns = clock_ns(CLOCK_MONOTONIC), new_ns
+    while True:
+        before, next_before = next_before, ticks_now()
+        new_ns = clock_ns(CLOCK_MONOTONIC)
+        if new_ns != old_ns:
+            return new_ns, before, ticks_now()
 
 
 cdef double get_ns_per_tick() noexcept:
-    """Return the unit of `ticks_now`. The first call in a process measures it."""
+    """Return the unit of `ticks_now`. The first call in a process measures it, between two steps of the monotonic clock.
+
+    The measurement is repeated if an interrupt has blurred a step, or the counter has gone back after a move to another
+    core. Each attempt tolerates a larger error, so that a clock that is slow to read succeeds too. The result is
+    rounded up, because a lease that is converted to ticks must not end late.
+    """
     global measured_ns_per_tick
-    cdef int64_t start_ns, end_ns
-    cdef uint64_t start_ticks, end_ticks
+    cdef int64_t start_ns, start_before, start_after, end_ns, end_before, end_after, shortest, longest
+    cdef double tolerance = 0.0002
     while measured_ns_per_tick == 0:
-        start_ns, start_ticks = wait_for_time(clock_ns(CLOCK_MONOTONIC) + 1)  # a coarse clock is exact only as it steps
-        end_ns, end_ticks = wait_for_time(start_ns + CALIBRATION_NS)
-        if end_ticks > start_ticks:  # the counter may have gone back after a move to another core
-            measured_ns_per_tick = <double>(end_ns - start_ns) / <double>(end_ticks - start_ticks)
+        start_ns, start_before, start_after = wait_for_clock_step()
+        end_ns, end_before, end_after = wait_for_clock_step()
+        while end_ns - start_ns < CALIBRATION_NS:
+            end_ns, end_before, end_after = wait_for_clock_step()
+        shortest, longest = end_before - start_after, end_after - start_before
+        if 0 < shortest <= longest <= shortest * (1 + tolerance):
+            measured_ns_per_tick = <double>(end_ns - start_ns) / shortest
+        tolerance *= 1.25
     return measured_ns_per_tick
 
 
