@@ -95,7 +95,7 @@ def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
     sibling that is known to be Redis or Valkey, that primary may mute itself, and still votes.
     """
     siblings = _eligible_siblings(core, primary)
-    may_be_muted = any(sibling.verified_header is not None and not sibling.is_hashslot for sibling in siblings)
+    may_be_muted = any(sync_queries.is_foreign(sibling) for sibling in siblings)
     voters = [voter for voter in lease.other_voters(core) if not (voter is primary and may_be_muted)]
     silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in voters)
     return bool(siblings) and core.slotmap.owner_count - silent < quorum(core.slotmap.owner_count)
