@@ -24,12 +24,14 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
     Does nothing if `node` is already a primary. `seed` is any node of the cluster. Prints the plan and asks for
     confirmation first: `yes` skips the question, and `dry_run` stops after printing.
 
-    Raises: AdminError if the replica is not in sync, lacks a database of its primary or is not elected.
+    Raises: AdminError if the node has failed, is not in sync, lacks a database of its primary or is not elected.
     """
     with RemoteCluster(seed, connect_options) as cluster:
         resharding.require_healthy(cluster)
         member = cluster.observed.find_node(node)
         if member.is_primary:
+            if not member.is_reachable:
+                raise AdminError(f"{member.name} has failed; start it again, and wait until it has rejoined as a replica")
             display.print_line(f"{member.name} is already a primary.")
             return
         old_primary = _require_synced_primary(cluster.observed, member)

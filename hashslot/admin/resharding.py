@@ -58,7 +58,7 @@ def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
     """Like `find_primary`, but also raise AdminError for a failed primary that has lost its slots."""
     member = find_primary(observed, name)
     if member.id not in observed.slots:
-        raise AdminError(f"{member.name} has failed and owns no slots; start it again, or name another primary")
+        raise AdminError(f"{member.name} has failed and owns no slots; name another primary")
     return member
 
 

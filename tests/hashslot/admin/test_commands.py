@@ -382,6 +382,10 @@ def test_unreachable_node_can_be_removed(mixed: NamedPrimaries) -> None:
         given = run("fix", mixed.r, "--fix-with-unreachable-primaries", "--yes", status=1)
         assert "40 slots done." in given.output and "run `forget` if it is gone for good" in given.output
         assert "`forget`" in run("check", mixed.r, status=1).output
+        assert "has failed" in run("failover", mixed.r, gone.address, "--yes", status=1).stderr
+        assert (
+            "has failed" in run("reshard", mixed.r, "--from", gone.address, "--to", mixed.r, "--slots", 1, status=1).stderr
+        )
         assert "`forget`" in run("del-node", mixed.r, gone.address, "--yes", status=1).stderr
         run("forget", mixed.r, gone.address, "--yes")
     mixed.assert_healthy()
