@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 
-class Features(Struct, frozen=True):
+class Features(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The configuration of a cluster and its clients. The defaults are the simplest choices."""
 
     native: bool = False
@@ -48,14 +48,14 @@ class Features(Struct, frozen=True):
     """Whether the steps of an overlapping plan follow each other quickly, and prefer one shard until the next recovery."""
 
 
-class Step(Struct, frozen=True):
+class Step(Struct, frozen=True, array_like=True):
     """A client or an operation: the name of its function, and the seed of its choices."""
 
     name: str
     seed: int
 
 
-class Plan(Struct, frozen=True):
+class Plan(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """One run. The clients work all the time, while the operations follow each other."""
 
     seed: int

@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Self
 
 import msgspec
+import pytest
 
 from tests.support.certificates import create_certificates
 from tests.support.tools import ROOT
 from tests.system.generated.plan import Plan, Result, list_simpler_plans
+from tests.system.generated.stored_plans import REGRESSIONS, store_failed_plan
 
 
 class Runner:
@@ -67,11 +69,18 @@ def reduce_plan(plan: Plan, result: Result, play: Callable[[Plan], Result]) -> t
     return plan, result
 
 
-def describe_failure(plan: Plan, result: Result) -> str:
-    """Return the report of a failing plan, with the command that replays it."""
-    options = " --processes" * plan.features.processes + " --overlapping" * plan.is_overlapping
-    options += " --fixture" * plan.is_on_fixture
-    options += f" --without {plan.removed_safeguard}" * bool(plan.removed_safeguard)
-    options += f" --upgrade-from {plan.features.upgrade_from}" * bool(plan.features.upgrade_from)
-    replay = f"python -m tests.system.generated --first {plan.seed} --seeds 1{options} --log"
-    return f"Seed {plan.seed} fails. Replay it with: {replay}\n{plan.describe()}\n{result.details}"
+def report_failure(plan: Plan, result: Result) -> str:
+    """Store a failing plan, and return its report with the command that replays it."""
+    replay = f"python -m tests.system.generated --plan {store_failed_plan(plan).relative_to(ROOT)} --log"
+    advice = f"Once the fault is fixed, keep that file in {REGRESSIONS.relative_to(ROOT)}, named after what it checks."
+    return f"Seed {plan.seed} fails. Replay it with: {replay}\n{advice}\n{plan.describe()}\n{result.details}"
+
+
+def require_success(runner: Runner, plan: Plan) -> Result:
+    """Play `plan` and return its result. If it has a finding, fail the test with the reduced plan."""
+    result = runner.play(plan)
+    if result.kind:
+        print(report_failure(plan, result))  # Reducing the plan can take longer than the test's timeout.
+        pytest.fail(report_failure(*reduce_plan(plan, result, runner.play)), pytrace=False)
+    assert result.counts["requests"] > 100
+    return result

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 from msgspec.structs import replace
 
@@ -29,10 +27,10 @@ from tests.system.generated.plan import (
     generate_plan,
 )
 from tests.system.generated.requests import TEMPLATES
-from tests.system.generated.runner import Runner, describe_failure, reduce_plan
+from tests.system.generated.runner import Runner, reduce_plan, require_success
 from tests.system.generated.searches import CATALOG_CHANGES
 
-SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
+SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 3, 6, 52, 121)
 FIXTURE_SEEDS = (359,)
@@ -47,21 +45,6 @@ _WITHOUT_TEMPLATE = {
 }
 """The write commands that a function generates, by that function."""
 _NOT_IN_CLUSTERS = ("MOVE k 1", "SWAPDB 0 1")
-
-
-@pytest.fixture(scope="module")
-def runner() -> Iterator[Runner]:
-    with Runner() as started:
-        yield started
-
-
-def require_success(runner: Runner, plan: Plan) -> Result:
-    result = runner.play(plan)
-    if result.kind:
-        print(describe_failure(plan, result))  # Reducing the plan can take longer than the test's timeout.
-        pytest.fail(describe_failure(*reduce_plan(plan, result, runner.play)), pytrace=False)
-    assert result.counts["requests"] > 100
-    return result
 
 
 @pytest.mark.timeout(900)
@@ -103,22 +86,6 @@ def test_write_may_be_uncommitted_while_one_of_two_synchronous_primaries_restart
     clients = tuple(Step("renew_ttls", seed) for seed in range(8))
     plans = (Plan(seed, features, clients, (Step("restart_primary", 5),)) for seed in range(2, 12))  # It depends on timing.
     assert any(require_success(runner, plan).counts.get("UNCOMMITTED") for plan in plans)
-
-
-def test_replica_that_leaves_a_synchronous_shard_answers_while_its_new_shard_wins_an_epoch(runner: Runner) -> None:
-    plan = generate_plan(2262, native=NATIVE)
-    assert require_success(runner, replace(plan, operations=plan.operations[-1:])).counts["detach_replica"]
-
-
-def test_node_joins_an_only_member_that_has_changed_its_address(runner: Runner) -> None:
-    plan = generate_plan(662610944, native=NATIVE)
-    steps = tuple(step for step in plan.operations if step.name in ("remove_node", "change_addresses", "add_used_primary"))
-    assert require_success(runner, replace(plan, operations=steps)).counts["add_used_primary"]
-
-
-def test_forwarded_change_of_an_index_succeeds_while_its_maker_steps_down(runner: Runner) -> None:
-    plan = generate_plan(742678254)
-    assert require_success(runner, replace(plan, operations=plan.operations[:3])).counts["fail_over_all_shards"]
 
 
 def test_keys_keep_their_options_when_an_aof_is_loaded_under_other_defaults(runner: Runner) -> None:

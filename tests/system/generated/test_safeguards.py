@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 from msgspec.structs import replace
 
@@ -49,12 +47,6 @@ _CASES = {
 """For each safeguard: the first seed to try, the features, the clients, the operations, and the start of the finding."""
 _ATTEMPTS = 40
 """A change of the nodes' timing can make a fault miss its moment, so the following seeds are tried too."""
-
-
-@pytest.fixture(scope="module")
-def runner() -> Iterator[Runner]:
-    with Runner() as started:
-        yield started
 
 
 @pytest.mark.timeout(900)
