@@ -15,6 +15,7 @@ import redis.utils
 from deploy.build_native import is_outdated
 from hashslot.node.native.choice import ENGINE, NATIVE
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
+from tests.support import tiers
 from tests.support.certificates import good
 from tests.support.processes.six_nodes import six_nodes
 from tests.support.scheduling import UnitScheduling, get_start_rank
@@ -25,15 +26,19 @@ __all__ = ["good", "six_nodes"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options with which CI runs the tests that the README's command has not."""
-    parser.addoption("--skip-quick", action="store_true", help="Leave out the tests that plain `pytest` runs.")
-    parser.addoption("--last-worker-after", metavar="FILE", help="Keep one worker idle until FILE exists.")
+    """Add the option with which CI selects tests."""
+    parser.addoption(
+        "--tier", choices=tiers.TIERS, help="Run only the tests that tests/support/tiers.py assigns to this tier."
+    )
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """With `--skip-quick`, ignore the `testpaths` of pyproject.toml."""
-    quick = config.getini("testpaths") if config.getoption("skip_quick") else ()
-    return any(collection_path.match(str(config.rootpath / pattern)) for pattern in quick) or None
+    """With `--tier`, do not import the files that have no test of that tier."""
+    tier = config.getoption("tier")
+    if tier is None or not collection_path.is_relative_to(config.rootpath):
+        return None
+    path = collection_path.relative_to(config.rootpath).as_posix()
+    return None if tiers.find_tier(path) == tier or tiers.list_entries(tier, path) else True
 
 
 def pytest_configure() -> None:
@@ -90,9 +95,24 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> UnitSched
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """In a parallel run, start with the longest units."""
+    """With `--tier`, leave out the other tiers' tests. In a parallel run, start with the longest units."""
+    if tier := config.getoption("tier"):
+        _select_tier(config, items, tier)
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: get_start_rank(item.nodeid))
+
+
+def _select_tier(config: pytest.Config, items: list[pytest.Item], tier: str) -> None:
+    """Remove the `items` that are not in `tier`.
+
+    Raises: UsageError if the tier names a test that its file does not have, as after a renaming.
+    """
+    for path in {item.nodeid.partition("::")[0] for item in items}:
+        for entry in tiers.list_entries(tier, path):
+            if not any(tiers.is_within(item.nodeid, entry) for item in items):
+                raise pytest.UsageError(f"There is no test {entry}. Correct its entry in tests/support/tiers.py.")
+    config.hook.pytest_deselected(items=[item for item in items if tiers.find_tier(item.nodeid) != tier])
+    items[:] = [item for item in items if tiers.find_tier(item.nodeid) == tier]
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

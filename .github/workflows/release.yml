@@ -17,6 +17,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   packages:
     name: The sdist and the pure Python wheel
     runs-on: ubuntu-latest
@@ -93,7 +96,7 @@ jobs:
   publish-packages:
     name: Publish to PyPI
     if: github.ref_type == 'tag'
-    needs: [test, packages, wheels, images]
+    needs: [test, nightly, packages, wheels, images]
     runs-on: ubuntu-latest
     environment: pypi
     permissions:

@@ -10,25 +10,11 @@ permissions:
   contents: read
 
 jobs:
-  everything:
-    name: All tests and checks
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          fetch-depth: 0
-          persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v3
-        with:
-          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
-          init-shell: none
-      # .ci/run needs Debian 12, npm and root. The tests create network namespaces and start a Docker engine of their own,
-      # whose files in /tmp cannot be on the container's overlay file system.
-      - run: >-
-          docker run --rm --init --privileged --volume /tmp --volume "$PWD:/checkout:ro"
-          --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
-          node:22-bookworm sh -c 'cp -R /checkout /src && /src/.ci/run'
+  short:
+    name: The short tier
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: .ci/run
 
   installed:
     name: Python ${{ matrix.python }} on ${{ matrix.os }}

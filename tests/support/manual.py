@@ -25,7 +25,7 @@ TUTORIALS = [page for page in USER_PAGES if page.startswith("docs/tutorials/")]
 SIMULATION_PAGES = [page for page in USER_PAGES if page.startswith(("docs/simulation", "docs/reference/simulation"))]
 
 RUN_ELSEWHERE = {
-    "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/run"},
+    "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/short"},
     "docs/containers.md": {
         "compose": "tests/deploy/containers/compose.py",
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),

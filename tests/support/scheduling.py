@@ -3,8 +3,6 @@
 The tests of a file share fixtures, and some build on each other, so one worker runs a whole file in order.
 """
 
-from pathlib import Path
-
 from xdist.scheduler import LoadFileScheduling
 from xdist.workermanage import WorkerController
 
@@ -38,31 +36,14 @@ def get_start_rank(test_id: str) -> int:
 
 
 class UnitScheduling(LoadFileScheduling):
-    """Gives a worker one file at a time, or one of the `WHOLE_DIRECTORIES`.
-
-    With `--last-worker-after FILE`, the last of several workers gets no tests until that file exists.
-    """
-
-    def _is_held_back(self, node: WorkerController) -> bool:
-        path: str | None = self.config.getoption("last_worker_after")
-        is_last = self.numnodes > 1 and node.gateway.id == f"gw{self.numnodes - 1}"
-        return is_last and path is not None and not Path(path).exists()
+    """Gives a worker one file at a time, or one of the `WHOLE_DIRECTORIES`."""
 
     def _assign_work_unit(self, node: WorkerController) -> None:
         if node.gateway.id == "gw0" and (
             unit := next((each for each in self.workqueue if each.startswith(CPU_BOUND)), None)
         ):
             self.workqueue.move_to_end(unit, last=False)
-        if not self._is_held_back(node):
-            super()._assign_work_unit(node)
-
-    def mark_test_complete(self, node: WorkerController, item_index: int, duration: float = 0) -> None:
-        """Also offer tests to a worker that is held back, because it sends no events of its own."""
-        super().mark_test_complete(node, item_index, duration)
-        for other, units in list(self.assigned_work.items()):
-            if not units:
-                self._reschedule(other)
-                self._reschedule(other)  # A worker starts a test only once it knows the next one.
+        super()._assign_work_unit(node)
 
     def _split_scope(self, nodeid: str) -> str:
         return next((path for path in WHOLE_DIRECTORIES if nodeid.startswith(path)), None) or super()._split_scope(nodeid)

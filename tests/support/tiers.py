@@ -1,0 +1,69 @@
+"""Assigns each test to one tier of CI: the short one, or a group. `pytest --tier NAME tests` runs the tests of a tier.
+
+An entry is a directory, a file, a test function or one case of it, relative to `tests/`. The most specific entry decides.
+"""
+
+from __future__ import annotations
+
+import tomllib
+
+from tests.support.tools import ROOT
+
+_PYTEST_SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["tool"]["pytest"]["ini_options"]
+
+TIERS = {
+    # The README's test command, with which the short tier begins.
+    "quick": tuple(path.removeprefix("tests/") for path in _PYTEST_SETTINGS["testpaths"]),
+    "short": (
+        "cluster",
+        "conventions",
+        "deploy/containers/test_compose.py::test_rediscluster_on_the_host_writes_and_reads_on_all_six[v2]",
+        "deploy/image",
+        "deploy/manual/test_pages.py",
+        "deploy/test_entrypoint.py",
+        "hashslot/admin/test_commands.py::test_reshard_with_atomic_migration",
+        "hashslot/admin/test_slot_mover.py",
+        "hashslot/formats",
+        "hashslot/verify/test_checker.py",
+        "node",
+        "system/faults/test_sync_replies.py",
+        "system/generated/test_generated.py::test_operations_are_invisible_to_clients[1]",
+        "system/generated/test_generated.py::test_overlapping_faults_lose_only_what_the_manual_allows[0]",
+        "system/generated/test_generated.py::test_every_write_command_has_a_generator",
+        "system/generated/test_promises.py",
+        "system/generated/test_simulated_disk.py",
+        "system/oracle/test_generic.py",
+        "system/released",
+        "system/simulation",
+    ),
+    "clients": ("deploy/test_metrics.py", "system/applications", "system/clients"),
+    "containers": ("deploy/containers",),
+    "faults": ("system/faults",),
+    "fixtures": ("hashslot/testing",),
+    "generated": ("system/generated",),
+    "interop": ("system/interop",),
+    "manual": ("deploy/manual", "system/manual"),
+    "oracle": ("system/oracle",),
+    "packaging": ("deploy/test_build_native.py", "system/packaging"),
+    "resources": ("bench", "system/resources"),
+    "simulation": ("hashslot/simulation", "system/simulation/test_fault_runs.py"),
+    "tools": ("hashslot/admin", "hashslot/cli", "hashslot/lab", "hashslot/local", "hashslot/plan", "hashslot/verify"),
+}
+
+_TIER_BY_ENTRY = {f"tests/{entry}": tier for tier, entries in TIERS.items() for entry in entries}
+
+
+def is_within(test_id: str, entry: str) -> bool:
+    """Return whether `test_id` is `entry` or a part of it. Both are paths or pytest's IDs, and begin with `tests/`."""
+    return test_id == entry or test_id.startswith((f"{entry}/", f"{entry}::", f"{entry}["))
+
+
+def find_tier(test_id: str) -> str | None:
+    """Return the tier of a test or a file, or None if it has none."""
+    entries = [entry for entry in _TIER_BY_ENTRY if is_within(test_id, entry)]
+    return _TIER_BY_ENTRY[max(entries, key=len)] if entries else None
+
+
+def list_entries(tier: str, path: str) -> list[str]:
+    """Return the entries of `tier` within the directory or file `path`."""
+    return [entry for entry, its_tier in _TIER_BY_ENTRY.items() if its_tier == tier and is_within(entry, path)]
