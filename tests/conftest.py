@@ -28,7 +28,7 @@ __all__ = ["good", "six_nodes"]
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the option with which CI selects tests."""
     parser.addoption(
-        "--tier", choices=tiers.TIERS, help="Run only the tests that tests/support/tiers.py assigns to this tier."
+        "--tier", choices=tiers.TIERS, help="Run only the tests of this tier of CI (tests/support/tiers.py)."
     )
 
 
