@@ -125,7 +125,7 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
             core.assign_slots(moved, primary)
             if header.config_epoch > primary.config_epoch:
                 moved |= core.slotmap.bits(primary.id)  # What it owned before is outdated too.
-            core.slotmap.unclaimed |= moved  # Until it claims them itself: it may have taken fewer, or lost some since.
+            core.slotmap.mark_unclaimed(moved)  # Until it claims them itself: it may have taken fewer, or lost some since.
             set_primary_role(core, primary)
             core.raise_config_epoch(primary, max(primary.config_epoch, header.config_epoch))
             core.outbox.log(

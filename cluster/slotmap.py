@@ -3,6 +3,12 @@
 Redirects look up the owner of a slot, and every ping sends or compares the slots of an owner. So the map is stored
 twice: as a list indexed by slot, and as one large integer ("bits") per owner. Bit n stands for slot n, as in the bus's
 bitmap read little-endian, so claims to thousands of slots are compared and moved in a few operations.
+
+The map also says why a slot is assigned to its owner, which decides what this node may tell others about it:
+
+- *claimed*: the owner has advertised the slot under its present config epoch. Only these slots are named in an UPDATE.
+- *unclaimed*: a handover record or a failover implies the owner, or the owner has stopped advertising the slot.
+- *hinted*: unclaimed, and only an operator's SETSLOT NODE has named the owner.
 """
 
 from __future__ import annotations
@@ -19,6 +25,11 @@ ALL_SLOTS = (1 << SLOT_COUNT) - 1
 _NUMBER_MARK = "0" * 8
 SPARSE_BIT_LIMIT = 32
 """Up to this many set bits, extracting them one by one is faster than converting to a bitmap."""
+
+
+def has_slot(bits: int, slot: int) -> bool:
+    """Return whether `slot` is in the bitmask `bits`."""
+    return bool(bits >> slot & 1)
 
 
 def slots_to_bits(slots: Iterable[int]) -> int:
@@ -175,6 +186,17 @@ class SlotMap:
         """Return a bitmask (bit n is slot n) of the slots assigned to `node` that its pings still advertise."""
         return self._bits.get(node, 0) & ~self.unclaimed
 
+    def unclaimed_bits(self, node: NodeId) -> int:
+        """Return the bitmask of the slots assigned to `node` that it is not known to advertise."""
+        return self._bits.get(node, 0) & self.unclaimed
+
+    def bits_of_all(self, nodes: Iterable[NodeId]) -> int:
+        """Return the bitmask of the slots that any of `nodes` owns."""
+        bits = 0
+        for node in nodes:
+            bits |= self.bits(node)
+        return bits
+
     def ranges_of(self, node: NodeId) -> list[SlotRange]:
         """Return the slots that `node` owns as a minimal list of ranges, in ascending order."""
         ranges = self._ranges.get(node)
@@ -203,9 +225,23 @@ class SlotMap:
             self.assigned_count += (bits & ~self._bits.get(node, 0)).bit_count()
             self._set_bits(node, self._bits.get(node, 0) | bits)
         assert self.owner_count <= self.assigned_count <= SLOT_COUNT, "a slot has at most one owner"
-        self.unclaimed, self.hinted = self.unclaimed & ~bits, self.hinted & ~bits
+        self.mark_claimed(bits)
         self.version += 1
         return touched
+
+    def mark_claimed(self, bits: int) -> None:
+        """Record that the owners of the slots `bits` advertise them."""
+        self.unclaimed &= ~bits
+        self.hinted &= ~bits
+
+    def mark_unclaimed(self, bits: int) -> None:
+        """Record that the owners of the slots `bits` are not known to advertise them."""
+        self.unclaimed |= bits
+
+    def mark_hinted(self, bits: int) -> None:
+        """Record that only SETSLOT NODE has named the owners of the slots `bits`."""
+        self.unclaimed |= bits
+        self.hinted |= bits
 
     def close_slot(self, slot: int) -> None:
         """Clear the migrating or importing state of `slot`."""

@@ -34,14 +34,26 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
     """
     if _differs_from_slot_map(core, sender, header) or _is_new_epoch(sender, header.config_epoch):
         claimed = int.from_bytes(header.slots, "little")
-        is_overtaken = max(header.current_epoch, header.config_epoch) < sender.config_epoch  # By an UPDATE, for example.
-        if header.primary is None and not is_overtaken and epochs.is_plausible(core, header.config_epoch):
+        if _is_valid_claim(core, sender, header):
             apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
-    if not sender.slot_count and header.slots == NO_SLOTS and sender.handovers is not None:
-        sender.has_joined_empty |= sender.handovers.digest == core.handovers.digest
+    if _is_empty_and_current(core, sender, header):
+        sender.has_joined_empty = True
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
         epochs.resolve_collision(core, sender, now_ms)
+
+
+def _is_valid_claim(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
+    """Return whether `header` is a primary's, and was not sent before an epoch of `sender` that this node already knows."""
+    is_overtaken = max(header.current_epoch, header.config_epoch) < sender.config_epoch  # By an UPDATE, for example.
+    return header.primary is None and not is_overtaken and epochs.is_plausible(core, header.config_epoch)
+
+
+def _is_empty_and_current(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
+    """Return whether `sender` neither owns nor claims a slot, and has this node's handover numbers."""
+    if sender.slot_count or header.slots != NO_SLOTS:
+        return False
+    return sender.handovers is not None and sender.handovers.digest == core.handovers.digest
 
 
 def _is_new_epoch(member: Member, epoch: int) -> bool:
@@ -63,8 +75,7 @@ def _differs_from_slot_map(core: ClusterCore, sender: Member, header: BusHeader)
         return False
     if header.primary is not None and header.config_epoch < shard_primary.config_epoch:
         return True
-    unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
-    return slotmap.bitmap(shard_primary.id) != header.slots or bool(unclaimed)
+    return slotmap.bitmap(shard_primary.id) != header.slots or bool(slotmap.unclaimed_bits(shard_primary.id))
 
 
 def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeader, link: BusLink) -> None:
@@ -78,40 +89,77 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
     """
     if _differs_from_slot_map(core, sender, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
-    owners = core.slotmap.owners() if core.ok and not header.cluster_ok and not sender.lacks_numbers else []
-    if unreachable := [node for node in owners if sender.id in core.members[node].failure_reports]:
-        _send_updates(core, sender, 0, core.slotmap.bits(unreachable[int(core.random.random() * len(unreachable))]), link)
+    if core.ok and not header.cluster_ok and not sender.lacks_numbers:
+        _send_claim_of_unreachable_owner(core, sender, link)
+
+
+def _send_claim_of_unreachable_owner(core: ClusterCore, receiver: Member, link: BusLink) -> None:
+    """Send `receiver` an UPDATE about one of the owners that it has reported as unreachable, chosen at random."""
+    unreachable = [node for node in core.slotmap.owners() if receiver.id in core.members[node].failure_reports]
+    if unreachable:
+        chosen = unreachable[int(core.random.random() * len(unreachable))]
+        _send_updates(core, receiver, 0, core.slotmap.bits(chosen), link)
 
 
 def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, now_ms: int) -> None:
     """Mark the node of a trusted UPDATE as a primary and assign it the slots that it wins, unless its epoch is outdated."""
     member, epoch = core.members.get(update.node), update.config_epoch
-    if member is None or member.in_handshake or member.config_epoch > epoch or not epochs.is_plausible(core, epoch):
+    if member is None or member.in_handshake:
+        return
+    if epoch < member.config_epoch or not epochs.is_plausible(core, epoch):
         return
     claimed = int.from_bytes(update.slots, "little")
     if member is core.myself:
         _adopt_slots(core, sender, claimed & _find_disowned_bits(core, sender, link))
         return
-    has_other_numbers = not sender.lacks_numbers and (link.peer_digest or 0) != core.handovers.digest
-    if has_other_numbers and member.is_replica and epoch <= member.joined_epoch:
-        return  # It may have been elected in its previous shard, just as that handed its last slots to this one.
+    if _may_concern_previous_shard(core, sender, member, epoch, link):
+        return
     if member.config_epoch < epoch:
-        roles.set_primary_role(core, member)
-        core.raise_config_epoch(member, epoch)
-        core.slotmap.unclaimed |= core.slotmap.bits(member.id) & ~claimed
-        core.outbox.mark_changed()
+        _learn_epoch(core, member, epoch, claimed)
     current = _find_current_bits(core, sender, member, link)
     if member.is_primary:
         apply_claim(core, member, epoch, claimed, current, now_ms, is_complete=False)
-    disputed = claimed & ~current & core.slotmap.bits(core.shard_primary(core.myself).id)
-    if disputed and sender.lacks_numbers and core.get_shard_name(member) != core.shard_name:
-        core.handovers.disputed |= disputed if core.myself.is_replica else 0
-        # Redis renews the lease of a replaced primary, and names only the new owner of its first slot.
-        since_ms = now_ms - core.settings.node_timeout_ms
-        if all(replica.is_failed or replica.acked_ping_ms >= since_ms for replica in core.myself.replicas):
-            transfers.outbid(core, epoch, f"{sender.display_name} still assigns slots to {member.display_name}", now_ms)
-    elif disputed:
-        verification.request_verification(core.gossip, member, now_ms)
+    if disputed := claimed & ~current & core.slotmap.bits(core.shard_primary(core.myself).id):
+        _settle_dispute(core, sender, member, epoch, disputed, now_ms)
+
+
+def _may_concern_previous_shard(core: ClusterCore, sender: Member, subject: Member, epoch: int, link: BusLink) -> bool:
+    """Return whether an UPDATE from `sender` may be about an `epoch` that `subject` won before it joined its shard.
+
+    The replica `subject` may have been elected in its previous shard, just as that handed its last slots to this one.
+    """
+    has_other_numbers = not sender.lacks_numbers and (link.peer_digest or 0) != core.handovers.digest
+    return has_other_numbers and subject.is_replica and epoch <= subject.joined_epoch
+
+
+def _learn_epoch(core: ClusterCore, member: Member, epoch: int, claimed: int) -> None:
+    """Record that `member` is a primary with the new config `epoch`, under which it is known to claim only `claimed`."""
+    roles.set_primary_role(core, member)
+    core.raise_config_epoch(member, epoch)
+    core.slotmap.mark_unclaimed(core.slotmap.bits(member.id) & ~claimed)
+    core.outbox.mark_changed()
+
+
+def _settle_dispute(core: ClusterCore, sender: Member, subject: Member, epoch: int, disputed: int, now_ms: int) -> None:
+    """React to an UPDATE that assigns this shard's slots `disputed` to `subject`, and that this node has not believed.
+
+    A `sender` without numbers believes only a higher epoch. In any other case, `subject` itself is asked.
+    """
+    if not sender.lacks_numbers or core.get_shard_name(subject) == core.shard_name:
+        verification.request_verification(core.gossip, subject, now_ms)
+    elif core.myself.is_replica:
+        core.handovers.disputed |= disputed
+    elif not _has_silent_replica(core, now_ms):
+        transfers.outbid(core, epoch, f"{sender.display_name} still assigns slots to {subject.display_name}", now_ms)
+
+
+def _has_silent_replica(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether a replica that is not marked as failed has stopped answering, and may have replaced this primary.
+
+    A lease does not rule that out: Redis renews that of a replaced primary, and names only the new owner of its first slot.
+    """
+    since_ms = now_ms - core.settings.node_timeout_ms
+    return any(not replica.is_failed and replica.acked_ping_ms < since_ms for replica in core.myself.replicas)
 
 
 def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
@@ -130,9 +178,10 @@ def _find_disowned_bits(core: ClusterCore, owner: Member, link: BusLink) -> int:
     Slots that this node is importing are left out. The result is 0 unless `link` shows that `owner` has the same handover
     numbers as this node.
     """
-    bits = core.slotmap.bits(owner.id) & core.slotmap.unclaimed & ~core.slotmap.hinted
-    is_current = bits and link.peer_digest == core.handovers.digest and handovers.is_numbered_move(core, owner)
-    return bits & ~slots_to_bits(core.slotmap.importing) if is_current else 0
+    bits = core.slotmap.unclaimed_bits(owner.id) & ~core.slotmap.hinted
+    if not bits or link.peer_digest != core.handovers.digest or not handovers.is_numbered_move(core, owner):
+        return 0
+    return bits & ~slots_to_bits(core.slotmap.importing)
 
 
 def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link: BusLink) -> int:
@@ -145,7 +194,7 @@ def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link:
         return ALL_SLOTS
     if subject.lacks_numbers:
         return ALL_SLOTS if sender.lacks_numbers else 0
-    return sum(slotmap.bits(node) for node in slotmap.owners() if core.members[node].lacks_numbers)
+    return slotmap.bits_of_all(node for node in slotmap.owners() if core.members[node].lacks_numbers)
 
 
 def apply_claim(
@@ -159,42 +208,97 @@ def apply_claim(
         current: The slots for which the claim has this node's handover numbers.
         is_complete: The claim lists all the claimant's slots, so it has given up the others.
     """
-    slotmap, own_bits = core.slotmap, core.slotmap.bits(core.shard_primary(core.myself).id)
-    held, shard = slotmap.bits(claimant.id), core.get_shard_name(claimant)
-    outdated = ALL_SLOTS if _is_new_epoch(claimant, epoch) else 0  # What this node knows of them predates the epoch.
-    if is_complete:  # SETSLOT NODE or an UPDATE may have named it first.
-        handovers.record_override(core, held & claimed & current & (outdated | slotmap.unclaimed), claimant)
-        if claimant is core.myself.primary and slotmap.unclaimed & held & claimed & current:
-            slotmap.version += 1  # A replica remembers the loss only of slots that it has seen its primary claim.
-        slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & ~claimed & (outdated | current))
-    won, inherited, slotmap.hinted = claimed & current & ~held, 0, slotmap.hinted & ~(held & claimed)
-    for node in slotmap.owners():
-        owner = core.members[node]
-        if owner.config_epoch >= epoch:
-            won &= ~slotmap.claimed_bits(node)
-        elif owner is not claimant and core.get_shard_name(owner) == shard and slotmap.bits(node) & claimed:
-            # A failover passes on all slots of the shard, including those that the successor has yet to learn of.
-            inherited |= slotmap.bits(node) & (claimed if claimant.lacks_numbers else ALL_SLOTS)
-    if not won | inherited:
+    slotmap = core.slotmap
+    held = slotmap.bits(claimant.id)
+    is_new_epoch = _is_new_epoch(claimant, epoch)
+    if is_complete:
+        _compare_with_held_slots(core, claimant, claimed, current, is_new_epoch=is_new_epoch)
+    slotmap.hinted &= ~(held & claimed)
+    won = claimed & current & ~held & ~_find_bits_claimed_since(core, epoch)
+    inherited = _find_inherited_bits(core, claimant, epoch, claimed)
+    if not won and not inherited:
         return
-    is_deposed, header = sync_queries.is_deposed(core, claimant), claimant.verified_header
-    if inherited and claimant.id == core.succession.predecessor and epochs.may_bump(core, now_ms):
-        is_deposed, core.succession.predecessor = True, None  # Only once, in case it has the same belief about this node.
-    refused = sum(map(slotmap.bits, slotmap.owners())) if is_deposed else transfers.get_protected_bits(core, claimant)
-    if (won | inherited) & refused:
-        description = f"claim by {claimant.display_name}, which may not take slots, in epoch {epoch}"
-        verification.log_rejection(core.gossip, description, claimant.link, now_ms)
-        # A newcomer that serves its own cluster protects its slots in the same way, and would outbid this node in turn.
-        will_yield = is_deposed or claimant.lacks_numbers or (header is not None and not header.cluster_ok)
-        if will_yield and (won | inherited) & refused & slotmap.bits(core.myself.id):
-            transfers.outbid(core, epoch, f"{claimant.display_name} claims this node's slots without their data", now_ms)
-        won, inherited = won & ~refused, inherited & ~refused
-    if is_complete or not outdated:  # An UPDATE does not say which shard a primary has joined.
+    refused = _refuse_slots(core, claimant, epoch, won | inherited, now_ms, is_failover=bool(inherited))
+    won &= ~refused
+    inherited &= ~refused
+    if is_complete or not is_new_epoch:  # An UPDATE does not say which shard a primary has joined.
         handovers.record_override(core, won & ~inherited, claimant)
     # Redis before 7.2 has no shard IDs, and a replica may have moved into this shard without this node's knowledge.
-    transfers.transfer_slots(core, won | inherited, claimant, is_failover=not claimed & ~own_bits)
-    slotmap.unclaimed |= inherited & ~claimed
+    claims_only_own_slots = not claimed & ~slotmap.bits(core.shard_primary(core.myself).id)
+    transfers.transfer_slots(core, won | inherited, claimant, is_failover=claims_only_own_slots)
+    slotmap.mark_unclaimed(inherited & ~claimed)
     roles.follow_new_primary(core)
+
+
+def _compare_with_held_slots(core: ClusterCore, claimant: Member, claimed: int, current: int, *, is_new_epoch: bool) -> None:
+    """Record which of the slots that are assigned to `claimant` its complete claim confirms, and which it leaves out.
+
+    If the claim `is_new_epoch`, all that this node knows about those slots predates that epoch.
+    """
+    slotmap = core.slotmap
+    held = slotmap.bits(claimant.id)
+    confirmed = held & claimed & current
+    newly_confirmed = confirmed & slotmap.unclaimed  # SETSLOT NODE or an UPDATE may have named the claimant first.
+    handovers.record_override(core, confirmed if is_new_epoch else newly_confirmed, claimant)
+    if newly_confirmed and claimant is core.myself.primary:
+        slotmap.version += 1  # A replica remembers the loss only of slots that it has seen its primary claim.
+    slotmap.mark_claimed(confirmed)
+    omitted = held & ~claimed
+    slotmap.mark_unclaimed(omitted if is_new_epoch else omitted & current)
+
+
+def _find_bits_claimed_since(core: ClusterCore, epoch: int) -> int:
+    """Return the bitmask of the slots that their owners claim in `epoch` or a higher one."""
+    slotmap = core.slotmap
+    owners = [node for node in slotmap.owners() if core.members[node].config_epoch >= epoch]
+    return slotmap.bits_of_all(owners) & ~slotmap.unclaimed
+
+
+def _find_inherited_bits(core: ClusterCore, claimant: Member, epoch: int, claimed: int) -> int:
+    """Return the bitmask of the slots that `claimant` takes from earlier primaries of its own shard.
+
+    A failover passes on all slots of the shard, including those that the successor has yet to learn of.
+    """
+    slotmap, shard = core.slotmap, core.get_shard_name(claimant)
+    inherited = 0
+    for node in slotmap.owners():
+        owner = core.members[node]
+        is_predecessor = owner is not claimant and owner.config_epoch < epoch and core.get_shard_name(owner) == shard
+        if is_predecessor and slotmap.bits(node) & claimed:
+            inherited |= slotmap.bits(node)
+    return inherited & claimed if claimant.lacks_numbers else inherited
+
+
+def _refuse_slots(core: ClusterCore, claimant: Member, epoch: int, bits: int, now_ms: int, *, is_failover: bool) -> int:
+    """Return those of the slots `bits` that `claimant` may not take despite its `epoch`. Outbid it for this node's own."""
+    slotmap = core.slotmap
+    is_deposed = sync_queries.is_deposed(core, claimant)
+    if is_failover and _is_returning_predecessor(core, claimant, now_ms):
+        is_deposed = True
+        core.succession.predecessor = None  # Only once, in case it has the same belief about this node.
+    protected = slotmap.bits_of_all(slotmap.owners()) if is_deposed else transfers.get_protected_bits(core, claimant)
+    refused = bits & protected
+    if not refused:
+        return 0
+    description = f"claim by {claimant.display_name}, which may not take slots, in epoch {epoch}"
+    verification.log_rejection(core.gossip, description, claimant.link, now_ms)
+    if refused & slotmap.bits(core.myself.id) and (is_deposed or _will_newcomer_yield(claimant)):
+        transfers.outbid(core, epoch, f"{claimant.display_name} claims this node's slots without their data", now_ms)
+    return refused
+
+
+def _is_returning_predecessor(core: ClusterCore, claimant: Member, now_ms: int) -> bool:
+    """Return whether this node has replaced `claimant`, and may outbid it."""
+    return claimant.id == core.succession.predecessor and epochs.may_bump(core, now_ms)
+
+
+def _will_newcomer_yield(newcomer: Member) -> bool:
+    """Return whether `newcomer` gives up its slots to a higher epoch.
+
+    One that serves its own cluster protects its slots as this node does, and would outbid this node in turn.
+    """
+    header = newcomer.verified_header
+    return newcomer.lacks_numbers or (header is not None and not header.cluster_ok)
 
 
 def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink | None) -> None:
@@ -207,17 +311,31 @@ def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, l
     """
     if link is None:
         return
-    slotmap = core.slotmap
-    for node in slotmap.owners():
+    for node in core.slotmap.owners():
+        owner = core.members[node]
+        if owner is sender:
+            _ask_to_adopt_slots(core, sender, epoch, claimed, link)
+            continue
         # Include only slots that the owner claims. The receiver would give up any others and leave them unowned.
-        owner, bits = core.members[node], slotmap.claimed_bits(node)
-        is_due = owner.config_epoch > epoch and bits & claimed
-        if owner is sender:  # Of two primaries that redirect to each other, the one with the higher epoch takes the slots.
-            bits = _find_disowned_bits(core, sender, link) & ~claimed
-            is_due = bits and core.myself.is_primary and epoch > core.myself.config_epoch
-        if is_due:
-            core.outbox.log(
-                Level.VERBOSE, f"Node {sender.id} has old slots configuration, sending an UPDATE message about {node}"
-            )
-            update = Update(core.build_header(), owner.config_epoch, node, bits.to_bytes(SLOT_BITMAP_BYTES, "little"))
-            core.outbox.send(link.id, update)
+        bits = core.slotmap.claimed_bits(node)
+        if owner.config_epoch > epoch and bits & claimed:
+            _send_update(core, sender, owner, bits, link)
+
+
+def _ask_to_adopt_slots(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink) -> None:
+    """Send `sender` an UPDATE about itself, with the slots that this primary assigns to it and that it does not claim.
+
+    Of two primaries that redirect to each other, the one with the higher epoch takes the slots (`_adopt_slots`).
+    """
+    if not core.myself.is_primary or epoch <= core.myself.config_epoch:
+        return
+    if bits := _find_disowned_bits(core, sender, link) & ~claimed:
+        _send_update(core, sender, sender, bits, link)
+
+
+def _send_update(core: ClusterCore, receiver: Member, owner: Member, bits: int, link: BusLink) -> None:
+    """Send `receiver` an UPDATE on `link`, which assigns the slots `bits` to `owner` under its config epoch."""
+    text = f"Node {receiver.id} has old slots configuration, sending an UPDATE message about {owner.id}"
+    core.outbox.log(Level.VERBOSE, text)
+    bitmap = bits.to_bytes(SLOT_BITMAP_BYTES, "little")
+    core.outbox.send(link.id, Update(core.build_header(), owner.config_epoch, owner.id, bitmap))

@@ -23,7 +23,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease, write_confirmation
 from hashslot.cluster.ownership import pacing, transfers
-from hashslot.cluster.ownership.numbers import HandoverTable, make_records, records_to_bits
+from hashslot.cluster.ownership.numbers import HandoverTable, is_grant, make_records, records_to_bits, restrict_records
 from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, slots_to_bits
 from hashslot.gossip.handover_status import MAX_NUMBER, NO_HANDOVERS, HandoverStatus, Record
 from hashslot.gossip.members import Member
@@ -40,23 +40,32 @@ def is_numbered_move(core: ClusterCore, peer: Member) -> bool:
 
     Otherwise they move as in Redis: one of the shards has a node without numbers, or shares its ID with another shard.
     """
-    shards = (core.shard_name, core.get_shard_name(peer))
-    if shards[0] == shards[1]:
+    shards = {core.shard_name, core.get_shard_name(peer)}
+    if len(shards) == 1:
         return False
     nodes = [member for member in core.members.values() if core.get_shard_name(member) in shards]
-    voters = [core.get_shard_name(member) for member in nodes if member.is_voter]
-    return len(voters) == len(set(voters)) and not any(member.lacks_numbers for member in nodes)
+    if any(member.lacks_numbers for member in nodes):
+        return False
+    shards_of_owners = [core.get_shard_name(member) for member in nodes if member.is_voter]
+    return len(shards_of_owners) == len(set(shards_of_owners))
 
 
-# The source -----------------------------------------------------------------------------------------------------------
+def _get_last_status(member: Member) -> HandoverStatus:
+    """Return the status in the last verified ping of `member`, or an empty one."""
+    return member.handovers or NO_HANDOVERS
+
+
+# Beginning a handover -------------------------------------------------------------------------------------------------
 
 
 def may_hand_over(core: ClusterCore, bits: int, number: int) -> bool:
     """Return whether this node may begin a handover of the slots `bits` under `number`."""
-    state = core.handovers
-    is_free = not bits & (state.pending_bits | ~core.slotmap.bits(core.myself.id))
-    is_raised = all(part.number < number for part in state.table.select(bits)) and number <= MAX_NUMBER
-    return is_free and is_raised and core.is_confirmed and not core.is_failing_over
+    if not core.is_confirmed or core.is_failing_over:
+        return False
+    available = core.slotmap.bits(core.myself.id) & ~core.handovers.pending_bits
+    if bits & ~available:
+        return False
+    return number <= MAX_NUMBER and all(part.number < number for part in core.handovers.table.select(bits))
 
 
 def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms: int, *, may_forget: bool = False) -> None:
@@ -79,54 +88,112 @@ def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record
 
     `current` is the bitmask of the slots for which `sender` has this node's numbers.
     """
-    slotmap, table = core.slotmap, core.handovers.table
     # A sender that has just changed shard repeats its request when this node has learned that.
-    for asked in sorted({request.number for request in requests if request.shard == core.get_shard_name(sender)}):
-        group = [request for request in requests if request.number == asked]
-        bits = records_to_bits(table.list_news(group) if asked else group) & current & ~core.handovers.pending_bits
-        if asked:  # A handover to its own shard raises the number above that of the grant.
-            bits, number, receiver = bits & slotmap.bits(core.myself.id), asked + 1, core.shard_name
-        else:
-            slots = [slot for slot in bits_to_slots(bits) if slotmap.migrating.get(slot, sender.id) == sender.id]
-            slots = [slot for slot in slots if slotmap.owner_of(slot) in (core.myself.id, None) and core.is_slot_idle(slot)]
-            bits, receiver = slots_to_bits(slots) * core.is_confirmed, core.get_shard_name(sender)
-            core.assign_slots(bits & ~slotmap.bits(core.myself.id), core.myself)  # After DELSLOTS, no other node could.
-            number = bits and table.choose_number(bits, is_grant=False)
-        if bits and may_hand_over(core, bits, number):
-            # The saved mark keeps sending new keys to the sender, which asks until it has the slots.
-            may_forget = not asked and not bits & ~slotmap.migrating_to(sender.id)
-            begin_handover(core, bits, number, receiver, now_ms, may_forget=may_forget)
+    requests = [request for request in requests if request.shard == core.get_shard_name(sender)]
+    wanted = records_to_bits(request for request in requests if not request.number)
+    if wanted and sender.is_primary:  # A replica may only cancel.
+        _hand_over_empty_slots(core, sender, wanted & current, now_ms)
+    for grant_number in sorted({request.number for request in requests if request.number}):
+        undecided = core.handovers.table.list_news(request for request in requests if request.number == grant_number)
+        _rule_out_grant(core, records_to_bits(undecided) & current, grant_number, now_ms)
+
+
+def _hand_over_empty_slots(core: ClusterCore, target: Member, wanted: int, now_ms: int) -> None:
+    """Begin to hand `target` those of the slots `wanted` that this primary can give it."""
+    slotmap, state = core.slotmap, core.handovers
+    bits = slots_to_bits(slot for slot in bits_to_slots(wanted & ~state.pending_bits) if _can_give_slot(core, slot, target))
+    if not bits or not core.is_confirmed:
+        return
+    core.assign_slots(bits & ~slotmap.bits(core.myself.id), core.myself)  # After DELSLOTS, no other node could.
+    number = state.table.choose_number(bits, is_grant=False)
+    if may_hand_over(core, bits, number):
+        # The saved mark keeps sending new keys to the target, which asks until it has the slots.
+        are_all_marked = not bits & ~slotmap.migrating_to(target.id)
+        begin_handover(core, bits, number, core.get_shard_name(target), now_ms, may_forget=are_all_marked)
+
+
+def _can_give_slot(core: ClusterCore, slot: int, target: Member) -> bool:
+    """Return whether `slot` is this node's or unassigned, is not migrating to any node but `target`, and has no keys."""
+    if core.slotmap.owner_of(slot) not in (core.myself.id, None):
+        return False
+    if core.slotmap.migrating.get(slot, target.id) != target.id:
+        return False
+    return core.is_slot_idle(slot)
+
+
+def _rule_out_grant(core: ClusterCore, bits: int, grant_number: int, now_ms: int) -> None:
+    """Raise the number of this node's slots among `bits` above `grant_number`, by a handover to its own shard."""
+    bits &= core.slotmap.bits(core.myself.id) & ~core.handovers.pending_bits
+    if bits and may_hand_over(core, bits, grant_number + 1):
+        begin_handover(core, bits, grant_number + 1, core.shard_name, now_ms)
+
+
+# Committing a handover ------------------------------------------------------------------------------------------------
 
 
 def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
     """Commit those pending handovers of this primary that none of its successors can miss, and offer those that are due."""
-    state, slotmap = core.handovers, core.slotmap
-    offered, state.offers = set(state.offers), ()
-    may_be_replaced = lease.has_expired(core, now_ms) or core.lease.revalidating_since_ms or not core.is_confirmed
-    if may_be_replaced or core.succession.former_primary or core.sync.stage is SyncStage.PENDING:
+    state = core.handovers
+    previous_offers, state.offers = state.offers, ()
+    if not _may_commit(core, now_ms):
         return
-    missing = _find_uninformed_replicas(core, now_ms)
-    undecided = {shard for shard in {each.shard for each in state.pending} if _is_target_undecided(core, shard)}
-    waiting = {each for each in state.pending if each in missing or each.shard in undecided}
-    ready = [each for each in state.pending if each not in waiting or not state.table.list_news([each])]
-    due = sorted(each for each in waiting if each.shard not in undecided)
-    due = [each for each in due if _may_skip(core, missing[each], state.pending[each], now_ms)]
-    if all(voter.lacks_numbers for voter in lease.other_voters(core)):
-        ready += due
-    elif due:
-        state.offers = tuple(due)
-        if not offered.issuperset(due):
-            slotmap.news.receivers.update(set(slotmap.owners()) - {core.myself.id})
-            core.outbox.mark_changed(update_state=False)
-    if not ready:
-        return
-    _apply_records(core, _select_news(core, _mask_departed(core, ready), slotmap.bits(core.myself.id)), now_ms)
-    for record in ready:
-        state.pending.pop(record, None)
-        if record.number % 2:  # Only key-by-key moves come in numbers that are worth combining.
-            slotmap.news.announced_ms = 0
-    targets = map(core.find_shard_primary, {record.shard for record in ready})
-    slotmap.news.receivers.update(target.id for target in targets if target is not None)
+    ready, skipping = _classify_pending(core, now_ms)
+    if not _has_voter_for_offers(core):
+        ready += skipping
+    elif skipping:
+        _offer(core, skipping, previous_offers)
+    if ready:
+        _commit(core, ready, now_ms)
+
+
+def _may_commit(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this primary is sure that it alone acts for its shard."""
+    if lease.has_expired(core, now_ms) or core.lease.revalidating_since_ms:
+        return False
+    if core.succession.former_primary or core.sync.stage is SyncStage.PENDING:
+        return False
+    return core.is_confirmed
+
+
+def _classify_pending(core: ClusterCore, now_ms: int) -> tuple[list[Record], list[Record]]:
+    """Return the pending handovers that are ready to be committed, and those that may skip the replicas that lack them."""
+    state = core.handovers
+    uninformed = _find_uninformed_replicas(core, now_ms)
+    undecided_shards = {shard for shard in {record.shard for record in state.pending} if _is_target_undecided(core, shard)}
+    ready, skipping = list[Record](), list[Record]()
+    for record, since_ms in state.pending.items():
+        is_waiting = record in uninformed or record.shard in undecided_shards
+        is_committed_elsewhere = not state.table.list_news([record])
+        if not is_waiting or is_committed_elsewhere:
+            ready.append(record)
+        if is_waiting and record.shard not in undecided_shards and _may_skip(core, uninformed[record], since_ms, now_ms):
+            skipping.append(record)
+    return ready, sorted(skipping)
+
+
+def _has_voter_for_offers(core: ClusterCore) -> bool:
+    """Return whether another voter has handover numbers, so that it could commit an offer."""
+    return any(not voter.lacks_numbers for voter in lease.other_voters(core))
+
+
+def _offer(core: ClusterCore, records: list[Record], previous_offers: Sequence[Record]) -> None:
+    """Ask the voters to commit the pending handovers `records`. They are notified only if one is a new offer."""
+    core.handovers.offers = tuple(records)
+    if not set(records) <= set(previous_offers):
+        core.slotmap.news.receivers.update(set(core.slotmap.owners()) - {core.myself.id})
+        core.outbox.mark_changed(update_state=False)
+
+
+def _commit(core: ClusterCore, records: list[Record], now_ms: int) -> None:
+    """Store the pending handovers `records`, give up their slots, and have that saved and announced."""
+    slotmap = core.slotmap
+    _apply_records(core, _select_news(core, _mask_departed(core, records), slotmap.bits(core.myself.id)), now_ms)
+    for record in records:
+        core.handovers.pending.pop(record, None)
+        if (target := core.find_shard_primary(record.shard)) is not None:
+            slotmap.news.receivers.add(target.id)
+    if any(map(is_grant, records)):  # Only key-by-key moves come in numbers that are worth combining.
+        slotmap.news.announced_ms = 0
     slotmap.news.is_unannounced = True
     slotmap.version += 1
     core.outbox.mark_changed()
@@ -137,12 +204,13 @@ def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
 
     It cannot be sure while some node may belong to the shard, or a live voter has other handover records.
     """
-    return not core.find_shard_primary(shard) and any(
-        each.shard_id in (None, shard)
-        or (each.is_voter and not each.is_failed and (each.handovers or NO_HANDOVERS).digest != core.handovers.digest)
-        for each in core.gossip.members.others()
-        if not each.lacks_numbers
-    )
+    if core.find_shard_primary(shard) is not None:
+        return False
+    numbered = [member for member in core.gossip.members.others() if not member.lacks_numbers]
+    if any(member.shard_id in (None, shard) for member in numbered):
+        return True
+    live_voters = [member for member in numbered if member.is_voter and not member.is_failed]
+    return any(_get_last_status(voter).digest != core.handovers.digest for voter in live_voters)
 
 
 def _find_uninformed_replicas(core: ClusterCore, now_ms: int) -> dict[Record, list[Member]]:
@@ -150,15 +218,20 @@ def _find_uninformed_replicas(core: ClusterCore, now_ms: int) -> dict[Record, li
 
     A handover that all such replicas have acknowledged is left out.
     """
-    replicas, missing = write_confirmation.failover_candidates(core, now_ms), dict[Record, list[Member]]()
+    uninformed: dict[Record, list[Member]] = {}
+    for replica in _list_possible_successors(core, now_ms):
+        if replica.lacks_numbers:
+            continue
+        for record in core.handovers.pending.keys() - _get_last_status(replica).pending:
+            uninformed.setdefault(record, []).append(replica)
+    return uninformed
+
+
+def _list_possible_successors(core: ClusterCore, now_ms: int) -> Sequence[Member]:
+    """Return the replicas that could be elected in place of this primary."""
     if core.sync.stage is SyncStage.ACTIVE:
-        replicas = [core.members[node] for node in core.sync.counted if node in core.members]
-    for replica in replicas:
-        for record in (
-            () if replica.lacks_numbers else core.handovers.pending.keys() - (replica.handovers or NO_HANDOVERS).pending
-        ):
-            missing.setdefault(record, []).append(replica)
-    return missing
+        return [core.members[node] for node in core.sync.counted if node in core.members]
+    return write_confirmation.failover_candidates(core, now_ms)
 
 
 def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: int) -> bool:
@@ -168,36 +241,50 @@ def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: 
     it to the voters, and the first that accepts commits it. A record that only the source knew would take the slot from its
     successor at any later time, whereas voters send theirs before their votes (`voting.py`).
     """
-    if any(each.link is not None and each.link.opened for each in replicas) or now_ms - since_ms >= REPLICA_WAIT_MS:
-        since_ms += REPLICA_WAIT_MS
-    if core.sync.stage is SyncStage.ACTIVE or now_ms < since_ms:
+    if core.sync.stage is SyncStage.ACTIVE:
         return False
-    if not lease.is_needed(core) or lease.majority_acked_ms(core) >= since_ms:
+    has_waited = now_ms - since_ms >= REPLICA_WAIT_MS
+    if not has_waited and any(replica.link is not None and replica.link.opened for replica in replicas):
+        return False
+    unreachable_since_ms = since_ms + REPLICA_WAIT_MS if has_waited else since_ms
+    if not lease.is_needed(core) or lease.majority_acked_ms(core) >= unreachable_since_ms:
         return True
-    lease.ping_voters(core, now_ms, acked_since_ms=since_ms, max_wait_ms=write_confirmation.window_ms(core))
+    lease.ping_voters(core, now_ms, acked_since_ms=unreachable_since_ms, max_wait_ms=write_confirmation.window_ms(core))
     return False
 
 
-# All nodes ------------------------------------------------------------------------------------------------------------
+# Sending the status ---------------------------------------------------------------------------------------------------
 
 
 def build_status(
     core: ClusterCore, receiver: Member | None, known_digest: int | None, *, is_notice: bool = False
 ) -> HandoverStatus:
     """Return this node's status for `receiver`. It has all records, unless `known_digest` is None or equals this node's."""
-    state, myself = core.handovers, core.myself
-    if not (state.digest or state.pending or state.wanted or state.cancelling):
+    state = core.handovers
+    is_busy = bool(state.pending) or state.has_requests
+    if not state.digest and not is_busy:
         return NO_HANDOVERS
-    if is_notice and receiver is not None and (receiver.handovers or NO_HANDOVERS).digest == state.digest:
+    if is_notice and receiver is not None and _get_last_status(receiver).digest == state.digest:
         known_digest = None  # If the receiver has restarted with older numbers since, it answers.
     records = () if known_digest in (None, state.digest) else _mask_departed(core, state.table.records)
-    if not (state.pending or state.wanted or state.cancelling):
+    if not is_busy:
         return HandoverStatus(state.digest, records, is_notice=is_notice)
-    is_in_shard = receiver is None or receiver.primary is myself or receiver is myself.primary
-    pending, offers = tuple(sorted(state.pending)), state.offers
-    offers = offers and _mask_departed(core, sorted(state.pending.keys() & offers))
-    requests = () if receiver is None or not (state.wanted or state.cancelling) else _list_requests(core, receiver)
-    return HandoverStatus(state.digest, records, pending * is_in_shard, requests, offers * myself.is_primary, is_notice)
+    requests = () if receiver is None else _list_requests(core, receiver)
+    return HandoverStatus(state.digest, records, _list_pending(core, receiver), requests, _list_offers(core), is_notice)
+
+
+def _list_pending(core: ClusterCore, receiver: Member | None) -> tuple[Record, ...]:
+    """Return the pending handovers that `receiver` is sent. Only a primary and its replicas exchange them."""
+    is_in_shard = receiver is None or receiver.primary is core.myself or receiver is core.myself.primary
+    return tuple(sorted(core.handovers.pending)) if is_in_shard else ()
+
+
+def _list_offers(core: ClusterCore) -> tuple[Record, ...]:
+    """Return this primary's offers that are still pending."""
+    state = core.handovers
+    if not state.offers or not core.myself.is_primary:
+        return ()
+    return _mask_departed(core, sorted(state.pending.keys() & state.offers))
 
 
 def _mask_departed(core: ClusterCore, records: Iterable[Record]) -> tuple[Record, ...]:
@@ -206,30 +293,28 @@ def _mask_departed(core: ClusterCore, records: Iterable[Record]) -> tuple[Record
     return tuple([each if each.shard in shards else each._replace(shard=NO_SHARD) for each in records])
 
 
-def _select_news(core: ClusterCore, records: Iterable[Record], bits: int) -> list[Record]:
-    """Return the parts of `records` that concern the slots `bits`, and are newer than this node's.
-
-    A record of an unknown shard is left for later, because its slots would be free for an outdated claim.
-    """
-    news = core.handovers.table.list_news(records)
-    known = {NO_SHARD, *(shard for shard in {record.shard for record in news} if core.find_shard_primary(shard))}
-    return [part for each in news if each.shard in known for part in make_records(each.bits & bits, *each[2:])]
-
-
 def _list_requests(core: ClusterCore, owner: Member) -> tuple[Record, ...]:
     """Return what this node asks of `owner`. A slot's import is cancelled before the slot is asked for."""
-    state, bits, requests = core.handovers, core.slotmap.bits(owner.id), list[Record]()
+    state = core.handovers
+    if not state.has_requests:
+        return ()
+    requests: list[Record] = []
+    bits = core.slotmap.bits(owner.id)
     for cancelled in state.cancelling.values():
         requests += make_records(cancelled.bits & bits, cancelled.number, core.shard_name)
         bits &= ~cancelled.bits
-    return tuple(sorted(requests + make_records(state.wanted & bits, 0, core.shard_name)))
+    requests += make_records(state.wanted & bits, 0, core.shard_name)
+    return tuple(sorted(requests))
 
 
 def send_requests(core: ClusterCore) -> None:
     """Have this node's requests sent to the owners of their slots. Called again on every tick, until they are served."""
-    state, slotmap = core.handovers, core.slotmap
-    if state.wanted or state.cancelling:
+    slotmap = core.slotmap
+    if core.handovers.has_requests:
         slotmap.news.receivers.update(node for node in slotmap.owners() if _list_requests(core, core.members[node]))
+
+
+# Receiving a status ---------------------------------------------------------------------------------------------------
 
 
 def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now_ms: int) -> int:
@@ -241,16 +326,37 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
     if status.digest and not status.records:
         return 0  # This node's numbers have changed since the sender last saw their digest.
     allowed = ~transfers.get_protected_bits(core, sender)
-    _apply_records(core, _select_news(core, set(status.records).difference(state.table.records), allowed), now_ms)
+    other = set(status.records)
+    _apply_records(core, _select_news(core, other.difference(state.table.records), allowed), now_ms)
     if status.digest == state.digest:
         return ALL_SLOTS
-    own, other = set(state.table.records), set(status.records)
-    # A skipped replica may not know the target yet. It must not serve those slots if it is elected.
-    bits = core.slotmap.bits(core.myself.primary.id) & allowed & ~state.pending_bits if core.myself.primary else 0
-    for each in state.table.list_news(other - own):
-        state.pending.update(dict.fromkeys(make_records(each.bits & bits, *each[2:]), now_ms))
-    differing = HandoverTable(status.records).list_news(own - other) + state.table.list_news(other - own)
-    return ALL_SLOTS & ~records_to_bits(differing)
+    own = set(state.table.records)
+    postponed = state.table.list_news(other - own)
+    unknown_to_sender = HandoverTable(status.records).list_news(own - other)
+    _keep_as_pending(core, postponed, allowed, now_ms)
+    return ALL_SLOTS & ~records_to_bits(postponed + unknown_to_sender)
+
+
+def _select_news(core: ClusterCore, records: Iterable[Record], bits: int) -> list[Record]:
+    """Return the parts of `records` that concern the slots `bits`, and are newer than this node's.
+
+    A record of an unknown shard is left for later, because its slots would be free for an outdated claim.
+    """
+    news = core.handovers.table.list_news(records)
+    shards = {record.shard for record in news}
+    known_shards = {shard for shard in shards if shard == NO_SHARD or core.find_shard_primary(shard) is not None}
+    return restrict_records([record for record in news if record.shard in known_shards], bits)
+
+
+def _keep_as_pending(core: ClusterCore, postponed: list[Record], allowed: int, now_ms: int) -> None:
+    """On a replica, treat the records `postponed` as pending handovers, where they concern its shard's slots in `allowed`.
+
+    A replica that its primary has skipped may not know the target yet. It must not serve those slots if it is elected.
+    """
+    primary, state = core.myself.primary, core.handovers
+    if primary is not None:
+        bits = core.slotmap.bits(primary.id) & allowed & ~state.pending_bits
+        state.pending.update(dict.fromkeys(restrict_records(postponed, bits), now_ms))
 
 
 def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current: int, now_ms: int) -> None:
@@ -258,56 +364,79 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
 
     `current` is the result of `merge_records` for the same `status`.
     """
+    if sender is core.myself.primary and sender.is_primary:
+        _mirror_pending(core, sender, status.pending, current, now_ms)
+    elif core.myself.is_primary and (status.requests or status.offers):
+        _accept_offers(core, sender, status.offers, current, now_ms)
+        _serve_requests(core, sender, status.requests, current, now_ms)
+
+
+def _mirror_pending(core: ClusterCore, primary: Member, stated: Sequence[Record], current: int, now_ms: int) -> None:
+    """Replace this replica's pending handovers by those that its `primary` has `stated`, and acknowledge the new ones."""
     state = core.handovers
-    if sender is core.myself.primary and sender.is_primary and (status.pending or state.pending):
-        # The primary may have committed a handover whose record this node has had to leave for later.
-        stated = records_to_bits(status.pending)
-        kept = [each for each in state.pending if each.bits & ~current and not each.bits & stated]
-        pending = {each: state.pending.get(each, now_ms) for each in (*kept, *status.pending)}
-        if pending != state.pending:
-            is_new, ended = bool(pending.keys() - state.pending.keys()), state.pending.keys() - pending.keys()
-            state.pending = pending
-            if is_new:
-                core.outbox.mark_changed(update_state=False)
-                core.slotmap.news.receivers.add(sender.id)
-            elif not state.table.list_news(ended):  # All of them have been committed.
-                pacing.save_later(core, now_ms)
-            else:
-                core.outbox.mark_changed(update_state=False, durable=False)
-    elif (status.requests or status.offers) and core.myself.is_primary:
-        # A voter that has voted for a successor of the sender, or knows of one, accepts nothing.
-        owned = core.slotmap.bits(sender.id) & current * (core.myself.is_voter and not sender.lease_blocked_until_ms)
-        if offers := _select_news(core, status.offers, owned):
-            _apply_records(core, offers, now_ms)
-            core.outbox.mark_changed()  # No other voter may have the record.
-            core.slotmap.news.receivers.add(sender.id)
-        requests = [each for each in status.requests if each.number or sender.is_primary]  # A replica may only cancel.
-        _serve_requests(core, sender, requests, current, now_ms)
+    if not stated and not state.pending:
+        return
+    # The primary may have committed a handover whose record this node has had to leave for later.
+    stated_bits = records_to_bits(stated)
+    kept = [record for record in state.pending if record.bits & ~current and not record.bits & stated_bits]
+    previous = state.pending
+    pending = {record: previous.get(record, now_ms) for record in (*kept, *stated)}
+    if pending == previous:
+        return
+    state.pending = pending
+    begun, ended = pending.keys() - previous.keys(), previous.keys() - pending.keys()
+    if begun:
+        core.outbox.mark_changed(update_state=False)
+        core.slotmap.news.receivers.add(primary.id)
+    elif state.table.list_news(ended):  # One has ended without a commit.
+        core.outbox.mark_changed(update_state=False, durable=False)
+    else:
+        pacing.save_later(core, now_ms)
+
+
+def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], current: int, now_ms: int) -> None:
+    """Commit the handovers that `source` offers, unless this node has voted for a successor of it, or knows of one."""
+    if not core.myself.is_voter or source.lease_blocked_until_ms:
+        return
+    if accepted := _select_news(core, offers, core.slotmap.bits(source.id) & current):
+        _apply_records(core, accepted, now_ms)
+        core.outbox.mark_changed()  # No other voter may have the record.
+        core.slotmap.news.receivers.add(source.id)
+
+
+# Applying records -----------------------------------------------------------------------------------------------------
 
 
 def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> None:
     """Store `records`, which are newer than this node's, and give their slots to the primaries of their shards."""
-    state, slotmap, myself = core.handovers, core.slotmap, core.myself
     bits_by_shard: dict[str, int] = {}
     for record in sorted(records):
-        state.store(record)
+        core.handovers.store(record)
         bits_by_shard[record.shard] = bits_by_shard.get(record.shard, 0) | record.bits
     bits_by_shard.pop(NO_SHARD, None)
-    has_grant = any(record.number % 2 for record in records)
+    has_grant = any(map(is_grant, records))
     # Gains come first, so that no shard is taken to have lost its last slot.
-    for shard, bits in sorted(bits_by_shard.items(), key=lambda item: item[0] != core.shard_name):
-        owner = core.find_shard_primary(shard)
-        gained = bits & ~slotmap.bits(myself.id) if owner is myself else 0
-        if owner is not None and pacing.is_foreign_move(core, bits, owner):
-            pacing.record_foreign_move(core, bits, owner, now_ms)
-        elif owner is not None and not has_grant and pacing.is_expected_move(core, bits, owner):
-            pacing.record_expected_move(core, bits, owner, now_ms)
-        else:
-            transfers.transfer_slots(core, bits, owner)
-        if owner is not None and owner is not myself:  # This node may have missed an override, or a change of shard.
-            slotmap.unclaimed |= bits
-        if gained:
-            _on_slots_received(core, gained, now_ms)
+    for shard in sorted(bits_by_shard, key=lambda shard: shard != core.shard_name):
+        _give_to_shard(core, bits_by_shard[shard], shard, now_ms, has_grant=has_grant)
+
+
+def _give_to_shard(core: ClusterCore, bits: int, shard: str, now_ms: int, *, has_grant: bool) -> None:
+    """Assign the slots `bits` to the primary of `shard`, as their records say. With a grant, both shards save at once."""
+    owner = core.find_shard_primary(shard)
+    if owner is None:
+        transfers.transfer_slots(core, bits, None)
+        return
+    gained = bits & ~core.slotmap.bits(owner.id)
+    if pacing.is_foreign_move(core, bits, owner):
+        pacing.record_foreign_move(core, bits, owner, now_ms)
+    elif not has_grant and pacing.is_expected_move(core, bits, owner):
+        pacing.record_expected_move(core, bits, owner, now_ms)
+    else:
+        transfers.transfer_slots(core, bits, owner)
+    if owner is not core.myself:  # This node may have missed an override, or a change of shard.
+        core.slotmap.mark_unclaimed(bits)
+    elif gained:
+        _on_slots_received(core, gained, now_ms)
 
 
 def _on_slots_received(core: ClusterCore, bits: int, now_ms: int) -> None:
@@ -322,6 +451,8 @@ def _on_slots_received(core: ClusterCore, bits: int, now_ms: int) -> None:
 def record_override(core: ClusterCore, bits: int, owner: Member) -> None:
     """Name the shard of `owner` in the records of the slots `bits`, which it has won without a handover."""
     state, shard = core.handovers, core.get_shard_name(owner)
-    for part in state.table.select(bits) if state.digest else ():
+    if not state.digest:
+        return
+    for part in state.table.select(bits):
         if part.number and part.shard != shard:
             state.store(part._replace(shard=shard))

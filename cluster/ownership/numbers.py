@@ -29,6 +29,16 @@ def records_to_bits(records: Iterable[Record]) -> int:
     return bits
 
 
+def restrict_records(records: Iterable[Record], bits: int) -> list[Record]:
+    """Return the parts of `records` that concern the slots in the bitmask `bits`."""
+    return [part for record in records for part in make_records(record.bits & bits, record.number, record.shard)]
+
+
+def is_grant(record: Record) -> bool:
+    """Return whether `record` is that of an atomic migration. See `HandoverTable.choose_number`."""
+    return record.number % 2 == 1
+
+
 class HandoverTable:
     """The latest known record of each slot, as runs of adjacent slots. A slot that has never moved has the number 0."""
 
@@ -70,7 +80,8 @@ class HandoverTable:
         So no other handover can be mistaken for the grant that the target of an atomic migration waits for.
         """
         number = 1 + max(part.number for part in self.select(bits))
-        return number + (number % 2 != is_grant)
+        is_odd = number % 2 == 1
+        return number if is_odd == is_grant else number + 1
 
     def store(self, record: Record) -> None:
         """Replace the records of the slots of `record` by it, and join it with equal neighbours."""
@@ -113,6 +124,11 @@ class Handovers(Struct):
             weight = pow(_BASE, last + 1, _PRIME) - pow(_BASE, first, _PRIME)
             self.digest = (self.digest + (record.number - number) * weight) % _PRIME
         self.table.store(record)
+
+    @property
+    def has_requests(self) -> bool:
+        """Whether this node asks another for a slot, or to rule out an import."""
+        return bool(self.wanted or self.cancelling)
 
     @property
     def pending_bits(self) -> int:

@@ -14,7 +14,7 @@ docs/internals/ownership.md lists each save and message with its reason.
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.slotmap import slots_to_bits
+from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
 from hashslot.gossip.members import Member
 
 PERIOD_MS = 200
@@ -23,24 +23,31 @@ SAVE_PERIOD_MS = 1000
 
 def save_later(core: ClusterCore, now_ms: int) -> None:
     """Have nodes.conf saved within `SAVE_PERIOD_MS`, for a change that this node may forget in a crash."""
-    core.slotmap.news.unsaved_since_ms = core.slotmap.news.unsaved_since_ms or now_ms
+    news = core.slotmap.news
+    if not news.unsaved_since_ms:
+        news.unsaved_since_ms = now_ms
 
 
-def _list_previous_owners(core: ClusterCore, bits: int, new_owner: Member) -> list[Member]:
-    """Return the owners of the slots `bits`, or none if assigning those to `new_owner` would add or remove a voter."""
-    slotmap = core.slotmap
-    owners = [core.members[node] for node in slotmap.owners() if slotmap.bits(node) & bits]
-    keep_slots = all(owner is new_owner or slotmap.bits(owner.id) & ~bits for owner in owners)
-    return owners if keep_slots and new_owner.slot_count else []
+def _list_owners(core: ClusterCore, bits: int) -> list[Member]:
+    """Return the nodes that own any of the slots `bits`."""
+    return [core.members[node] for node in core.slotmap.owners() if core.slotmap.bits(node) & bits]
+
+
+def _keeps_voters(core: ClusterCore, bits: int, new_owner: Member) -> bool:
+    """Return whether the slots `bits` come from nodes that keep other slots, and `new_owner` already has some."""
+    owners = _list_owners(core, bits)
+    if not owners or not new_owner.slot_count:
+        return False
+    return all(owner is new_owner or core.slotmap.bits(owner.id) & ~bits for owner in owners)
 
 
 def is_foreign_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
     """Return whether assigning the slots `bits` to `new_owner` concerns only other shards, and leaves the same voters."""
-    slotmap, shard = core.slotmap, core.shard_name
-    if core.get_shard_name(new_owner) == shard or bits & slots_to_bits((*slotmap.migrating, *slotmap.importing)):
+    slotmap = core.slotmap
+    if bits & slots_to_bits((*slotmap.migrating, *slotmap.importing)):
         return False
-    owners = _list_previous_owners(core, bits, new_owner)
-    return bool(owners) and shard not in map(core.get_shard_name, owners)
+    shards = {core.get_shard_name(member) for member in (new_owner, *_list_owners(core, bits))}
+    return core.shard_name not in shards and _keeps_voters(core, bits, new_owner)
 
 
 def record_foreign_move(core: ClusterCore, bits: int, new_owner: Member, now_ms: int) -> None:
@@ -55,12 +62,17 @@ def is_expected_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
     The source's primary has saved the record, and repeats it. Until then, a restarted target keeps its keys because of its
     importing mark, and the source's replica has the pending handover. A replica deletes no keys by itself.
     """
+    if core.slotmap.imports or bits & ~_get_expected_bits(core, new_owner):
+        return False
+    return _keeps_voters(core, bits, new_owner)
+
+
+def _get_expected_bits(core: ClusterCore, new_owner: Member) -> int:
+    """Return the bitmask of the slots for which this node is prepared to learn that they have gone to `new_owner`."""
     myself = core.myself
     if myself.is_primary:
-        expected = slots_to_bits(core.slotmap.importing) if new_owner is myself else 0
-    else:
-        expected = bits if new_owner is myself.primary else core.handovers.pending_bits
-    return not bits & ~expected and not core.slotmap.imports and bool(_list_previous_owners(core, bits, new_owner))
+        return slots_to_bits(core.slotmap.importing) if new_owner is myself else 0
+    return ALL_SLOTS if new_owner is myself.primary else core.handovers.pending_bits
 
 
 def record_expected_move(core: ClusterCore, bits: int, new_owner: Member, now_ms: int) -> None:
@@ -80,23 +92,34 @@ def may_save_mark_later(core: ClusterCore, *, is_migrating: bool) -> bool:
     myself = core.myself
     if core.settings.has_aof or core.sync.is_in_use:
         return False
-    return myself.is_replica or (not is_migrating and any(not replica.is_failed for replica in myself.replicas))
+    if myself.is_replica:
+        return True
+    return not is_migrating and any(not replica.is_failed for replica in myself.replicas)
 
 
 def announce_if_due(core: ClusterCore, now_ms: int) -> None:
     """Notify the nodes that wait for this one, and announce its moves to all others unless they can wait for more."""
-    news, epoch = core.slotmap.news, core.myself.config_epoch
+    news = core.slotmap.news
     if not (news.receivers or news.is_unannounced):
         return
     for node in sorted(news.receivers):
         if (member := core.members.get(node)) is not None:
             core.gossip.notify(member, now_ms)
     news.receivers.clear()
-    is_due = epoch != news.announced_epoch or now_ms - news.announced_ms >= PERIOD_MS
-    if news.is_unannounced and (is_due or any(replica.lacks_numbers for replica in core.myself.replicas)):
-        news.is_unannounced, news.announced_epoch, news.announced_ms = False, epoch, now_ms
+    if news.is_unannounced and _is_announcement_due(core, now_ms):
+        news.is_unannounced = False
+        news.announced_epoch = core.myself.config_epoch
+        news.announced_ms = now_ms
         for member in core.gossip.members.others():
             core.gossip.notify(member, now_ms)
+
+
+def _is_announcement_due(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this node's moves must be announced now, instead of together with later ones."""
+    news = core.slotmap.news
+    if core.myself.config_epoch != news.announced_epoch or now_ms - news.announced_ms >= PERIOD_MS:
+        return True
+    return any(replica.lacks_numbers for replica in core.myself.replicas)
 
 
 def save_if_due(core: ClusterCore, now_ms: int) -> None:

@@ -10,6 +10,7 @@ from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, SlotsClosed
 from hashslot.cluster.ownership import handovers, pacing, transfers
+from hashslot.cluster.slotmap import has_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member
 
@@ -74,41 +75,63 @@ def choose_procedure(core: ClusterCore, request: SetSlotRequest, has_keys_in_slo
         return _choose_for_new_owner(core, request, has_keys_in_slot, now_ms)
     if not request.from_primary:
         require_confirmed(core)
-    slot, own_primary, owner = request.slot, core.shard_primary(core.myself), core.slot_owner(request.slot)
     if request.action is SlotAction.STABLE:
         return Procedure.REPLICATED
+    return _choose_for_mark(core, request)
+
+
+def _choose_for_mark(core: ClusterCore, request: SetSlotRequest) -> Procedure:
+    """Like `choose_procedure`, for SETSLOT MIGRATING and IMPORTING."""
+    own_primary = core.shard_primary(core.myself)
+    is_owner = core.slot_owner(request.slot) is own_primary
     is_migrating = request.action is SlotAction.MIGRATING
-    errors = (f"ERR I'm already the owner of hash slot {slot}", f"ERR I'm not the owner of hash slot {slot}")
-    if (owner is own_primary) != is_migrating:
+    if is_owner != is_migrating:
         if not request.from_primary:
-            raise ClusterError(errors[is_migrating])
+            raise _build_ownership_error(request.slot, is_owner=is_owner)
         if own_primary.lacks_numbers:  # Others follow each move with SETSLOT STABLE.
             return Procedure.IGNORED
-    if _find_primary(core, request, "ERR I don't know about node {}") is own_primary:
-        if request.from_primary:  # The node that it names has joined this shard since.
-            return Procedure.IGNORED
-        raise ClusterError(errors[not is_migrating])  # Redis accepts this, and then redirects clients to itself.
-    return Procedure.REPLICATED
+    if _find_primary(core, request, "ERR I don't know about node {}") is not own_primary:
+        return Procedure.REPLICATED
+    if request.from_primary:  # The node that it names has joined this shard since.
+        return Procedure.IGNORED
+    raise _build_ownership_error(request.slot, is_owner=is_owner)  # Redis accepts this, and then redirects to itself.
+
+
+def _build_ownership_error(slot: int, *, is_owner: bool) -> ClusterError:
+    """Return Redis's error for a mark that this node cannot set, because it `is_owner` of `slot` or is not."""
+    if is_owner:
+        return ClusterError(f"ERR I'm already the owner of hash slot {slot}")
+    return ClusterError(f"ERR I'm not the owner of hash slot {slot}")
 
 
 def _choose_for_new_owner(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> Procedure:
     """Like `choose_procedure`, for SETSLOT NODE."""
-    slot, myself, owner = request.slot, core.myself, core.slot_owner(request.slot)
-    member, own_primary = _find_primary(core, request, "ERR Unknown node {}"), core.shard_primary(myself)
+    owner, own_primary = core.slot_owner(request.slot), core.shard_primary(core.myself)
+    member = _find_primary(core, request, "ERR Unknown node {}")
     if own_primary is not owner and own_primary is not member:
         return Procedure.IGNORED if member is owner and not is_hint_propagated(core) else Procedure.HINT
     if request.from_primary:
         is_outdated = member is not own_primary and handovers.is_numbered_move(core, member)
         return Procedure.IGNORED if is_outdated else Procedure.REPLICATED
     require_confirmed(core)
-    if member is not myself:
-        return _choose_for_source(core, slot, member, has_keys_in_slot)
-    is_numbered = not any(replica.lacks_numbers for replica in myself.replicas)
-    if owner is not None and owner is not myself:
+    if member is core.myself:
+        return _choose_for_target(core, request, now_ms)
+    return _choose_for_source(core, request.slot, member, has_keys_in_slot)
+
+
+def _choose_for_target(core: ClusterCore, request: SetSlotRequest, now_ms: int) -> Procedure:
+    """Like `choose_procedure`, for a SETSLOT NODE that names this node."""
+    slot, myself, owner = request.slot, core.myself, core.slot_owner(request.slot)
+    if owner is None or owner is myself:
+        is_numbered = not any(replica.lacks_numbers for replica in myself.replicas)
+    else:
         is_numbered = handovers.is_numbered_move(core, owner)
-        if is_numbered and slot in core.slotmap.importing and not owner.is_failed and request.may_wait:
+        can_ask_owner = slot in core.slotmap.importing and not owner.is_failed and request.may_wait
+        if is_numbered and can_ask_owner:
             return Procedure.REQUEST
-    if core.handovers.pending_bits >> slot & 1 or (owner is not myself and not epochs.may_bump(core, now_ms)):
+    if has_slot(core.handovers.pending_bits, slot):
+        raise ClusterError(_IN_PROGRESS)
+    if owner is not myself and not epochs.may_bump(core, now_ms):
         raise ClusterError(_IN_PROGRESS)
     return Procedure.OVERRIDE if is_numbered else Procedure.REPLICATED
 
@@ -120,7 +143,8 @@ def _choose_for_source(core: ClusterCore, slot: int, target: Member, has_keys_in
             f"ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
         )
     shard = core.get_shard_name(target)
-    if core.is_failing_over or any(each.bits >> slot & 1 and each.shard != shard for each in core.handovers.pending):
+    is_pending_elsewhere = any(has_slot(record.bits, slot) and record.shard != shard for record in core.handovers.pending)
+    if core.is_failing_over or is_pending_elsewhere:
         raise ClusterError(_IN_PROGRESS)
     if not handovers.is_numbered_move(core, target):
         return Procedure.REPLICATED
@@ -159,10 +183,13 @@ def find_target_to_close_first(core: ClusterCore, request: SetSlotRequest) -> No
     That target must close the slot first. A client that has been sent ASK could otherwise write there too.
     """
     target = core.members.get(core.slotmap.migrating.get(request.slot, NodeId("")))
-    if target is None or target.is_failed or request.from_primary or not core.settings.sync_eligible:
+    if request.from_primary or not core.settings.sync_eligible:
         return None
-    is_ended = request.node != target.id and (request.action is not SlotAction.NODE or request.node == core.myself.id)
-    return target.id if is_ended and handovers.is_numbered_move(core, target) else None
+    if target is None or target.is_failed or request.node == target.id:
+        return None
+    if request.action is SlotAction.NODE and request.node != core.myself.id:
+        return None  # `_choose_for_source` refuses it.
+    return target.id if handovers.is_numbered_move(core, target) else None
 
 
 def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> None:
@@ -175,42 +202,57 @@ def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: 
     Raises: ClusterError if the request is refused.
     """
     procedure = choose_procedure(core, request, has_keys_in_slot, now_ms)
-    slotmap, slot, bit = core.slotmap, request.slot, 1 << request.slot
     if procedure is Procedure.IGNORED:
         return
     if request.action is SlotAction.STABLE:
-        if has_keys_in_slot and slot in slotmap.importing and not request.from_primary:
-            # This cannot be refused, because `redis-cli --cluster fix` begins with it.
-            advice = "If they stay here, run `hashslot cluster fix --search-multiple-owners`."
-            core.outbox.log(
-                Level.WARNING, f"Slot {slot} is closed, but has imported keys that no client can reach. {advice}"
-            )
-        slotmap.close_slot(slot)
-        if request.from_primary and not core.sync.is_in_use:  # The primary repeats its marks when a replica returns.
-            pacing.save_later(core, now_ms)
-        else:
-            core.outbox.mark_changed(durable=False)
+        _close_slot(core, request, has_keys_in_slot, now_ms)
         return
-    member = _find_primary(core, request, "")
+    slot, member = request.slot, _find_primary(core, request, "")
     if request.action is not SlotAction.NODE:
-        slotmap.close_slot(slot)
-        is_migrating = request.action is SlotAction.MIGRATING
-        (slotmap.migrating if is_migrating else slotmap.importing)[slot] = member.id
-        if pacing.may_save_mark_later(core, is_migrating=is_migrating):
-            pacing.save_later(core, now_ms)
-        else:
-            core.outbox.mark_changed()
+        _open_slot(core, slot, member, now_ms, is_migrating=request.action is SlotAction.MIGRATING)
     elif procedure is Procedure.REQUEST:
-        core.handovers.wanted |= bit
+        core.handovers.wanted |= 1 << slot
         handovers.send_requests(core)
     elif procedure is Procedure.HANDOVER:
-        number = core.handovers.table.choose_number(bit, is_grant=False)
-        if handovers.may_hand_over(core, bit, number):  # Otherwise it is already pending.
-            handovers.begin_handover(core, bit, number, core.get_shard_name(member), now_ms)
+        _hand_over_slot(core, slot, member, now_ms)
     elif member is core.myself:
         _take_slot(core, slot, has_keys_in_slot)
     elif member is not core.slot_owner(slot):
         _assign_to_other(core, slot, member, now_ms)
+
+
+def _close_slot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> None:
+    """Carry out the SETSLOT STABLE `request`."""
+    slot = request.slot
+    if has_keys_in_slot and slot in core.slotmap.importing and not request.from_primary:
+        # This cannot be refused, because `redis-cli --cluster fix` begins with it.
+        advice = "If they stay here, run `hashslot cluster fix --search-multiple-owners`."
+        core.outbox.log(Level.WARNING, f"Slot {slot} is closed, but has imported keys that no client can reach. {advice}")
+    core.slotmap.close_slot(slot)
+    if request.from_primary and not core.sync.is_in_use:  # The primary repeats its marks when a replica returns.
+        pacing.save_later(core, now_ms)
+    else:
+        core.outbox.mark_changed(durable=False)
+
+
+def _open_slot(core: ClusterCore, slot: int, peer: Member, now_ms: int, *, is_migrating: bool) -> None:
+    """Mark `slot` as migrating to `peer`, or as importing from it."""
+    slotmap = core.slotmap
+    slotmap.close_slot(slot)
+    marks = slotmap.migrating if is_migrating else slotmap.importing
+    marks[slot] = peer.id
+    if pacing.may_save_mark_later(core, is_migrating=is_migrating):
+        pacing.save_later(core, now_ms)
+    else:
+        core.outbox.mark_changed()
+
+
+def _hand_over_slot(core: ClusterCore, slot: int, target: Member, now_ms: int) -> None:
+    """Begin to hand this node's `slot` to the shard of `target`, unless that is already pending."""
+    bits = 1 << slot
+    number = core.handovers.table.choose_number(bits, is_grant=False)
+    if handovers.may_hand_over(core, bits, number):
+        handovers.begin_handover(core, bits, number, core.get_shard_name(target), now_ms)
 
 
 def get_awaited_bits(core: ClusterCore) -> int:
@@ -224,7 +266,8 @@ def end_wait(core: ClusterCore, request: SetSlotRequest, *, is_last: bool = True
     Also stops asking for the slot if the request `is_last` of those that wait for it.
     """
     slot, owner, member = request.slot, core.slot_owner(request.slot), core.members.get(NodeId(request.node))
-    core.handovers.wanted &= ~(is_last << slot)
+    if is_last:
+        core.handovers.wanted &= ~(1 << slot)
     if owner is not None and member is not None and core.get_shard_name(owner) == core.get_shard_name(member):
         return ""
     if member is not core.myself:
@@ -257,5 +300,4 @@ def _assign_to_other(core: ClusterCore, slot: int, member: Member, now_ms: int) 
         transfers.transfer_slots(core, 1 << slot, member)
     else:
         core.assign_slots(1 << slot, member)
-    core.slotmap.unclaimed |= 1 << slot
-    core.slotmap.hinted |= 1 << slot
+    core.slotmap.mark_hinted(1 << slot)

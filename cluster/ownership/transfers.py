@@ -15,24 +15,34 @@ def transfer_slots(core: ClusterCore, bits: int, owner: Member | None, *, is_fai
     If its shard loses the last one, this node normally becomes a replica instead: of its successor, or of `owner`. Only
     in a failover does it do that despite `cluster-allow-replica-migration no`, or while its shard is importing.
     """
-    slotmap, myself = core.slotmap, core.myself
+    myself = core.myself
     own_primary = core.shard_primary(myself)
-    lost = bits & slotmap.bits(myself.id) if owner is not myself else 0
-    had_slots = own_primary.slot_count
+    lost = 0 if owner is myself else bits & core.slotmap.bits(myself.id)
+    had_slots = own_primary.slot_count > 0
     core.assign_slots(bits, owner)
     roles.retarget_open_slots(core)
-    if had_slots and not own_primary.slot_count and owner is not None:
-        successor = core.find_shard_primary(core.shard_name)
-        may_leave = core.settings.allow_replica_migration and not (slotmap.importing or slotmap.imports)
-        if successor is None or not successor.slot_count or successor is myself:
-            successor = owner if is_failover or may_leave else myself
-        if successor is not myself:
-            notice = f"Configuration change detected. Reconfiguring myself as a replica of {successor.display_name}"
+    has_lost_last_slot = had_slots and not own_primary.slot_count
+    if has_lost_last_slot and owner is not None:
+        primary = _choose_primary_to_follow(core, owner, is_failover=is_failover)
+        if primary is not None:
+            notice = f"Configuration change detected. Reconfiguring myself as a replica of {primary.display_name}"
             core.outbox.log(Level.NOTICE, notice)
-            roles.replicate(core, successor)
+            roles.replicate(core, primary)
             return
     if lost:
         core.outbox.put(SlotsLost(tuple(bits_to_slots(lost))))
+
+
+def _choose_primary_to_follow(core: ClusterCore, new_owner: Member, *, is_failover: bool) -> Member | None:
+    """Return the node to replicate now that `new_owner` has the last slot of this shard's primary, or None to stay."""
+    successor = core.find_shard_primary(core.shard_name)
+    if successor is not None and successor is not core.myself and successor.slot_count:
+        return successor
+    if new_owner is core.myself:
+        return None
+    is_importing = bool(core.slotmap.importing or core.slotmap.imports)
+    may_leave_shard = core.settings.allow_replica_migration and not is_importing
+    return new_owner if is_failover or may_leave_shard else None
 
 
 def outbid(core: ClusterCore, epoch: int, reason: str, now_ms: int) -> None:
@@ -49,15 +59,28 @@ def get_protected_bits(core: ClusterCore, sender: Member) -> int:
     numbers prove nothing, and may be those of another cluster. It can only get slots that are unowned, that their owner
     has stopped claiming or is migrating to it, or whose owner has failed.
     """
-    slotmap, myself = core.slotmap, core.myself
-    if core.shard_primary(sender).slot_count or sender.was_promoted or sender.has_joined_empty:
+    if not _is_newcomer(core, sender):
         return 0
-    owners = [core.members[node] for node in slotmap.owners()]
-    if sender.shard_id is not None and any(owner.shard_id == sender.shard_id for owner in owners):
-        return 0
-    bits = 0
-    for owner in owners:
-        # A node that is not serving cannot be sure that its own slots have not been reassigned.
-        if not owner.is_failed and (owner is not myself or (core.ok and not core.lease.revalidating_since_ms)):
-            bits |= slotmap.claimed_bits(owner.id)
-    return bits & ~(slotmap.migrating_to(sender.id) | slotmap.granted_to(sender.id))
+    slotmap = core.slotmap
+    healthy_owners = [node for node in slotmap.owners() if _is_healthy_owner(core, core.members[node])]
+    promised = slotmap.migrating_to(sender.id) | slotmap.granted_to(sender.id)
+    return slotmap.bits_of_all(healthy_owners) & ~slotmap.unclaimed & ~promised
+
+
+def _is_newcomer(core: ClusterCore, member: Member) -> bool:
+    """Return whether the shard of `member` owns no slots, and it has neither been promoted nor been seen to join empty."""
+    if core.shard_primary(member).slot_count or member.was_promoted or member.has_joined_empty:
+        return False
+    if member.shard_id is None:
+        return True
+    return all(core.members[node].shard_id != member.shard_id for node in core.slotmap.owners())
+
+
+def _is_healthy_owner(core: ClusterCore, owner: Member) -> bool:
+    """Return whether `owner` is not marked as failed and, if it is this node, is serving.
+
+    A node that is not serving cannot be sure that its own slots have not been reassigned.
+    """
+    if owner.is_failed:
+        return False
+    return owner is not core.myself or (core.ok and not core.lease.revalidating_since_ms)

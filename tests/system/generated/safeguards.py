@@ -63,7 +63,7 @@ def _trust_announced_catalogs() -> None:
 
 def _let_restarted_primaries_take_epochs() -> None:
     """Also keep the successor from outbidding such a primary, which would repair the fault."""
-    without(claims, "apply_claim", "claimant.id == core.succession.predecessor", "False").start()
+    returning(claims, "_is_returning_predecessor", False).start()
     without(epochs, "may_bump", "return core.is_confirmed and", "return not core.is_confirmed or").start()
     unchecked(epochs, "_take_next_own_epoch").start()
 

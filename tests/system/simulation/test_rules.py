@@ -87,10 +87,10 @@ DISABLED = {
         without(epochs, "next_election_epoch", "2 * stride - 1", "stride")
     ],
     "test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back": [
-        without(claims, "apply_claim", "if inherited and claimant.id", "if False and claimant.id")
+        returning(claims, "_is_returning_predecessor", False)
     ],
     "test_replaced_primary_that_reaches_only_voters_without_numbers_does_not_outbid_its_successor": [
-        without(claims, "on_update", "all(replica.is_failed", "all(True")
+        returning(claims, "_has_silent_replica", False)
     ],
     # Restarts
     "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
@@ -127,19 +127,19 @@ DISABLED = {
         without(ClusterMachine, "_restore", "self.handovers.store(record)", "pass")
     ],
     "test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty": [
-        without(handovers, "_serve_requests", " and core.is_slot_idle(slot)", "")
+        without(handovers, "_can_give_slot", "core.is_slot_idle(slot)", "True")
     ],
     "test_handover_is_not_announced_while_a_replica_without_it_could_be_elected": [
         returning(handovers, "_find_uninformed_replicas", {})
     ],
     "test_record_that_no_voter_has_heard_of_never_takes_the_slot_from_the_successor": [
-        without(handovers, "commit_if_ready", "if all(voter.lacks_numbers", "if all(True")
+        returning(handovers, "_has_voter_for_offers", False)
     ],
     "test_replica_that_was_skipped_learns_of_the_handover_from_its_voters": [
         without(voting, "_send_vote", "if reply_link.is_inbound and", "if False and")
     ],
     "test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached": [
-        without(handovers, "merge_records", "if core.myself.primary else", "if False else")
+        returning(handovers, "_keep_as_pending", None)
     ],
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
         without(
@@ -192,7 +192,7 @@ DISABLED = {
         without(sync_epochs, "_may_ignore_fence", "core.sync.is_forced", "not sync_queries.is_wanted(core)"),
     ],
     "test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update": [
-        without(claims, "on_update", "core.slotmap.bits(member.id) & ~claimed", "0")
+        without(claims, "_learn_epoch", "core.slotmap.bits(member.id) & ~claimed", "0")
     ],
     "test_voter_and_its_successor_count_as_one_vote": [without(elections, "on_vote", " & set(core.slotmap.owners())", "")],
     "test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up": [
