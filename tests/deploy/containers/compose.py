@@ -16,8 +16,8 @@ from docker.errors import ImageNotFound
 from docker.models.containers import Container
 from testcontainers.compose import DockerCompose
 
-from tests.deploy.containers.documented_commands import page_commands
-from tests.deploy.containers.engine import Engine
+from tests.support.containers.documented_commands import page_commands
+from tests.support.containers.engine import Engine
 from tests.support.processes.polling import until
 from tests.support.tools import ROOT
 

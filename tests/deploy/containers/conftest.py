@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 
 import pytest
 
-from tests.deploy.containers.documented_commands import page_commands
-from tests.support.tools import ROOT, skip_or_fail
+from tests.support.tools import skip_or_fail
 
 
 @pytest.fixture(scope="session")
 def engine() -> Iterator[object]:
     """A Docker engine, with the environment set so that Docker's own clients use it too."""
-    from tests.deploy.containers.engine import MissingTool, running_engine
+    from tests.support.containers.engine import MissingTool, running_engine
 
     try:
         with running_engine() as found, pytest.MonkeyPatch.context() as environment:
-            if found.url:
-                environment.setenv("DOCKER_HOST", found.url)
-            # Use the classic builder everywhere, so that each image is built once. BuildKit needs buildx, which Debian
-            # lacks.
-            environment.setenv("DOCKER_BUILDKIT", "0")
+            for name, value in found.variables.items():
+                environment.setenv(name, value)
             environment.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")  # Its image would have to be pulled.
             yield found
     except MissingTool as error:
@@ -32,7 +27,7 @@ def engine() -> Iterator[object]:
 @pytest.fixture(scope="session")
 def base(engine: object) -> str:
     """The name of the Dockerfile's base image, which is made available in the engine."""
-    from tests.deploy.containers.engine import Engine, MissingTool, ensure_bases
+    from tests.support.containers.engine import Engine, MissingTool, ensure_bases
 
     assert isinstance(engine, Engine)
     try:
@@ -42,8 +37,9 @@ def base(engine: object) -> str:
 
 
 @pytest.fixture(scope="session")
-def image(base: str) -> str:
+def image(engine: object, base: str) -> str:
     """The name of the hashslot image, built with the documented command."""
-    built = subprocess.run(page_commands("image")[0], cwd=ROOT, capture_output=True, text=True, timeout=500, check=False)
-    assert built.returncode == 0, built.stdout + built.stderr
-    return "hashslot"
+    from tests.support.containers.engine import Engine, build_image
+
+    assert isinstance(engine, Engine)
+    return build_image(engine)

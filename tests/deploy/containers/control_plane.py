@@ -18,7 +18,7 @@ from typing import Any
 
 import requests
 
-from tests.deploy.containers.engine import MissingTool
+from tests.support.containers.engine import MissingTool
 from tests.support.processes.polling import until
 from tests.support.tools import SERVERS_DIR
 

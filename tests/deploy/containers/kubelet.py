@@ -25,7 +25,7 @@ from docker.models.containers import Container
 from docker.types import IPAMConfig, IPAMPool
 
 from tests.deploy.containers.control_plane import CORE, NAMESPACE, ControlPlane
-from tests.deploy.containers.engine import Engine
+from tests.support.containers.engine import Engine
 from tests.support.processes.polling import until
 
 _POLL_S = 0.25

@@ -23,7 +23,7 @@ if not IN_CI:
     pytest.importorskip("testcontainers", reason="pip install testcontainers")
 
 from tests.deploy.containers.compose import HOST, PORTS, ComposeCluster, six_nodes
-from tests.deploy.containers.engine import Engine, compose_commands
+from tests.support.containers.engine import Engine, compose_commands
 from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.timeout(600)

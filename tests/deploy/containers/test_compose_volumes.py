@@ -22,7 +22,7 @@ if not IN_CI:
     pytest.importorskip("testcontainers", reason="pip install testcontainers")
 
 from tests.deploy.containers.compose import HOST, INSTALL, PORTS, ComposeCluster, six_nodes
-from tests.deploy.containers.engine import Engine, compose_commands
+from tests.support.containers.engine import Engine, compose_commands
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
 

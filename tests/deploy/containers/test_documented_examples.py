@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.deploy.containers.documented_commands import PAGE, page_commands
+from tests.support.containers.documented_commands import PAGE, page_commands
 from tests.support.processes.nodejs import SCRIPTS_DIR, run_script
 from tests.support.processes.polling import until
 from tests.support.tools import IN_CI

@@ -16,15 +16,15 @@ import redis
 
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
-from tests.deploy.containers.documented_commands import page_commands
+from tests.support.containers.documented_commands import page_commands
 from tests.support.tools import IN_CI, ROOT, skip_or_fail
 
 if not IN_CI:
     pytest.importorskip("testcontainers", reason="pip install testcontainers")
 
 from tests.deploy.containers.control_plane import CORE, MACHINES, ControlPlane, running_control_plane
-from tests.deploy.containers.engine import Engine, MissingTool
 from tests.deploy.containers.kubelet import Kubelet, Pod
+from tests.support.containers.engine import Engine, MissingTool
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(900)]
 

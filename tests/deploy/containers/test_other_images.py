@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from tests.deploy.containers.compose import INSTALL
-from tests.deploy.containers.engine import compose_commands
+from tests.support.containers.engine import compose_commands
 from tests.support.processes.polling import until
 from tests.support.tools import skip_or_fail
 

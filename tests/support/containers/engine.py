@@ -24,6 +24,8 @@ from pathlib import Path
 import docker
 from docker.errors import DockerException, ImageNotFound
 
+from tests.support.containers.cgroups import CGROUP_ROOT, enable_nesting
+from tests.support.containers.documented_commands import page_commands
 from tests.support.processes.polling import GiveUp, until
 from tests.support.tools import ROOT
 
@@ -44,6 +46,15 @@ class Engine:
     url: str
     is_owned: bool
     client: docker.DockerClient
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables with which Docker's own clients use this engine."""
+        # Use the classic builder everywhere, so that each image is built once. BuildKit needs buildx, which Debian lacks.
+        variables = {"DOCKER_BUILDKIT": "0"}
+        if self.url:
+            variables["DOCKER_HOST"] = self.url
+        return variables
 
 
 def try_connect(url: str | None) -> docker.DockerClient | None:
@@ -76,6 +87,7 @@ def running_engine() -> Iterator[Engine]:
         raise MissingTool(f"no Docker engine, {' and '.join(missing)} not found: apt-get install docker.io iptables")
     if os.geteuid() != 0:
         raise MissingTool("no Docker engine runs here, and only root can start one: start it (systemctl start docker)")
+    enable_nesting(CGROUP_ROOT)
     with (
         tempfile.TemporaryDirectory(prefix="hashslot-engine-", ignore_cleanup_errors=True) as directory,
         _dockerd(Path(directory)) as engine,
@@ -151,6 +163,15 @@ def ensure_bases(engine: Engine) -> str:
         str(base_archive()), repository=repository, tag=tag or "latest", changes=[*changes, 'CMD ["python3"]']
     )
     return name
+
+
+def build_image(engine: Engine) -> str:
+    """Build the hashslot image with the documented command, and return its name. Call `ensure_bases` first."""
+    command = page_commands("image")[0]
+    environment = os.environ | engine.variables
+    built = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=500, check=False)
+    assert built.returncode == 0, built.stdout + built.stderr
+    return "hashslot"
 
 
 def pip_environment(environ: Mapping[str, str]) -> dict[str, str]:
