@@ -27,9 +27,7 @@ __all__ = ["good", "six_nodes"]
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the option with which CI selects tests."""
-    parser.addoption(
-        "--tier", choices=tiers.TIERS, help="Run only the tests of this tier of CI (tests/support/tiers.py)."
-    )
+    parser.addoption("--tier", choices=tiers.TIERS, help="Run only the tests of this tier of CI (tests/support/tiers.py).")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

@@ -31,7 +31,7 @@ RUN_ELSEWHERE = {
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
     "docs/kubernetes.md": dict.fromkeys(
-        ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/containers/test_kubernetes.py"
+        ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/kubernetes/test_kubernetes.py"
     ),
     "docs/outgrowing.md": {"outgrow": "tests/system/interop/test_rolling_replacement.py"},
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),

@@ -12,6 +12,9 @@ WHOLE_DIRECTORIES = (
 )
 """Directories that one worker runs as a whole, because of what their files share."""
 
+SAME_WORKER = {"tests/deploy/kubernetes/": "tests/deploy/containers/"}
+"""Directories that run in the unit of another. These two each start a Docker engine, and a machine can have only one."""
+
 CPU_BOUND = ("tests/system/generated/", "tests/system/resources/test_complexity.py", "tests/system/simulation/")
 """Long tests that hardly ever wait. The first worker prefers them, to use the CPU while the others wait for processes."""
 
@@ -46,4 +49,7 @@ class UnitScheduling(LoadFileScheduling):
         super()._assign_work_unit(node)
 
     def _split_scope(self, nodeid: str) -> str:
+        for path, unit in SAME_WORKER.items():
+            if nodeid.startswith(path):
+                return unit
         return next((path for path in WHOLE_DIRECTORIES if nodeid.startswith(path)), None) or super()._split_scope(nodeid)

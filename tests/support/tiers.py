@@ -42,6 +42,7 @@ TIERS = {
     "fixtures": ("hashslot/testing",),
     "generated": ("system/generated",),
     "interop": ("system/interop",),
+    "kubernetes": ("deploy/kubernetes",),
     "manual": ("deploy/manual", "system/manual"),
     "oracle": ("system/oracle",),
     "packaging": ("deploy/test_build_native.py", "system/packaging"),
