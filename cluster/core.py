@@ -169,6 +169,24 @@ class ClusterCore:
         """Whether this primary has accepted a replica's CLUSTER FAILOVER request that is still in progress."""
         return self.manual_failover.replica is not None
 
+    @property
+    def honoured_lease_ms(self) -> int:
+        """For how long this node must assume that a primary which it has answered holds a lease (`lease_lengths.py`)."""
+        return max(self.settings.node_timeout_ms, self.lease.longer_ms)
+
+    @property
+    def voter_count(self) -> int:
+        """The number of shards over which majorities are counted."""
+        return self.slotmap.owner_count
+
+    def list_owners(self) -> list[Member]:
+        """Return the primaries that own slots."""
+        return [self.members[node] for node in self.slotmap.owners()]
+
+    def list_voters(self) -> list[Member]:
+        """Return the primaries that count toward majorities."""
+        return self.list_owners()
+
     def shard_primary(self, member: Member) -> Member:
         """Return the primary of `member` if it is a replica whose primary is known, and otherwise `member` itself."""
         return member.primary if member.primary is not None and member.is_replica else member
@@ -324,6 +342,8 @@ class ClusterCore:
             self.settings.announce_ip,
             self.ok,
             self.capabilities | int(extra_flags),
+            self.settings.node_timeout_ms,
+            self.lease.longer_ms,
         )
         if state != self._header_cache_key:
             self._header_cache_key = state
@@ -341,5 +361,7 @@ class ClusterCore:
                 secondary_port=address.secondary_port,
                 cluster_ok=self.ok,
                 message_flags=message_flags(self.capabilities | int(extra_flags)),
+                timeout_ms=self.settings.node_timeout_ms,
+                honoured_lease_ms=self.honoured_lease_ms,
             )
         return self._cached_header

@@ -7,6 +7,7 @@ A tick only sends pings that are due and ends waits. While there is no wait, the
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.failover import lease, lease_lengths
 from hashslot.cluster.failover.failover_state import ChallengeStage
 from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip import cron, heartbeats
@@ -37,6 +38,8 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
     members, timeout_ms = core.gossip.members.all_members, core.settings.node_timeout_ms
     if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _awaits_replica(core):
         return 0
+    if lease.is_needed(core) and lease_lengths.find_shortest_ms(core) < timeout_ms:
+        return 0  # The pings of an idle node would not renew such a lease in time.
     if core.gossip.is_steady:
         return min(core.gossip.next_round_ms, now_ms + min(STEADY_MAX_IDLE_MS, timeout_ms // STEADY_TIMEOUT_DIVISOR))
     until_ms, period_ms = now_ms + min(MAX_IDLE_MS, timeout_ms // TIMEOUT_DIVISOR), cron.ping_period_ms(core.gossip)

@@ -15,6 +15,7 @@ from hashslot.cluster.failover import (
     elections,
     isolated_primary,
     lease,
+    lease_lengths,
     manual_failover,
     primary_link,
     replica_migration,
@@ -152,6 +153,10 @@ class ClusterMachine(ClusterCore):
         self.gossip.own_ip_is_restored = True
         self.outbox.needs_persist = self.outbox.needs_fsync = False
         self.outbox.needs_state_update = True
+        if saved.sync is not None:
+            lease_lengths.honour(self, saved.sync.honoured_lease_ms, now_ms)
+            if saved.sync.honoured_lease_ms < self.honoured_lease_ms:
+                self.outbox.mark_changed()
 
     def _restore_sync(self, saved: SavedState) -> None:
         """Load from `saved` where the data was stored, and the state of synchronous replication."""
@@ -238,6 +243,8 @@ class ClusterMachine(ClusterCore):
 
     def _finish_step(self, now_ms: int) -> list[Effect]:
         """Update the lease, cluster state, election and routing tables after an event, and return the queued effects."""
+        if self.lease.longer_ms:
+            lease_lengths.end_longer_leases(self, now_ms)
         lease.after_event(self, now_ms)
         write_confirmation.after_event(self, now_ms)
         manual_failover.announce_pause_if_drained(self, now_ms)
@@ -381,6 +388,7 @@ class ClusterMachine(ClusterCore):
             myself.address = type(myself.address)("", 0, 0)  # The IP will be learned again from inbound connections.
         self.sync.must_announce |= settings.sync_eligible != self.settings.sync_eligible
         self.sync.is_in_use |= settings.sync_eligible
+        previous_timeout_ms = self.settings.node_timeout_ms
         self.settings, self.idle_until_ms = settings, 0
         self.gossip.disturb(now_ms)
         self.gossip.timeout_ms = settings.node_timeout_ms
@@ -389,6 +397,9 @@ class ClusterMachine(ClusterCore):
         if before != (myself.address, myself.hostname, myself.human_nodename, myself.client_address):
             self.outbox.mark_changed(update_state=False)
             self.gossip.broadcast_pong(now_ms)
+        if settings.node_timeout_ms != previous_timeout_ms:
+            lease_lengths.on_timeout_changed(self, previous_timeout_ms, now_ms)
+            lease.shorten_to_timeout(self)
         self.outbox.needs_state_update = True
         return self._finish_step(now_ms)
 
@@ -515,10 +526,6 @@ class ClusterMachine(ClusterCore):
         return light_links, full_links
 
     # Callbacks from the gossip layer (`gossip.interfaces.ClusterLayer`) -----------------------------------------------
-
-    def voter_count(self) -> int:
-        """Return the number of primaries that own slots."""
-        return self.slotmap.owner_count
 
     def build_sync_status(self, receiver: Member) -> SyncStatus | None:
         """Return this node's sync status for a ping to `receiver`, or None if either has no use for it."""
@@ -681,7 +688,8 @@ class ClusterMachine(ClusterCore):
     def saved_state(self) -> SavedState:
         """Return the state that nodes.conf must currently hold."""
         sync = self.sync
-        saved_sync = SavedSync(sync.held, sync.won, sync.is_established, tuple(sync.records.values()), sync.heir)
+        records = tuple(sync.records.values())
+        saved_sync = SavedSync(sync.held, sync.won, sync.is_established, records, sync.heir, self.honoured_lease_ms)
         return SavedState(
             nodes=tuple([self._build_saved_node(entry) for entry in self.members.values() if not entry.flags & HANDSHAKE]),
             current_epoch=self.current_epoch,

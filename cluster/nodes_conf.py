@@ -45,6 +45,7 @@ _CATALOG = "catalog"
 _DISPOSABLE = "disposable"
 _ORPHANED = "orphanedShard"
 _HEIR = "heir"
+_LEASE = "leaseMs"
 _STORAGE = "storage"
 _OTHER_STORAGE = "otherStorage"
 _SYNC_EPOCH_MAX = 2**63 - 1
@@ -102,6 +103,7 @@ def _format_extra_vars(state: SavedState) -> str:
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
         _SYNC: [] if state.sync is None else _format_sync(state.sync),
         _HEIR: [] if state.sync is None else [state.sync.heir],
+        _LEASE: [] if state.sync is None else [str(state.sync.honoured_lease_ms or "")],
         _STORAGE: state.storage.split()[:1],
         _OTHER_STORAGE: state.storage.split()[1:],
         _CATALOG: [":".join(map(str, state.catalog_stamp or ()))],
@@ -304,7 +306,7 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
             raise _LineError(f"the vars line lacks {name}")
         epochs.append(_parse_number(values[name], name, _EPOCH_MAX))
     parsed.vars = epochs[0], epochs[1]
-    parsed.sync = _parse_sync(values[_SYNC], values.get(_HEIR, "")) if _SYNC in values else None
+    parsed.sync = _parse_sync(values) if _SYNC in values else None
     parsed.storage = " ".join(values[name] for name in (_STORAGE, _OTHER_STORAGE) if name in values)
     if _CATALOG in values:
         version, _, checksum = values[_CATALOG].partition(":")
@@ -326,11 +328,12 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         parsed.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
 
 
-def _parse_sync(text: str, heir: str) -> SavedSync:
-    """Parse the texts of `_format_sync`, joined by semicolons, and the node ID `heir`, which may be "".
+def _parse_sync(values: Mapping[str, str]) -> SavedSync:
+    """Parse the variables of synchronous replication among the `values` of the `vars` line.
 
     Raises: _LineError if they are malformed.
     """
+    text, heir = values[_SYNC], values.get(_HEIR, "")
     own, *others = parts = [part.split(":") for part in text.split(";")]
     if any(len(part) != 3 for part in parts):
         raise _LineError(f"the sync state is not a list of triples: {text!r}")
@@ -341,7 +344,8 @@ def _parse_sync(text: str, heir: str) -> SavedSync:
         )
         for shard, *epochs in others
     ]
-    return SavedSync(held, won, bool(is_established), tuple(records), heir and _parse_id(heir, "the heir"))
+    lease_ms = _parse_number(values.get(_LEASE, "0"), _LEASE, _TIME_MS_MAX)
+    return SavedSync(held, won, bool(is_established), tuple(records), heir and _parse_id(heir, "the heir"), lease_ms)
 
 
 def _parse_records(text: str) -> tuple[Record, ...]:

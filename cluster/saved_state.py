@@ -56,6 +56,8 @@ class SavedSync(Struct, frozen=True):
     is_established: bool
     records: tuple[ShardRecord, ...]
     heir: str = ""
+    honoured_lease_ms: int = 0
+    """See `ClusterCore.honoured_lease_ms`. A restart may lower the node timeout."""
 
 
 class SavedState(Struct, frozen=True):

@@ -52,7 +52,9 @@ MAX_PING_BYTES = HEADER_BYTES + 0xFFFF * GOSSIP_ENTRY_BYTES + MAX_EXTENSIONS * 6
 MAX_FRAME_BYTES = 512 * 1024 * 1024 + 1024 * 1024
 """The largest frame accepted: a PUBLISH whose payload has the default `proto-max-bulk-len`."""
 
-_HEADER = Struct(">4sIHHHHQQQ40s2048s40s46sH30xHHHBB2x")
+_HEADER = Struct(">4sIHHHHQQQ40s2048s40s46sH18xIIIHHHBB2x")
+"""hashslot's three additional numbers are at the end of the 30 reserved bytes."""
+_MAX_ADDITIONAL_NUMBER = 2**32 - 1
 _LIGHT_HEADER = Struct(">4sIH2xH2x")
 _LENGTH = Struct(">4sI")
 _TYPE = Struct(">12xH")
@@ -70,6 +72,7 @@ _SHARDED_TYPE_BYTE = bytes([MessageType.PUBLISHSHARD])
 _BULK_TYPES = frozenset((*PUBLISH_TYPES, MessageType.MODULE))
 _PING_TYPES = {int(kind): kind for kind in (MessageType.PING, MessageType.PONG, MessageType.MEET)}
 _HAS_EXTENSIONS = int(MessageFlag.EXTENSIONS)
+_IS_HASHSLOT = int(MessageFlag.HASHSLOT)
 
 
 def frame_length(buffer: bytes | bytearray | memoryview, limit: int = MAX_FRAME_BYTES) -> int | None:
@@ -139,12 +142,17 @@ def decode(frame: bytes) -> Message:
         primary,
         ip,
         extensions,
+        timeout_ms,
+        honoured_lease_ms,
+        voter_list_number,
         secondary_port,
         bus_port,
         flags,
         state,
         flag_bits,
     ) = _HEADER.unpack_from(frame)
+    if not flag_bits & _IS_HASHSLOT:
+        timeout_ms = honoured_lease_ms = voter_list_number = 0
     header = BusHeader(
         decode_id(sender),
         port,
@@ -159,6 +167,9 @@ def decode(frame: bytes) -> Message:
         secondary_port,
         state == 0,
         message_flags(flag_bits),
+        timeout_ms,
+        honoured_lease_ms,
+        voter_list_number,
     )
     return decode_body(header, frame, kind, count, extensions)
 
@@ -444,6 +455,9 @@ def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count
             _NO_ID if header.primary is None else encode_id(header.primary),
             encode_ip(header.ip),
             extensions,
+            min(header.timeout_ms, _MAX_ADDITIONAL_NUMBER),
+            min(header.honoured_lease_ms, _MAX_ADDITIONAL_NUMBER),
+            min(header.voter_list_number, _MAX_ADDITIONAL_NUMBER),
             header.secondary_port,
             header.bus_port,
             header.flags,

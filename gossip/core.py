@@ -296,7 +296,7 @@ class GossipCore:
 
     def mark_failing_if_needed(self, member: Member, now_ms: int) -> None:
         """Promote `member` from PFAIL to FAIL and broadcast that, if a majority of the voters agrees."""
-        if not should_mark_failed(member, self.myself, self.cluster.voter_count(), now_ms, self.timeout_ms):
+        if not should_mark_failed(member, self.myself, self.cluster.voter_count, now_ms, self.timeout_ms):
             return
         self.outbox.log(Level.NOTICE, f"Marking node {member.display_name} as failing (quorum reached).")
         self.set_failed(member, now_ms)

@@ -80,7 +80,7 @@ def _process_failure_report(gossip: GossipCore, sender: Member, member: Member, 
         gossip.outbox.log(Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} is back online.")
     if member.is_failed and member.ping_sent_ms and can_clear_fail(member, now_ms, gossip.timeout_ms):
         member.reached_by.add(sender.id)
-        if has_recovered_for_majority(member, gossip.cluster.voter_count()):
+        if has_recovered_for_majority(member, gossip.cluster.voter_count):
             gossip.outbox.log(Level.NOTICE, f"Clear FAIL state for node {member.display_name}: a majority reaches it again.")
             member.flags = member.flags & ~FAIL | PFAIL
             gossip.outbox.mark_changed()

@@ -28,8 +28,9 @@ class ClusterLayer(Protocol):
     def build_handover_status(self, receiver: Member | None, known_digest: int | None, *, is_notice: bool) -> HandoverStatus:
         """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
 
+    @property
     def voter_count(self) -> int:
-        """Return the number of primaries that own slots."""
+        """The number of shards over which majorities are counted."""
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
         """Record the current epoch and the replication offset of `sender` from `header`.

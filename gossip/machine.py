@@ -192,8 +192,8 @@ class Gossip(GossipCore):
         if isinstance(message, Ping):
             if message.type is MessageType.PONG and link.pending_pings:
                 sent_ms = link.pending_pings.pop(0)
-                if link.member is not None:
-                    link.member.acked_ping_ms = max(link.member.acked_ping_ms, sent_ms)
+                if link.member is not None and sent_ms >= link.member.acked_ping_ms:
+                    self._record_answer(link.member, header, sent_ms)
             self._on_verified_ping(link, sender, message, now_ms)
         elif sender is None:
             self.outbox.log(Level.DEBUG, f"Ignoring {type(message).__name__} message from unknown node {header.sender}")
@@ -201,6 +201,12 @@ class Gossip(GossipCore):
             verification.on_fail_message(self, link, sender, message, now_ms)
         else:
             self.cluster.on_message(sender, message, link, now_ms)
+
+    def _record_answer(self, member: Member, header: BusHeader, sent_ms: int) -> None:
+        """Record that `member` has answered the PING that was sent at `sent_ms`, and the terms in its PONG's `header`."""
+        member.acked_ping_ms = sent_ms
+        member.lease_ms = min(self.timeout_ms, header.timeout_ms or self.timeout_ms)
+        member.acked_list_number = header.voter_list_number
 
     def _process_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
         """Record that `sender` was just heard from, and take the current epoch and its replication offset from `header`.
@@ -210,6 +216,9 @@ class Gossip(GossipCore):
         if int(header.message_flags) & _EXTENSIONS_FLAG:
             sender.flags |= EXTENSIONS
         sender.lacks_numbers = not int(header.message_flags) & _NUMBERED_FLAG
+        if sender.timeout_ms != header.timeout_ms and header.timeout_ms < self.timeout_ms:
+            self.outbox.needs_state_update = True  # A lease may have to be renewed more often.
+        sender.timeout_ms, sender.honoured_lease_ms = header.timeout_ms, header.honoured_lease_ms
         sender.data_received_ms = now_ms
         sender.prior_silence_ms = 0
         self.cluster.on_verified_header(sender, header, now_ms)
@@ -327,7 +336,7 @@ class Gossip(GossipCore):
             member.flags &= ~PFAIL
             self.outbox.mark_changed()
         elif member.flags & FAIL and can_clear_fail(member, now_ms, self.timeout_ms):
-            if is_own_primary_reported(member, self.myself, self.cluster.voter_count(), now_ms, self.timeout_ms):
+            if is_own_primary_reported(member, self.myself, self.cluster.voter_count, now_ms, self.timeout_ms):
                 return
             if member.flags & REPLICA or not member.slot_count:
                 kind = "replica" if member.flags & REPLICA else "master without slots"

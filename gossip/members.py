@@ -172,6 +172,14 @@ class Member(Struct, eq=False):
     """When the current epoch in `verified_header` last increased."""
     acked_ping_ms: int = 0
     """When this node *sent* the latest PING that the member has answered. This node's lease is based on it."""
+    lease_ms: int = 0
+    """For how long that answer renews the lease: the shorter of the two nodes' timeouts. 0 before the first answer."""
+    acked_list_number: int = 0
+    """The `BusHeader.voter_list_number` of that answer."""
+    timeout_ms: int = 0
+    """Its node timeout, from its last verified header. 0 if it sends none."""
+    honoured_lease_ms: int = 0
+    """The longest lease that it honours, from the same header."""
     verify_sent_ms: int = 0
     """When the pending verification PING was sent. 0 if none is pending."""
     has_gossiped: bool = False

@@ -129,6 +129,12 @@ class BusHeader(Struct, frozen=True):
     cluster_ok: bool = True
     """The cluster state as the sender sees it."""
     message_flags: MessageFlag = MessageFlag.NONE
+    timeout_ms: int = 0
+    """The sender's node timeout. This and the following fields use bytes that Redis reserves, and are 0 from other nodes."""
+    honoured_lease_ms: int = 0
+    """The longest lease that the sender waits out before it votes (`cluster/failover/lease_lengths.py`)."""
+    voter_list_number: int = 0
+    """The number of the sender's list of voters (`cluster/voters/`)."""
 
 
 class GossipEntry(NamedTuple):

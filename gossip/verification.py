@@ -126,7 +126,7 @@ def on_verified_header(gossip: GossipCore, member: Member, link: BusLink, header
 
 
 def has_unverified_changes(member: Member, header: BusHeader) -> bool:
-    """Return whether `header`, from an inbound link, has news of the slots, epochs, role, flags or first data of `member`.
+    """Return whether the unverified `header` has news of the slots, epochs, role, flags, timeout or first data of `member`.
 
     It is compared with the member's last trusted header (from a link that this node opened). True if there is none yet.
     """
@@ -137,6 +137,7 @@ def has_unverified_changes(member: Member, header: BusHeader) -> bool:
         or header.config_epoch != verified.config_epoch
         or header.current_epoch > verified.current_epoch
         or header.primary != verified.primary
+        or header.timeout_ms != verified.timeout_ms
         or (header.primary is not None and header.offset > 0 and not verified.offset)  # CLUSTER SLOTS will list it.
         or (int(header.flags) ^ int(verified.flags)) & _ROLE_FLAGS != 0
         or (int(header.message_flags) ^ int(verified.message_flags)) & _STATE_FLAGS != 0

@@ -27,7 +27,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import isolated_primary, lease, restarts, voting
+from hashslot.cluster.failover import isolated_primary, lease, lease_lengths, restarts, voting
 from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.gossip.cron import TICK_MS
@@ -298,7 +298,7 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
     election is then scheduled.
     """
     election = core.election
-    late = now_ms - election.due_ms > voting.vote_validity_ms(core, election.is_manual)
+    late = now_ms - election.due_ms > _get_vote_validity_ms(core)
     if _has_lost_manual_election(core):
         election.enter_stage(ElectionStage.IDLE)
     elif core.gossip.caught_up_ms >= election.retry_ms:
@@ -351,6 +351,8 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
     election, primary = core.election, core.myself.primary
     if not election.epoch or header.current_epoch != election.epoch or not voter.is_voter:
         return
+    if header.timeout_ms:
+        election.voter_timeout_ms = min(header.timeout_ms, election.voter_timeout_ms or header.timeout_ms)
     if primary is None or primary.id != election.primary or not _are_votes_in_time(core, now_ms):
         return
     election.voters = {voter.id, *election.voters} & set(core.slotmap.owners())  # A replaced voter's vote lapses.
@@ -383,7 +385,14 @@ def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
         return False
     if election.is_manual and now_ms > manual.deadline_ms:
         return False
-    return now_ms - election.due_ms <= voting.vote_validity_ms(core, election.is_manual)
+    return now_ms - election.due_ms <= _get_vote_validity_ms(core)
+
+
+def _get_vote_validity_ms(core: ClusterCore) -> int:
+    """Return for how long after its request this replica may count votes. A voter's own timeout limits its vote too."""
+    election = core.election
+    validity_ms = voting.vote_validity_ms(core, election.is_manual)
+    return validity_ms if election.is_manual else min(validity_ms, election.voter_timeout_ms or validity_ms)
 
 
 def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: bool = False) -> None:
@@ -404,6 +413,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
         core.slotmap.close_slot(slot)  # The stream from the former primary was behind the bus.
     for member in core.members.values():
         member.last_pong_sent_ms = now_ms  # The former primary may have just renewed this member's lease.
+    lease_lengths.honour(core, lease_lengths.find_longest_ms(core), now_ms)
     voting.inherit_votes(core, now_ms)
     if former_may_serve:
         restarts.on_election_won(core, primary, now_ms)

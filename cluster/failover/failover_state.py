@@ -138,6 +138,8 @@ class Election(Struct):
     """The epoch in which votes were requested. Invariant: 0 exactly in the stages IDLE and SCHEDULED."""
     voters: set[NodeId] = field(default_factory=set)
     """The primaries that have voted for this replica in `epoch`."""
+    voter_timeout_ms: int = 0
+    """The shortest node timeout among them, or 0 if none is known."""
     is_contested: bool = False
     """Another replica has requested votes in `epoch` too."""
     attempts: int = 0
@@ -157,6 +159,7 @@ class Election(Struct):
         assert bool(epoch) == (stage in (ElectionStage.REQUESTED, ElectionStage.EXPIRED)), "votes belong to an epoch"
         self.stage, self.epoch = checked_transition(_ELECTION_TRANSITIONS, self.stage, stage), epoch
         self.voters.clear()
+        self.voter_timeout_ms = 0
         self.is_contested = False
 
 

@@ -6,8 +6,8 @@ another node timeout later. In the meantime it acknowledges writes that will be 
 
 For each voter, `Member.acked_ping_ms` is the time at which this primary *sent* the latest ping that the voter answered
 on the outbound link. This primary counts toward its own majority. The lease expires one node timeout after the latest
-time that a majority has acknowledged. Just enough voters for a majority are pinged, and often enough that the lease
-never nears its end while they answer.
+time that a majority has acknowledged, or sooner if a voter has a shorter timeout (`lease_lengths.py`). Just enough voters
+for a majority are pinged, and often enough that the lease never nears its end while they answer.
 
 A primary that was suspended past the end of its lease (SIGSTOP, a paused machine) may have been replaced, and the news
 may still be in flight. A paused virtual machine's monotonic clock may have stopped too, so a forward jump of the wall
@@ -28,6 +28,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease_lengths
 from hashslot.cluster.failover.lease_state import Lease
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
@@ -58,7 +59,10 @@ def expiry_ms(core: ClusterCore) -> int:
     If the lease was granted more recently than that, for example by winning an election, the timeout runs from the
     grant.
     """
-    return max(majority_acked_ms(core), core.lease.granted_ms) + core.settings.node_timeout_ms
+    renewed_until_ms = _find_renewed_until_ms(core, _list_unchallenged_voters(core))
+    if core.lease.granted_ms + core.settings.node_timeout_ms <= renewed_until_ms:
+        return renewed_until_ms
+    return max(renewed_until_ms, core.lease.granted_ms + lease_lengths.find_shortest_ms(core))
 
 
 def majority_acked_ms(core: ClusterCore) -> int:
@@ -66,15 +70,31 @@ def majority_acked_ms(core: ClusterCore) -> int:
 
     This node counts toward the majority. Requires at least one other voter.
     """
-    # A voter that may have been replaced does not count (see `voting.py`).
-    return _find_majority_time(core, [voter for voter in other_voters(core) if not voter.lease_blocked_until_ms])
+    times = [voter.acked_ping_ms for voter in _list_unchallenged_voters(core) if _renews_lease(core, voter)]
+    return _find_majority_time(core, times)
 
 
-def _find_majority_time(core: ClusterCore, voters: list[Member]) -> int:
-    """Return the latest time that enough of `voters` have acknowledged to form a majority with this node, or 0."""
-    acked_times = sorted((voter.acked_ping_ms for voter in voters if not voter.withholds_leases), reverse=True)
+def _list_unchallenged_voters(core: ClusterCore) -> list[Member]:
+    """Return the other voters, except those that this node has voted to replace (see `voting.py`)."""
+    return [voter for voter in other_voters(core) if not voter.lease_blocked_until_ms]
+
+
+def _renews_lease(core: ClusterCore, voter: Member) -> bool:
+    """Return whether the last answer of `voter` counts for this primary's lease."""
+    return not voter.withholds_leases
+
+
+def _find_renewed_until_ms(core: ClusterCore, voters: list[Member]) -> int:
+    """Return until when enough of `voters` to form a majority with this node have renewed its lease, or 0."""
+    timeout_ms = core.settings.node_timeout_ms
+    times = [voter.acked_ping_ms + (voter.lease_ms or timeout_ms) for voter in voters if _renews_lease(core, voter)]
+    return _find_majority_time(core, times)
+
+
+def _find_majority_time(core: ClusterCore, times: list[int]) -> int:
+    """Return the latest time that a majority with this node has reached, given the `times` of other voters. Or 0."""
     others_needed = quorum(core.slotmap.owner_count) - 1
-    return acked_times[others_needed - 1] if len(acked_times) >= others_needed else 0
+    return sorted(times, reverse=True)[others_needed - 1] if len(times) >= others_needed else 0
 
 
 def has_reached_majority(core: ClusterCore, now_ms: int) -> bool:
@@ -115,7 +135,7 @@ def _is_valid_but_for_recent_votes(core: ClusterCore, now_ms: int) -> bool:
         for voter in other_voters(core)
         if not voter.lease_blocked_until_ms or core.votes[voter.id].granted_ms >= recent_ms
     ]
-    return now_ms <= _find_majority_time(core, voters) + timeout_ms
+    return now_ms <= _find_renewed_until_ms(core, voters)
 
 
 def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
@@ -224,9 +244,15 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
     after_event(core, now_ms)
 
 
+def shorten_to_timeout(core: ClusterCore) -> None:
+    """End this primary's lease no later than its new node timeout allows, before other nodes learn of that timeout."""
+    if core.lease.until_ms and is_needed(core):
+        core.lease.until_ms = min(core.lease.until_ms, expiry_ms(core))
+
+
 def _renew(core: ClusterCore, now_ms: int) -> None:
     """Ping enough voters to renew this primary's lease with a majority, skipping those that have answered recently."""
-    timeout_ms = core.settings.node_timeout_ms
+    timeout_ms = lease_lengths.find_shortest_ms(core)
     renew_ms = min(max(timeout_ms // RENEW_DIVISOR, cron.ping_period_ms(core.gossip)), timeout_ms // 2)
     ping_voters(core, now_ms, acked_since_ms=now_ms - renew_ms, max_wait_ms=timeout_ms // PING_WAIT_DIVISOR)
 

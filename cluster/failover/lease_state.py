@@ -15,6 +15,10 @@ class Lease(Struct):
     none."""
     until_ms: int | None = None
     """When the lease expires, as of the last check. None if no lease is needed."""
+    longer_ms: int = 0
+    """The length of leases that this node honours although its node timeout is shorter (`lease_lengths.py`). Or 0."""
+    longer_since_ms: int = 0
+    """The latest time at which such a lease can have begun."""
     needed: bool | None = None
     """Whether a lease was needed after the last event. None before the first event."""
     checked_ms: int = 0

@@ -36,6 +36,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease_lengths
 from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin, RecoveryStage, Succession
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Member
@@ -344,7 +345,7 @@ def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
     `former` does not know yet that it has been replaced. The wait ends when `former` steps down, or after one node
     timeout.
     """
-    core.succession = Succession(former.id, now_ms + core.settings.node_timeout_ms)
+    core.succession = Succession(former.id, now_ms + lease_lengths.find_longest_ms(core))
 
 
 def is_waiting_for_former_primary(core: ClusterCore, now_ms: int) -> bool:

@@ -178,7 +178,7 @@ def block_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
     This lasts until the election's outcome is known, or for `restarts.max_wait_ms` unless `tick` extends it.
     """
-    primary.lease_blocked_until_ms = now_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
+    primary.lease_blocked_until_ms = now_ms + restarts.max_wait_ms(core.honoured_lease_ms)
     core.outbox.needs_state_update = core.outbox.needs_state_update or primary is core.myself
 
 
@@ -189,7 +189,6 @@ def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
     resume at once. If `sender` is the old primary and has a config epoch above the vote's, they resume within one node
     timeout.
     """
-    timeout_ms = core.settings.node_timeout_ms
     for node, vote in core.votes.items():
         primary = core.members[node]
         if not primary.lease_blocked_until_ms:
@@ -198,7 +197,7 @@ def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
             # If the candidate has won, its lease may rest on this node's last answer to it.
             candidate = core.members.get(vote.candidate)
             answered_ms = vote.granted_ms if candidate is None else max(vote.granted_ms, candidate.last_pong_sent_ms)
-            primary.lease_blocked_until_ms = min(primary.lease_blocked_until_ms, answered_ms + timeout_ms)
+            primary.lease_blocked_until_ms = min(primary.lease_blocked_until_ms, answered_ms + core.honoured_lease_ms)
         elif sender.id == vote.candidate and _is_outcome_known(sender, vote):
             _unblock_lease(core, primary, now_ms)
 
@@ -365,8 +364,8 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
     if not sync_queries.is_in_sync(core, candidate):
         return "it is not in the in-sync set of its shard"
     since_pong_ms = now_ms - primary.last_pong_sent_ms
-    if not forced and since_pong_ms <= core.settings.node_timeout_ms:
-        primary.vote_awaited_until_ms = now_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
+    if not forced and since_pong_ms <= core.honoured_lease_ms:
+        primary.vote_awaited_until_ms = now_ms + restarts.max_wait_ms(core.honoured_lease_ms)
         return f"its master may hold a lease (this node answered it {since_pong_ms} milliseconds ago)"
     last = core.votes.get(primary.id)
     if last is not None and last.candidate != candidate.id:

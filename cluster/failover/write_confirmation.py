@@ -230,7 +230,7 @@ def _build_basis(core: ClusterCore, now_ms: int) -> ConfirmationBasis | None:
     """Collect what write confirmation needs to know about the members, or return None if writes need none."""
     if not is_needed(core, now_ms):
         return None
-    majority_ms = lease.expiry_ms(core) - core.settings.node_timeout_ms
+    majority_ms = max(lease.majority_acked_ms(core), core.lease.granted_ms)
     return ConfirmationBasis(_base_window_ms(core), majority_ms)
 
 

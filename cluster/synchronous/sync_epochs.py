@@ -31,6 +31,7 @@ from collections.abc import Collection, Mapping
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease_lengths
 from hashslot.cluster.failover.failover_state import RecoveryStage
 from hashslot.cluster.synchronous import in_sync_set, sync_queries, sync_state
 from hashslot.cluster.synchronous.sync_queries import is_foreign
@@ -430,7 +431,7 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
     in_sync_set.on_epoch_confirmed(core)
     if is_first and stage is SyncStage.ACTIVE and core.succession.former_primary is not None:
         # Only now does every majority that could renew the former primary's lease include a node that knows of this one.
-        core.succession.lease_end_ms = now_ms + core.settings.node_timeout_ms
+        core.succession.lease_end_ms = now_ms + lease_lengths.find_longest_ms(core)
     core.outbox.mark_changed()
 
 

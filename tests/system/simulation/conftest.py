@@ -1,10 +1,16 @@
-"""Add the seed to the report of each failed simulation test, so that the failure can be reproduced."""
+"""A synchronous cluster as a fixture, and the seed in the report of each failed simulation test."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.support.checked_world import CheckedWorld
+from tests.system.simulation.shards import Shard
+
+
+@pytest.fixture
+def shard() -> Shard:
+    return Shard()
 
 
 @pytest.hookimpl(hookwrapper=True)

@@ -12,13 +12,22 @@ from unittest.mock import patch
 import pytest
 
 from hashslot.cluster import epochs, roles
-from hashslot.cluster.failover import elections, lease, replica_migration, restarts, voting, write_confirmation
+from hashslot.cluster.failover import (
+    elections,
+    lease,
+    lease_lengths,
+    replica_migration,
+    restarts,
+    voting,
+    write_confirmation,
+)
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.ownership import claims, handovers
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
+from hashslot.gossip.machine import Gossip
 from tests.support.checked_world import CheckedWorld
 from tests.support.disabling import returning, unchecked, without
 from tests.support.tools import ROOT
@@ -92,6 +101,20 @@ DISABLED = {
     "test_replaced_primary_that_reaches_only_voters_without_numbers_does_not_outbid_its_successor": [
         returning(claims, "_has_silent_replica", False)
     ],
+    "test_lease_lasts_for_the_shorter_of_two_timeouts": [
+        without(Gossip, "_record_answer", "header.timeout_ms or self.timeout_ms", "self.timeout_ms")
+    ],
+    "test_voter_that_lowers_its_timeout_honours_the_leases_that_it_has_renewed": [returning(lease_lengths, "honour", None)],
+    "test_voter_that_restarts_with_a_lower_timeout_honours_the_leases_that_it_has_renewed": [
+        returning(lease_lengths, "honour", None)
+    ],
+    "test_successor_with_a_short_timeout_waits_for_the_lease_that_the_voters_have_renewed": [
+        returning(lease_lengths, "_list_working_voters", [])
+    ],
+    "test_promoted_voter_with_a_short_timeout_honours_the_leases_that_its_predecessor_has_renewed": [
+        without(elections, "promote", "lease_lengths.find_longest_ms(core)", "0")
+    ],
+    "test_vote_lapses_after_the_voters_own_timeout": [without(elections, "on_vote", "if header.timeout_ms:", "if False:")],
     # Restarts
     "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
     "test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart": [returning(elections, "find_data_obstacle", None)],

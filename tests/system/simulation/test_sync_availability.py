@@ -20,11 +20,6 @@ from tests.system.simulation.fault_nodes import FaultRunNode
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
 
-@pytest.fixture
-def shard() -> Shard:
-    return Shard()
-
-
 def is_active(host: FaultRunNode) -> bool:
     return host.cluster.ok and host.cluster.sync.stage is SyncStage.ACTIVE
 

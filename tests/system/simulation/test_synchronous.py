@@ -36,11 +36,6 @@ def serves(host: FaultRunNode) -> bool:
     return host.running and bool(host.cluster.served_slots[SLOTS[0]])
 
 
-@pytest.fixture
-def shard() -> Shard:
-    return Shard()
-
-
 # Safety ---------------------------------------------------------------------------------------------------------------
 
 

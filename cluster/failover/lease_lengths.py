@@ -1,0 +1,69 @@
+"""Decide how long a lease lasts when the nodes have different node timeouts, or a timeout changes.
+
+A voter that answers a ping withholds its vote for one node timeout, by its own setting. A primary that assumed its own,
+longer timeout would still serve after that vote. Redis has no leases, and so no such rule. The invariant is that **a node
+waits at least as long as any lease that rests on it**:
+
+- Every header has its sender's node timeout. An answer renews a lease for the shorter of the two nodes' timeouts.
+- A node that lowers its timeout still *honours* the old one, until that has passed or no primary can rely on it.
+- Every header also has the longest lease that its sender honours. A promoted replica cannot know which leases its
+  predecessor held or renewed, so it honours the longest that a voter reports. Any two majorities share a voter, so one of
+  those that elected it has renewed each such lease too.
+
+A node that does not send its timeout is taken to have the same one as this node.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.gossip.members import FAIL, PFAIL, Member
+
+
+def find_shortest_ms(core: ClusterCore) -> int:
+    """Return the shortest time for which an answer of a working voter renews this primary's lease."""
+    lengths = [core.settings.node_timeout_ms]
+    for voter in _list_working_voters(core):
+        lengths += filter(None, (voter.timeout_ms, voter.lease_ms))
+    return min(lengths)
+
+
+def find_longest_ms(core: ClusterCore) -> int:
+    """Return the longest lease that this node or a working voter honours."""
+    return max([core.honoured_lease_ms, *(voter.honoured_lease_ms for voter in _list_working_voters(core))])
+
+
+def _list_working_voters(core: ClusterCore) -> list[Member]:
+    """Return the other voters that are neither suspected nor known to have failed."""
+    return [voter for voter in core.list_voters() if voter is not core.myself and not voter.flags & (PFAIL | FAIL)]
+
+
+def honour(core: ClusterCore, lease_ms: int, now_ms: int) -> None:
+    """Make this node wait out leases of the length `lease_ms` that have begun until now, even if its timeout is shorter."""
+    if lease_ms > core.settings.node_timeout_ms:
+        core.lease.longer_ms, core.lease.longer_since_ms = max(lease_ms, core.lease.longer_ms), now_ms
+
+
+def on_timeout_changed(core: ClusterCore, previous_ms: int, now_ms: int) -> None:
+    """Honour the `previous_ms` node timeout, shorten this node's own lease to the new one, and announce that."""
+    honour(core, previous_ms, now_ms)
+    for member in core.gossip.members.others():
+        member.lease_ms = min(member.lease_ms, core.settings.node_timeout_ms)
+    if core.sync.is_in_use:
+        core.outbox.mark_changed()
+    core.gossip.broadcast_pong(now_ms)
+
+
+def end_longer_leases(core: ClusterCore, now_ms: int) -> None:
+    """Stop honouring leases longer than the node timeout once they have ended, or no primary can have one."""
+    lease = core.lease
+    primaries = [member for member in core.gossip.members.others() if member.is_primary]
+    has_ended = now_ms > lease.longer_since_ms + lease.longer_ms
+    if has_ended or all(_has_reported_short_lease(core, primary) for primary in primaries):
+        lease.longer_ms = lease.longer_since_ms = 0
+        if core.sync.is_in_use:
+            core.outbox.mark_changed(update_state=False, durable=False)
+
+
+def _has_reported_short_lease(core: ClusterCore, primary: Member) -> bool:
+    """Return whether `primary` has reported a timeout no longer than this node's since this node began to honour more."""
+    return primary.data_received_ms > core.lease.longer_since_ms and primary.timeout_ms <= core.settings.node_timeout_ms

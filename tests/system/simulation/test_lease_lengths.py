@@ -1,0 +1,100 @@
+"""Leases under unequal and changing node timeouts. `test_rules.py` checks that each safety test fails without its rule."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.fault_nodes import FaultRunNode
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+LONG_TIMEOUT_MS = 15_000
+
+
+def serves(host: FaultRunNode) -> bool:
+    """Return whether `host` would execute a read of the first shard's slot now."""
+    return bool(host.running and host.cluster.served_slots[SLOTS[0]]) and host.now_ms * 1_000_000 < host.guard.lease_end_ns
+
+
+def wait_for_successor(shard: Shard, limit_ms: int) -> None:
+    """Wait until the replica serves, and check that its former primary has stopped by then."""
+    shard.world.run_until(lambda: serves(shard.replica), limit_ms)
+    assert not serves(shard.primary)
+
+
+def raise_timeouts(shard: Shard, *hosts: FaultRunNode) -> None:
+    shard.configure(*hosts, node_timeout_ms=LONG_TIMEOUT_MS)
+    shard.world.run(LONG_TIMEOUT_MS // 2)
+
+
+@pytest.mark.parametrize("is_synchronous", [True, False])
+def test_lease_lasts_for_the_shorter_of_two_timeouts(is_synchronous: bool) -> None:
+    shard = Shard(sync_eligible=is_synchronous)
+    raise_timeouts(shard, shard.primary)
+    shard.isolate(shard.primary)
+    wait_for_successor(shard, 2 * TIMEOUT_MS)
+
+
+@pytest.mark.parametrize("is_synchronous", [True, False])
+def test_primary_with_a_longer_timeout_than_its_voters_never_loses_its_lease(is_synchronous: bool) -> None:
+    shard = Shard(sync_eligible=is_synchronous)
+    shard.configure(shard.primary, node_timeout_ms=20 * LONG_TIMEOUT_MS)
+    for _ in range(300):
+        shard.world.run(100)
+        assert serves(shard.primary)
+
+
+def test_voter_that_lowers_its_timeout_honours_the_leases_that_it_has_renewed(shard: Shard) -> None:
+    raise_timeouts(shard)
+    shard.isolate(shard.primary)
+    shard.configure(shard.replica, *shard.others, node_timeout_ms=TIMEOUT_MS)
+    wait_for_successor(shard, 2 * LONG_TIMEOUT_MS)
+
+
+def test_voter_that_restarts_with_a_lower_timeout_honours_the_leases_that_it_has_renewed(shard: Shard) -> None:
+    raise_timeouts(shard)
+    shard.isolate(shard.primary)
+    for host in (shard.replica, *shard.others):
+        host.durable = True
+        host.kill(silent=True)
+        host.start()
+    assert shard.voters[0].cluster.settings.node_timeout_ms == TIMEOUT_MS
+    wait_for_successor(shard, 2 * LONG_TIMEOUT_MS)
+
+
+def test_successor_with_a_short_timeout_waits_for_the_lease_that_the_voters_have_renewed(shard: Shard) -> None:
+    raise_timeouts(shard, shard.primary, *shard.others)
+    shard.isolate(shard.primary)
+    shard.fail_over(shard.replica, FailoverMode.FORCE)
+    wait_for_successor(shard, 2 * LONG_TIMEOUT_MS)
+
+
+def test_promoted_voter_with_a_short_timeout_honours_the_leases_that_its_predecessor_has_renewed(shard: Shard) -> None:
+    successor = shard.list_replicas()[1][0]
+    raise_timeouts(shard, *(host for host in shard.world.hosts if host is not successor))
+    shard.fail_over(successor)
+    shard.world.run_until(lambda: successor.cluster.myself.is_primary, TIMEOUT_MS)
+    assert successor.cluster.honoured_lease_ms == LONG_TIMEOUT_MS
+
+
+def test_failover_follows_the_new_timeout_as_soon_as_every_primary_has_lowered_it(shard: Shard) -> None:
+    raise_timeouts(shard)
+    shard.configure(node_timeout_ms=TIMEOUT_MS)
+    shard.world.run(TIMEOUT_MS)
+    shard.primary.kill(silent=True)
+    wait_for_successor(shard, TIMEOUT_MS + 800)
+
+
+def test_vote_lapses_after_the_voters_own_timeout(shard: Shard) -> None:
+    raise_timeouts(shard, shard.replica)
+    shard.primary.kill()
+    cluster = shard.replica.cluster
+    while not cluster.election.epoch:
+        shard.world.run(1)
+    epoch = cluster.election.epoch
+    shard.replica.pause()
+    shard.world.run(2 * TIMEOUT_MS)
+    shard.replica.resume()
+    wait_for_successor(shard, 2 * LONG_TIMEOUT_MS)
+    assert cluster.myself.config_epoch > epoch
