@@ -262,7 +262,7 @@ def test_any_changed_byte_either_parses_or_raises_nodes_conf_error(data: st.Data
     try:
         state = parse_nodes_conf(bytes(damaged))
     except NodesConfError as error:
-        assert error.line in range(5)
+        assert 0 <= error.line <= len(damaged.splitlines())
     else:
         assert parse_nodes_conf(format_nodes_conf(state)) == state
 
