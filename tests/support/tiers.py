@@ -47,7 +47,12 @@ TIERS = {
     "oracle": ("system/oracle",),
     "packaging": ("deploy/test_build_native.py", "system/packaging"),
     "resources": ("bench", "system/resources"),
-    "simulation": ("hashslot/simulation", "system/simulation/test_fault_runs.py"),
+    "simulation": (
+        "hashslot/simulation",
+        "system/simulation/test_fault_runs.py",
+        "system/simulation/test_synchronous.py::test_histories_are_linearizable_under_random_faults",
+        "system/simulation/test_synchronous.py::test_history_is_linearizable_while_all_shards_fail_over_without_a_zone",
+    ),
     "tools": ("hashslot/admin", "hashslot/cli", "hashslot/lab", "hashslot/local", "hashslot/plan", "hashslot/verify"),
 }
 
