@@ -1,7 +1,7 @@
 """The state shared by all parts of a node's cluster state machine, and the operations that keep it consistent.
 
 `machine.py` is the state machine itself. Its rules are functions of this state in `ownership/`, `epochs.py`, `roles.py`,
-`health.py` and the modules listed in `failover_state.py`, `lease_state.py` and `sync_state.py`.
+`health.py` and the modules listed in `failover_state.py`, `lease_state.py`, `sync_state.py` and `voter_state.py`.
 `operations.py` implements the administrative CLUSTER subcommands.
 """
 
@@ -31,6 +31,7 @@ from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
 from hashslot.cluster.synchronous.sync_state import SyncState
+from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
@@ -103,6 +104,7 @@ class ClusterCore:
         self.challenge = Challenge()
         self.succession = Succession()
         self.sync = SyncState(is_in_use=settings.sync_eligible)
+        self.voters = VoterState()
         self.lease = Lease(granted_ms=now_ms)
         self.confirmation = WriteConfirmation()
         self.rival_election_epoch = 0
@@ -177,15 +179,17 @@ class ClusterCore:
     @property
     def voter_count(self) -> int:
         """The number of shards over which majorities are counted."""
-        return self.slotmap.owner_count
+        return len(self.voters.current.shards) or self.slotmap.owner_count
 
     def list_owners(self) -> list[Member]:
         """Return the primaries that own slots."""
         return [self.members[node] for node in self.slotmap.owners()]
 
     def list_voters(self) -> list[Member]:
-        """Return the primaries that count toward majorities."""
-        return self.list_owners()
+        """Return the primaries that count toward majorities. A listed shard whose primary is unknown has none."""
+        if not self.voters.current.shards:
+            return self.list_owners()
+        return [member for member in self.members.values() if member.is_listed and member.is_primary]
 
     def shard_primary(self, member: Member) -> Member:
         """Return the primary of `member` if it is a replica whose primary is known, and otherwise `member` itself."""
@@ -198,7 +202,12 @@ class ClusterCore:
         epoch.
         """
         primaries = [each for each in self.members.values() if each.is_primary and (each.shard_id or each.id) == shard]
-        return max(primaries, key=lambda primary: (primary.slot_count > 0, primary.config_epoch), default=None)
+        return max(primaries, key=self.rank_primary, default=None)
+
+    @staticmethod
+    def rank_primary(primary: Member) -> tuple[bool, int]:
+        """Return a key that is greater for the more recent of two nodes that appear as the primary of one shard."""
+        return primary.slot_count > 0, primary.config_epoch
 
     # Changes ------------------------------------------------------------------------------------------------------
 
@@ -327,6 +336,7 @@ class ClusterCore:
         address, offset = myself.address, self.advertised_offset
         primary = None if myself.primary is None else myself.primary.id
         slots = slotmap.bitmap(shard_primary.id)
+        voter_list_number = self.voters.current.number if self.voters.current.shards else 0
         if self.handovers.disputed and shard_primary is not myself:
             # Voters without handover numbers would deny this replica their vote.
             slots = (slotmap.bits(shard_primary.id) & ~self.handovers.disputed).to_bytes(SLOT_BITMAP_BYTES, "little")
@@ -344,6 +354,7 @@ class ClusterCore:
             self.capabilities | int(extra_flags),
             self.settings.node_timeout_ms,
             self.lease.longer_ms,
+            voter_list_number,
         )
         if state != self._header_cache_key:
             self._header_cache_key = state
@@ -363,5 +374,6 @@ class ClusterCore:
                 message_flags=message_flags(self.capabilities | int(extra_flags)),
                 timeout_ms=self.settings.node_timeout_ms,
                 honoured_lease_ms=self.honoured_lease_ms,
+                voter_list_number=voter_list_number,
             )
         return self._cached_header

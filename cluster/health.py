@@ -12,7 +12,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
 from hashslot.cluster.failover import lease, restarts
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
+from hashslot.gossip.members import HANDSHAKE, MYSELF, NOADDR
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
@@ -49,26 +49,18 @@ def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
 def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     """Recompute `cluster_state` (`core.ok`), and emit `StateChanged` if it has changed.
 
-    It is fail if a slot has no working owner while full coverage is required, if no majority of the slot-owning
-    primaries is reachable, or if this primary's lease has expired. After a restart or a partition, a primary returns to
-    ok only after a delay.
+    It is fail if a slot has no working owner while full coverage is required, if no majority of the voters is
+    reachable, or if this primary's lease has expired. After a restart or a partition, a primary returns to ok only after
+    a delay.
     """
     is_primary = core.myself.is_primary
     if is_primary and not core.ok and (restarts.should_wait_for_replica(core, now_ms) or _is_in_boot_delay(core, now_ms)):
         return
-    size = reachable = 0
-    covered = core.slotmap.assigned_count == SLOT_COUNT
-    for node in core.slotmap.owners():
-        flags = core.members[node].flags
-        size += 1
-        if flags & FAIL:
-            covered = False
-        if not flags & (FAIL | PFAIL):
-            reachable += 1
-    ok = covered or not core.settings.require_full_coverage
-    if reachable < quorum(size):
+    is_covered = core.slotmap.assigned_count == SLOT_COUNT and not any(owner.is_failed for owner in core.list_owners())
+    ok = is_covered or not core.settings.require_full_coverage
+    if sum(not voter.is_down for voter in core.list_voters()) < quorum(core.voter_count):
         ok = False
-        if size:
+        if core.voter_count:
             core.last_minority_ms = now_ms
     if is_primary and lease.is_lost(core, now_ms):
         ok = False

@@ -27,10 +27,11 @@ def is_waiting(core: ClusterCore) -> bool:
     is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
     has_news = slotmap.news.is_unannounced or slotmap.news.unsaved_since_ms or slotmap.news.receivers
     is_moving_slots = has_news or handovers.pending or handovers.wanted or handovers.cancelling or core.orphaned_since_ms
+    is_reshaping = is_moving_slots or core.voters.due_ms
     is_verifying = gossip.suspects or gossip.pending_fails or gossip.address_claims or core.lease.revalidating_since_ms
     is_replicating = sync.phase is not RoundPhase.IDLE or (sync.is_in_use and sync.ticked_offset != core.stream_end)
     is_challenging = core.challenge.stage is not ChallengeStage.WATCHING
-    return not core.ok or bool(is_failing_over or is_moving_slots or is_verifying or is_replicating or is_challenging)
+    return not core.ok or bool(is_failing_over or is_reshaping or is_verifying or is_replicating or is_challenging)
 
 
 def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:

@@ -33,6 +33,7 @@ from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries, sync_waits
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
+from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip import hostnames
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
@@ -147,7 +148,7 @@ class ClusterMachine(ClusterCore):
         self.rejoining = self.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
         if self.rejoining:
             self.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
-        self._restore_sync(saved)
+        self._restore_sync(saved, now_ms)
         self.is_confirmed = restarts.is_confirmed(self)
         self._must_announce_role = self.myself.is_replica
         self.gossip.own_ip_is_restored = True
@@ -158,17 +159,21 @@ class ClusterMachine(ClusterCore):
             if saved.sync.honoured_lease_ms < self.honoured_lease_ms:
                 self.outbox.mark_changed()
 
-    def _restore_sync(self, saved: SavedState) -> None:
+    def _restore_sync(self, saved: SavedState, now_ms: int) -> None:
         """Load from `saved` where the data was stored, and the state of synchronous replication."""
         sync = self.sync
         sync.storage = saved.storage
-        self.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and self.myself.is_voter
+        self.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and self.myself.owns_slots
         if saved.sync is not None:
             sync.held, sync.won, sync.is_established = saved.sync.held, saved.sync.won, saved.sync.is_established
             sync.heir = saved.sync.heir
             sync.records = {record.shard: record for record in saved.sync.records}
             sync.is_in_use = sync.is_in_use or any(is_synchronous_epoch(record.accepted) for record in saved.sync.records)
+            sync.is_in_use = sync.is_in_use or bool(saved.sync.voters.shards)
             sync.is_loaded = False
+            self.voters.current, self.voters.ballot = saved.sync.voters, saved.sync.ballot
+            self.voters.taken_ms = now_ms if saved.sync.may_overlap_lease else 0
+            voter_list.refresh(self)
             if self.myself.is_primary and sync_queries.needs_confirmation(self):
                 sync.stage = SyncStage.PENDING  # No replica may copy from it before it has passed the fence.
 
@@ -234,6 +239,7 @@ class ClusterMachine(ClusterCore):
         handovers.send_requests(self)
         if self.sync.is_in_use:
             sync_epochs.tick(self, now_ms)
+            voter_rounds.tick(self, now_ms)
             sync_waits.tick(self)
             in_sync_set.tick(self)
         if self.myself.is_replica:
@@ -243,6 +249,8 @@ class ClusterMachine(ClusterCore):
 
     def _finish_step(self, now_ms: int) -> list[Effect]:
         """Update the lease, cluster state, election and routing tables after an event, and return the queued effects."""
+        if self.sync.is_in_use:
+            voter_rounds.after_event(self, now_ms)
         if self.lease.longer_ms:
             lease_lengths.end_longer_leases(self, now_ms)
         lease.after_event(self, now_ms)
@@ -260,7 +268,7 @@ class ClusterMachine(ClusterCore):
             primary_link.after_event(self, now_ms)
             manual_failover.allow_start_if_caught_up(self)
             elections.advance_election(self, now_ms)
-        elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.is_voter:
+        elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.owns_slots:
             self.history.set_origin(DataOrigin.LIVE)
         self.refresh_slot_tables()
         self.step_count += 1
@@ -532,7 +540,8 @@ class ClusterMachine(ClusterCore):
         if not self.sync.is_in_use or not receiver.is_hashslot:
             return None
         with_records, stalled = sync_epochs.needs_records(self, receiver), isolated_primary.find_stalled_primary(receiver)
-        return sync_epochs.build_status(self, with_records=with_records, stalled_primary=stalled)
+        with_voters = voter_list.may_lack_list(self, receiver)
+        return sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
 
     def get_handover_digest(self) -> int:
         """Return the checksum of this node's handover numbers."""
@@ -546,6 +555,7 @@ class ClusterMachine(ClusterCore):
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
         """Answer the request in the trusted sync `status` of `sender`, and count its answer to this node's request."""
+        voter_rounds.on_status(self, sender, status, now_ms)
         sync_epochs.on_status(self, sender, status, header.primary is None, now_ms)
         restarts.check_primary_offset(self, sender, header, now_ms)
 
@@ -575,6 +585,8 @@ class ClusterMachine(ClusterCore):
         roles.follow_successor_without_slots(self, sender, now_ms)
         if self.sync.is_in_use:
             self.sync.must_announce |= sender.verified_header is None  # It has not been sent a status yet.
+            if self.outbox.needs_persist:
+                voter_list.refresh(self)  # Votes that were held for this ping are counted next.
         if self.votes:
             voting.resolve_votes(self, sender, now_ms)
 
@@ -622,6 +634,8 @@ class ClusterMachine(ClusterCore):
         self.assign_slots(self.slotmap.bits(member.id), None)
         self.slotmap.close_slots_with(member.id)
         self.votes.pop(member.id, None)
+        if not member.in_handshake:
+            voter_list.abandon_forgotten_shards(self, member)
         if len(self.members) == 2 and not member.in_handshake:  # The numbers would mean nothing in another cluster.
             self.handovers = Handovers()
 
@@ -687,9 +701,6 @@ class ClusterMachine(ClusterCore):
 
     def saved_state(self) -> SavedState:
         """Return the state that nodes.conf must currently hold."""
-        sync = self.sync
-        records = tuple(sync.records.values())
-        saved_sync = SavedSync(sync.held, sync.won, sync.is_established, records, sync.heir, self.honoured_lease_ms)
         return SavedState(
             nodes=tuple([self._build_saved_node(entry) for entry in self.members.values() if not entry.flags & HANDSHAKE]),
             current_epoch=self.current_epoch,
@@ -702,10 +713,25 @@ class ClusterMachine(ClusterCore):
             unclaimed=self.slotmap.unclaimed,
             hinted=self.slotmap.hinted,
             votes=voting.votes_to_save(self),
-            sync=saved_sync if sync.records else None,
+            sync=self._build_saved_sync() if self.sync.records else None,
             storage=self._get_storage_to_save(),
             catalog_stamp=self.catalog_stamp,
             custody=self.custody,
+        )
+
+    def _build_saved_sync(self) -> SavedSync:
+        """Return the part of nodes.conf about synchronous replication."""
+        sync, voters = self.sync, self.voters
+        return SavedSync(
+            held=sync.held,
+            won=sync.won,
+            is_established=sync.is_established,
+            records=tuple(sync.records.values()),
+            heir=sync.heir,
+            honoured_lease_ms=self.honoured_lease_ms,
+            voters=voters.current,
+            ballot=voters.ballot,
+            may_overlap_lease=bool(voters.taken_ms or self.succession.former_primary),
         )
 
     def _build_saved_node(self, member: Member) -> SavedNode:

@@ -26,7 +26,7 @@ from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.members import HANDSHAKE, MYSELF
 from hashslot.gossip.messages import SLOT_COUNT, NodeFlag
-from hashslot.gossip.sync_status import ShardRecord
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, ShardRecord, VoterList, are_valid_voters
 
 _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFlag.NONE}
 _NUMBER = re.compile(r"[0-9]{1,20}", re.ASCII)
@@ -46,6 +46,9 @@ _DISPOSABLE = "disposable"
 _ORPHANED = "orphanedShard"
 _HEIR = "heir"
 _LEASE = "leaseMs"
+_OVERLAP = "mayOverlapLease"
+_VOTERS = "voters"
+_BALLOT = "voterBallot"
 _STORAGE = "storage"
 _OTHER_STORAGE = "otherStorage"
 _SYNC_EPOCH_MAX = 2**63 - 1
@@ -101,9 +104,7 @@ def _format_extra_vars(state: SavedState) -> str:
         _UNCLAIMED: [_format_ranges(bits_to_ranges(state.unclaimed))],
         _HINTED: [_format_ranges(bits_to_ranges(state.hinted))],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
-        _SYNC: [] if state.sync is None else _format_sync(state.sync),
-        _HEIR: [] if state.sync is None else [state.sync.heir],
-        _LEASE: [] if state.sync is None else [str(state.sync.honoured_lease_ms or "")],
+        **({} if state.sync is None else _format_sync(state.sync)),
         _STORAGE: state.storage.split()[:1],
         _OTHER_STORAGE: state.storage.split()[1:],
         _CATALOG: [":".join(map(str, state.catalog_stamp or ()))],
@@ -113,10 +114,26 @@ def _format_extra_vars(state: SavedState) -> str:
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
 
-def _format_sync(sync: SavedSync) -> list[str]:
-    """Format `sync` as `held:won:established`, followed by `shard:accepted:promised` for each record."""
+def _format_sync(sync: SavedSync) -> dict[str, list[str]]:
+    """Return the texts of each variable of synchronous replication.
+
+    Those of `sync` are `held:won:established`, and `shard:accepted:promised` for each record.
+    """
     records = [f"{record.shard}:{record.accepted}:{record.promised}" for record in sync.records]
-    return [f"{sync.held}:{sync.won}:{int(sync.is_established)}", *records]
+    ballot = sync.ballot
+    return {
+        _SYNC: [f"{sync.held}:{sync.won}:{int(sync.is_established)}", *records],
+        _HEIR: [sync.heir],
+        _LEASE: [str(sync.honoured_lease_ms)] if sync.honoured_lease_ms else [],
+        _OVERLAP: ["1"] if sync.may_overlap_lease else [],
+        _VOTERS: [_format_voters(sync.voters)] if sync.voters.number else [],
+        _BALLOT: [f"{ballot.promised}:{ballot.accepted}:{_format_voters(ballot.proposal)}"] if ballot.promised else [],
+    }
+
+
+def _format_voters(voters: VoterList) -> str:
+    """Format a list of voters as `generation:number:shard,shard`."""
+    return f"{voters.generation}:{voters.number}:{','.join(voters.shards)}"
 
 
 @lru_cache(maxsize=2)
@@ -345,7 +362,27 @@ def _parse_sync(values: Mapping[str, str]) -> SavedSync:
         for shard, *epochs in others
     ]
     lease_ms = _parse_number(values.get(_LEASE, "0"), _LEASE, _TIME_MS_MAX)
-    return SavedSync(held, won, bool(is_established), tuple(records), heir and _parse_id(heir, "the heir"), lease_ms)
+    voters = _parse_voters(values[_VOTERS].split(":")) if _VOTERS in values else NO_VOTER_LIST
+    ballot = _parse_ballot(values[_BALLOT].split(":")) if _BALLOT in values else NO_BALLOT
+    if not are_valid_voters(voters.shards, ballot):
+        raise _LineError("the voters are not a sorted list of shard IDs, or their ballot contradicts itself")
+    heir = heir and _parse_id(heir, "the heir")
+    return SavedSync(held, won, bool(is_established), tuple(records), heir, lease_ms, voters, ballot, _OVERLAP in values)
+
+
+def _parse_voters(parts: list[str]) -> VoterList:
+    """Parse the text of `_format_voters`, split at its colons. Raises: _LineError if it is malformed."""
+    if len(parts) != 3:
+        raise _LineError(f"a list of voters is not generation:number:shards: {':'.join(parts)!r}")
+    generation, number = (_parse_number(part, "a number of the voters", _SYNC_EPOCH_MAX) for part in parts[:2])
+    return VoterList(generation, number, tuple(parts[2].split(",")) if parts[2] else ())
+
+
+def _parse_ballot(parts: list[str]) -> Ballot:
+    """Parse two ballot numbers and a list of voters, split at their colons. Raises: _LineError if they are malformed."""
+    proposal = _parse_voters(parts[2:])
+    promised, accepted = (_parse_number(part, "a ballot number", _SYNC_EPOCH_MAX) for part in parts[:2])
+    return Ballot(promised, accepted, proposal)
 
 
 def _parse_records(text: str) -> tuple[Record, ...]:

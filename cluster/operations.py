@@ -23,6 +23,7 @@ from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, bits_to_slots, slots_to_bits
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
+from hashslot.cluster.voters import voter_list
 from hashslot.gossip import handshake
 from hashslot.gossip.ids import Address, NodeId, ShardId, is_id, random_id
 from hashslot.gossip.members import FAIL, PFAIL, Member
@@ -31,6 +32,10 @@ _PORT_MAX = 65_535
 _LAST_COPY_ERROR = (
     "ERR This replica is in the in-sync set and has lost its primary, so it may have the last copy of acknowledged writes. "
     "Promote it with CLUSTER FAILOVER FORCE, or delete its data with CLUSTER RESET"
+)
+_STILL_VOTING_ERROR = (
+    "ERR Node {} has given up its slots, but a majority has yet to agree that it no longer votes. Start the failed "
+    "primaries, or remove them with CLUSTER FORGET, and try again"
 )
 
 
@@ -62,6 +67,18 @@ class ClusterOperations:
             raise ClusterError(error.format(node))
         return member
 
+    def _require_removed_from_voters(self, member: Member) -> None:
+        """Raise ClusterError if the voters may need `member`, which has given up its slots, to agree on its removal."""
+        if voter_list.is_awaiting_removal(self._core, member):
+            raise ClusterError(_STILL_VOTING_ERROR.format(member.id))
+
+    def should_wait_for_voters(self, node: str) -> bool:
+        """Return whether FORGET of `node`, or REPLICATE or RESET on it, should wait for a change of the voters to end."""
+        member = self._core.members.get(NodeId(node))
+        if member is None or member.slot_count:
+            return False
+        return voter_list.is_awaiting_removal(self._core, member) or voter_list.is_spreading(self._core)
+
     # Members ------------------------------------------------------------------------------------------------------
 
     def meet(self, ip: str, port: int, bus_port: int, now_ms: int) -> list[Effect]:
@@ -82,7 +99,7 @@ class ClusterOperations:
     def forget(self, node: str, now_ms: int) -> list[Effect]:
         """CLUSTER FORGET: remove the member `node` and ban it temporarily. Gossip spreads the ban to the other nodes.
 
-        Raises: ClusterError if `node` is unknown, this node itself, or its primary.
+        Raises: ClusterError if `node` is unknown, this node itself or its primary, or still votes without slots.
         """
         core = self._core
         member = core.members.get(NodeId(node))
@@ -95,14 +112,15 @@ class ClusterOperations:
             raise ClusterError("ERR I tried hard but I can't forget myself...")
         if core.myself.is_replica and core.myself.primary is member:
             raise ClusterError("ERR Can't forget my master!")
+        self._require_removed_from_voters(member)
         core.gossip.forget_member(member, now_ms + core.settings.blacklist_ttl_s * 1000)
         return self._finish_step(now_ms)
 
     def replicate(self, node: str, has_keys: bool, now_ms: int) -> list[Effect]:
         """CLUSTER REPLICATE: become a replica of the primary `node`.
 
-        Raises: ClusterError if `node` is not another known primary, or if this node is a primary that owns slots or
-            holds keys (`has_keys`).
+        Raises: ClusterError if `node` is not another known primary, or if this node is a primary that owns slots, still
+            votes or holds keys (`has_keys`).
         """
         core = self._core
         primary = self._require_member(node)
@@ -112,6 +130,8 @@ class ClusterOperations:
             raise ClusterError("ERR I can only replicate a master, not a replica.")
         if core.myself.is_primary and (core.myself.slot_count or has_keys):
             raise ClusterError("ERR To set a master the node must be empty and without assigned slots.")
+        if core.get_shard_name(primary) != core.shard_name:
+            self._require_removed_from_voters(core.myself)
         roles.replicate(core, primary)
         return self._finish_step(now_ms)
 
@@ -129,6 +149,8 @@ class ClusterOperations:
             raise ClusterError(_LAST_COPY_ERROR)
         core.outbox.log(Level.NOTICE, "Leaving the shard to become an empty primary (user request).")
         roles.leave_shard(core)
+        # The others have recorded its former primary's epoch for it, and never lower that.
+        epochs.bump_config_epoch(core, "for a new shard")
         core.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
 
@@ -173,12 +195,14 @@ class ClusterOperations:
 
         The node takes a new shard ID, so that no record names it. If `hard`, it also resets the epochs and its node ID.
 
-        Raises: ClusterError if this node is a primary that holds keys (`has_keys`), or may lack those of a replica.
+        Raises: ClusterError if this node is a primary that holds keys (`has_keys`), may lack those of a replica, or
+            still votes without slots.
         """
         core = self._core
         myself = core.myself
         if myself.is_primary and has_keys:
             raise ClusterError("ERR CLUSTER RESET can't be called with master nodes containing keys")
+        self._require_removed_from_voters(myself)
         self._assign(ALL_SLOTS, None)
         if myself.is_replica:
             roles.leave_shard(core)
@@ -197,6 +221,7 @@ class ClusterOperations:
         core.myself.lease_blocked_until_ms = 0
         core.inherited_votes.clear()
         core.sync.records.clear()
+        voter_list.forget(core)
         sync_epochs.on_role_changed(core, changes_shard=True)
         if hard:
             core.current_epoch = core.last_vote_epoch = myself.config_epoch = 0
@@ -217,6 +242,7 @@ class ClusterOperations:
             raise ClusterError("ERR A replica cannot own slots. Send this command to a primary.")
         self._assign(bits := slots_to_bits(slots), core.myself)
         handovers.record_override(core, bits, core.myself)
+        voter_list.abandon_dispossessed_shards(core)
         return self._finish_step(now_ms)
 
     def del_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:

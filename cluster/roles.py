@@ -99,7 +99,7 @@ def follow_new_primary(core: ClusterCore) -> None:
     former = core.myself.primary
     if former is None or (successor := former.primary) is None or successor is core.myself:
         return
-    if successor.is_voter or _has_replaced(successor, former):
+    if successor.owns_slots or _was_promoted_in_shard(successor, former):
         core.outbox.log(
             Level.NOTICE, f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {successor.display_name}"
         )
@@ -135,7 +135,7 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
             )
     if sender.id == core.succession.predecessor:
         core.succession.predecessor = None
-    if same_shard and primary is core.myself and primary.is_voter and core.is_confirmed:
+    if same_shard and primary is core.myself and primary.owns_slots and core.is_confirmed:
         core.assign_slots(core.slotmap.bits(sender.id), primary)  # An override that this successor had missed.
     if sender.slot_count:
         core.outbox.log(
@@ -193,6 +193,14 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     core.outbox.mark_changed()
 
 
+def follow_new_owner(core: ClusterCore, owner: Member) -> None:
+    """Make this node a replica of `owner`, because its own primary has no slots left."""
+    core.outbox.log(
+        Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {owner.display_name}"
+    )
+    replicate(core, owner)
+
+
 def become_primary(core: ClusterCore, *, changes_shard: bool = False) -> None:
     """Turn this replica into a primary."""
     set_primary_role(core, core.myself)
@@ -223,13 +231,18 @@ def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
     core.recovery, core.challenge, core.succession = RestartRecovery(RecoveryStage.DONE), Challenge(), Succession()
     core.is_confirmed, core.handovers.wanted, core.handovers.disputed = True, 0, 0
     core.handovers.cancelling.clear()
+    core.voters.leaves_for = None
     sync_epochs.on_role_changed(core, changes_shard=changes_shard)
+
+
+def _was_promoted_in_shard(successor: Member, former: Member) -> bool:
+    """Return whether `successor` is a primary that has been promoted in the shard of `former`."""
+    return successor.is_primary and successor.was_promoted and successor.shard_id == former.shard_id
 
 
 def _has_replaced(successor: Member, former: Member) -> bool:
     """Return whether `successor` has been promoted in the shard of `former`, and has the higher config epoch."""
-    is_promoted = successor.is_primary and successor.was_promoted and successor.shard_id == former.shard_id
-    return is_promoted and successor.config_epoch > former.config_epoch
+    return _was_promoted_in_shard(successor, former) and successor.config_epoch > former.config_epoch
 
 
 def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: int) -> None:

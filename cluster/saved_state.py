@@ -15,7 +15,7 @@ from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
-from hashslot.gossip.sync_status import ShardRecord
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, ShardRecord, VoterList
 
 
 class SavedNode(Struct, frozen=True):
@@ -58,6 +58,10 @@ class SavedSync(Struct, frozen=True):
     heir: str = ""
     honoured_lease_ms: int = 0
     """See `ClusterCore.honoured_lease_ms`. A restart may lower the node timeout."""
+    voters: VoterList = NO_VOTER_LIST
+    ballot: Ballot = NO_BALLOT
+    may_overlap_lease: bool = False
+    """If this node is confirmed as a new primary soon, its predecessor may still hold a lease (`VoterState.taken_ms`)."""
 
 
 class SavedState(Struct, frozen=True):

@@ -52,8 +52,9 @@ def needs_attention(member: Member) -> bool:
 
 
 def is_watched(myself: Member, member: Member) -> bool:
-    """Return whether `myself` pings `member` in every round: both are voters, or they are in one shard."""
-    return (myself.primary or myself) is (member.primary or member) or (myself.is_voter and member.is_voter)
+    """Return whether `myself` pings `member` in every round: both own slots or vote, or they are in one shard."""
+    is_same_shard = (myself.primary or myself) is (member.primary or member)
+    return is_same_shard or (myself.is_owner_or_voter and member.is_owner_or_voter)
 
 
 def send_round(gossip: GossipCore, period_ms: int, now_ms: int) -> None:

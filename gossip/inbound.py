@@ -113,7 +113,7 @@ def _is_being_replaced(member: Member, now_ms: int) -> bool:
 
     A failed primary that accepts no connections can still open them, and would hold its lease for ever.
     """
-    if not member.slot_count:
+    if not member.is_owner_or_voter:
         return False
     if member.lease_blocked_until_ms:  # Only a tick ends the block, since it may extend it.
         return True
@@ -133,7 +133,7 @@ def send_owed_pongs(gossip: GossipCore, link: BusLink, now_ms: int) -> None:
 def _has_new_failure_report(gossip: GossipCore, sender: Member, message: Ping) -> bool:
     """Return whether `message` has a failure report, not yet recorded, about a member that this node flags as PFAIL.
 
-    Always false unless `sender` is a primary that owns slots, since only their reports count.
+    Always false unless `sender` is a voter, since only their reports count.
     """
     if not sender.is_voter:
         return False

@@ -143,6 +143,8 @@ class Member(Struct, eq=False):
     """The voters that have reported it as healthy since its FAIL flag could have been cleared."""
     slot_count: int = 0
     """The number of slots that it owns. The cluster layer keeps this equal to its count in the slot map."""
+    is_listed: bool | None = None
+    """Whether it leads a shard in the list of voters, which the cluster layer keeps. None if there is no such list."""
     offset: int = 0
     """Its replication offset in bytes. Held at 0 while `foreign_offset` is set."""
     offset_updated_ms: int = 0
@@ -227,9 +229,24 @@ class Member(Struct, eq=False):
         return bool(self.flags & FAIL)
 
     @property
-    def is_voter(self) -> bool:
-        """Whether the member counts toward majorities: it is a primary that owns slots."""
+    def is_down(self) -> bool:
+        """Whether the member is suspected or known to have failed: it has the PFAIL or the FAIL flag."""
+        return bool(self.flags & (PFAIL | FAIL))
+
+    @property
+    def owns_slots(self) -> bool:
+        """Whether the member is a primary that owns slots."""
         return bool(self.flags & PRIMARY) and self.slot_count > 0
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether the member counts toward majorities: it leads a listed shard or, without a list, it owns slots."""
+        return bool(self.flags & PRIMARY) and (self.slot_count > 0 if self.is_listed is None else self.is_listed)
+
+    @property
+    def is_owner_or_voter(self) -> bool:
+        """Whether the member owns slots or is a voter. The two differ only while a shard joins or leaves the list."""
+        return bool(self.flags & PRIMARY) and (self.slot_count > 0 or self.is_listed is True)
 
     @property
     def is_hashslot(self) -> bool:

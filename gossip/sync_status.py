@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Annotated
 
 from msgspec import DecodeError, Meta, Struct, msgpack
+from msgspec.structs import replace
 
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.ids import is_id
@@ -45,6 +46,44 @@ class ShardRecord(Struct, frozen=True, array_like=True):
     """It confirms no lower sync epoch than this."""
 
 
+class VoterList(Struct, frozen=True, array_like=True):
+    """The shards over which majorities are counted (`cluster/voters/`). Without any, the owners of slots are."""
+
+    generation: _Number = 0
+    """Shared by the lists that have followed each other by agreement. It is built like a sync epoch, and so is unique."""
+    number: _Number = 0
+    shards: tuple[str, ...] = ()
+    """Sorted."""
+
+
+NO_VOTER_LIST = VoterList()
+
+
+class Ballot(Struct, frozen=True, array_like=True):
+    """What one node has saved about the rounds for the next list of voters. Invariant: `accepted` <= `promised`."""
+
+    promised: _Number = 0
+    """It agrees with no round that has a lower ballot number."""
+    accepted: _Number = 0
+    """The ballot number of `proposal`, or 0 if it knows of none."""
+    proposal: VoterList = NO_VOTER_LIST
+
+
+NO_BALLOT = Ballot()
+
+
+class VoterStatus(Struct, frozen=True, array_like=True):
+    """A node's list of voters, and its part in the agreement on the next."""
+
+    generation: _Number = 0
+    number: _Number = 0
+    shards: tuple[str, ...] | None = None
+    """None if the receiver is known to have them. Otherwise the status also has the sender's records."""
+    owners_digest: _Number = 0
+    """A checksum of the shards that own slots in the sender's view, or 0 if it wants no list."""
+    ballot: Ballot = NO_BALLOT
+
+
 class SyncStatus(Struct, frozen=True, array_like=True):
     """A node's state in synchronous replication. `cluster/synchronous/sync_state.py` describes the fields."""
 
@@ -70,6 +109,8 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     """The node to which it has passed its standing, or "". None if its version cannot do that."""
     stalled_primary: str = ""
     """The receiver's primary, if that answers the sender but says that it cannot serve."""
+    voters: VoterStatus | None = None
+    """None if its version has no list of voters."""
 
     def differs_from(self, other: SyncStatus | None) -> bool:
         """Return whether this status has news that the receiver must act on, compared with the `other` one."""
@@ -78,7 +119,8 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     def _summarize(self) -> tuple[object, ...]:
         """Return the fields that change only with the sender's role in the protocol, and not with each write."""
         flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records
-        return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members, self.heir
+        voters = self.voters and replace(self.voters, shards=None)
+        return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members, self.heir, voters
 
 
 def encode_sync_status(status: SyncStatus) -> bytes:
@@ -100,4 +142,13 @@ def decode_sync_status(data: bytes) -> SyncStatus:
     names = status.shard, *(node for node, _ in status.members), *(record.shard for record in status.records)
     if not all(map(is_id, names)):
         raise CodecError("a sync status with an invalid ID")
+    if status.voters is not None and not are_valid_voters(status.voters.shards or (), status.voters.ballot):
+        raise CodecError("a sync status with invalid voters")
     return status
+
+
+def are_valid_voters(shards: tuple[str, ...], ballot: Ballot) -> bool:
+    """Return whether the listed `shards` and the `ballot` for the next list keep the invariants of their types."""
+    lists = shards, ballot.proposal.shards
+    are_sorted_ids = all(all(map(is_id, each)) and list(each) == sorted(set(each)) for each in lists)
+    return are_sorted_ids and ballot.accepted <= ballot.promised and bool(ballot.accepted) == bool(ballot.proposal.shards)

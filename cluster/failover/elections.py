@@ -30,6 +30,7 @@ from hashslot.cluster.events import Level
 from hashslot.cluster.failover import isolated_primary, lease, lease_lengths, restarts, voting
 from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
+from hashslot.cluster.voters import voter_list
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, NOFAILOVER, PFAIL, Member
@@ -98,7 +99,7 @@ def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
     may_be_muted = any(sync_queries.is_foreign(sibling) for sibling in siblings)
     voters = [voter for voter in lease.other_voters(core) if not (voter is primary and may_be_muted)]
     silent = sum(bool(voter.flags & (PFAIL | FAIL) and voter.ping_sent_ms) for voter in voters)
-    return bool(siblings) and core.slotmap.owner_count - silent < quorum(core.slotmap.owner_count)
+    return bool(siblings) and core.voter_count - silent < quorum(core.voter_count)
 
 
 def reset_election(core: ClusterCore) -> None:
@@ -355,8 +356,9 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
         election.voter_timeout_ms = min(header.timeout_ms, election.voter_timeout_ms or header.timeout_ms)
     if primary is None or primary.id != election.primary or not _are_votes_in_time(core, now_ms):
         return
-    election.voters = {voter.id, *election.voters} & set(core.slotmap.owners())  # A replaced voter's vote lapses.
-    if len(election.voters) < quorum(core.slotmap.owner_count):
+    present_voters = {each.id for each in core.list_voters()}
+    election.voters = {voter.id, *election.voters} & present_voters  # A replaced voter's vote lapses.
+    if len(election.voters) < quorum(core.voter_count):
         return
     core.outbox.log(Level.NOTICE, "Failover election won: I'm the new master.")
     if core.myself.config_epoch < election.epoch:
@@ -401,7 +403,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     The caller must have set the new config epoch. `is_takeover` means that an operator has skipped the election.
     """
     assert core.myself.primary is primary, "a replica replaces only its own primary"
-    assert is_takeover or len(core.election.voters) >= quorum(core.slotmap.owner_count), "a winner has a majority"
+    assert is_takeover or len(core.election.voters) >= quorum(core.voter_count), "a winner has a majority"
     assert core.myself.config_epoch >= core.election.epoch, "a winner claims the slots in at least its election's epoch"
     bits = core.slotmap.bits(primary.id)
     # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
@@ -409,6 +411,8 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.election.overrides_lease)
     roles.become_primary(core)
     core.assign_slots(bits, core.myself)
+    if core.voters.current.shards:
+        voter_list.refresh(core)
     for slot in [slot for slot in core.slotmap.migrating if not bits >> slot & 1]:
         core.slotmap.close_slot(slot)  # The stream from the former primary was behind the bus.
     for member in core.members.values():

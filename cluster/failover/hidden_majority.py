@@ -25,7 +25,7 @@ def is_possible(core: ClusterCore, maybe_replaced: list[Member], now_ms: int) ->
     if not maybe_replaced or not lease.is_needed(core):
         return False
     silent = [voter for voter in lease.other_voters(core) if voter.is_failed or is_silent(core, voter, now_ms)]
-    return len({voter.id for voter in (*maybe_replaced, *silent)}) >= quorum(core.slotmap.owner_count)
+    return len({voter.id for voter in (*maybe_replaced, *silent)}) >= quorum(core.voter_count)
 
 
 def is_silent(core: ClusterCore, member: Member, now_ms: int) -> bool:

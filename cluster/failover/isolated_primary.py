@@ -66,7 +66,7 @@ def _is_isolated(primary: Member) -> bool:
 
 def _reaches_majority(core: ClusterCore, now_ms: int) -> bool:
     """Return whether a majority of the voters, including this replica's primary, answers this replica's pings."""
-    return sum(not is_silent(core, voter, now_ms) for voter in lease.other_voters(core)) >= quorum(core.slotmap.owner_count)
+    return sum(not is_silent(core, voter, now_ms) for voter in lease.other_voters(core)) >= quorum(core.voter_count)
 
 
 def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> bool:
@@ -79,4 +79,4 @@ def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> 
         return False
     statuses = [voter.sync for voter in lease.other_voters(core) if voter.sync and not is_silent(core, voter, now_ms)]
     is_reported = any(status.stalled_primary == primary.id for status in statuses)
-    return is_reported and sum(status.is_established for status in statuses) >= quorum(core.slotmap.owner_count)
+    return is_reported and sum(status.is_established for status in statuses) >= quorum(core.voter_count)

@@ -49,8 +49,13 @@ SUSPEND_THRESHOLD_MS = 300
 
 
 def is_needed(core: ClusterCore) -> bool:
-    """Return whether this node needs a lease to serve: it is a primary that owns slots, and not the only one."""
-    return core.slotmap.owner_count > 1 and core.myself.is_voter
+    """Return whether this node needs a lease to serve: it owns slots or votes, and is not the only voter."""
+    return core.myself.is_owner_or_voter and count_others_needed(core) > 0
+
+
+def count_others_needed(core: ClusterCore) -> int:
+    """Return how many other voters form a majority with this node, which counts only if it is a voter itself."""
+    return quorum(core.voter_count) - core.myself.is_voter
 
 
 def expiry_ms(core: ClusterCore) -> int:
@@ -80,8 +85,8 @@ def _list_unchallenged_voters(core: ClusterCore) -> list[Member]:
 
 
 def _renews_lease(core: ClusterCore, voter: Member) -> bool:
-    """Return whether the last answer of `voter` counts for this primary's lease."""
-    return not voter.withholds_leases
+    """Return whether the last answer of `voter` counts for this primary's lease. It does not if `voter` had a newer list."""
+    return not voter.withholds_leases and voter.acked_list_number <= core.voters.current.number
 
 
 def _find_renewed_until_ms(core: ClusterCore, voters: list[Member]) -> int:
@@ -93,15 +98,15 @@ def _find_renewed_until_ms(core: ClusterCore, voters: list[Member]) -> int:
 
 def _find_majority_time(core: ClusterCore, times: list[int]) -> int:
     """Return the latest time that a majority with this node has reached, given the `times` of other voters. Or 0."""
-    others_needed = quorum(core.slotmap.owner_count) - 1
+    others_needed = count_others_needed(core)
     return sorted(times, reverse=True)[others_needed - 1] if len(times) >= others_needed else 0
 
 
 def has_reached_majority(core: ClusterCore, now_ms: int) -> bool:
     """Return whether a majority has answered this primary within the node timeout, whether or not that renewed its lease."""
     since_ms = now_ms - core.settings.node_timeout_ms
-    answers = 1 + sum(voter.acked_ping_ms >= since_ms for voter in other_voters(core))
-    return answers >= quorum(core.slotmap.owner_count) or max(core.lease.granted_ms, core.started_ms) >= since_ms
+    answers = sum(voter.acked_ping_ms >= since_ms for voter in other_voters(core))
+    return answers >= count_others_needed(core) or max(core.lease.granted_ms, core.started_ms) >= since_ms
 
 
 def has_expired(core: ClusterCore, now_ms: int) -> bool:
@@ -173,7 +178,7 @@ def may_vote_in_other_shards(core: ClusterCore, now_ms: int) -> bool:
     if now_ms < core.myself.lease_blocked_until_ms:
         return False
     if any(voter.lease_blocked_until_ms for voter in other_voters(core)):
-        return core.slotmap.owner_count == 2 and _is_valid_but_for_recent_votes(core, now_ms)
+        return core.voter_count == 2 and _is_valid_but_for_recent_votes(core, now_ms)
     return _is_followed_by_whole_shard(core, now_ms)
 
 
@@ -209,9 +214,8 @@ def end_handover_if_serving(core: ClusterCore) -> None:
 
 
 def other_voters(core: ClusterCore) -> list[Member]:
-    """Return the other primaries that own slots."""
-    own = core.myself.id
-    return [core.members[node] for node in core.slotmap.owners() if node != own]
+    """Return the voters other than this node."""
+    return [voter for voter in core.list_voters() if voter is not core.myself]
 
 
 def check_and_renew(core: ClusterCore, now_ms: int) -> None:
@@ -265,7 +269,7 @@ def ping_voters(core: ClusterCore, now_ms: int, *, acked_since_ms: int, max_wait
         max_wait_ms: So does a voter whose pending ping is no older than this.
         everyone: Ping all voters, not just a majority.
     """
-    remaining = core.slotmap.owner_count if everyone else quorum(core.slotmap.owner_count) - 1
+    remaining = core.voter_count if everyone else count_others_needed(core)
     pinged = False
     for voter in sorted(other_voters(core), key=lambda voter: -voter.acked_ping_ms):
         link = voter.link
@@ -306,7 +310,7 @@ def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> No
 
 
 def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
-    """Ping every other slot-owning primary and this node's replicas, and record when this round of pings began.
+    """Ping every other voter and this node's replicas, and record when this round of pings began.
 
     After this primary's process was suspended, their answers show whether it still owns its slots.
     """
@@ -336,11 +340,11 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
     """
     lease = core.lease
     needed = is_needed(core)
-    if needed and lease.needed is False:
-        # This node has just received slots, or stopped being the only voter.
+    if needed and lease.needed is False and not core.voters.current.shards:
+        # This node has just received slots, or stopped being the only voter. Under a list, only answers give a lease.
         lease.granted_ms = max(lease.granted_ms, now_ms)
     lease.needed = needed
-    if now_ms > lease.handover_until_ms or not core.myself.is_voter:
+    if now_ms > lease.handover_until_ms or not core.myself.owns_slots:
         lease.handover_until_ms = 0
     if not lease.revalidating_since_ms:
         return

@@ -16,7 +16,7 @@ A node that does not send its timeout is taken to have the same one as this node
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.gossip.members import FAIL, PFAIL, Member
+from hashslot.gossip.members import Member
 
 
 def find_shortest_ms(core: ClusterCore) -> int:
@@ -34,7 +34,7 @@ def find_longest_ms(core: ClusterCore) -> int:
 
 def _list_working_voters(core: ClusterCore) -> list[Member]:
     """Return the other voters that are neither suspected nor known to have failed."""
-    return [voter for voter in core.list_voters() if voter is not core.myself and not voter.flags & (PFAIL | FAIL)]
+    return [voter for voter in core.list_voters() if voter is not core.myself and not voter.is_down]
 
 
 def honour(core: ClusterCore, lease_ms: int, now_ms: int) -> None:

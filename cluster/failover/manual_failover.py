@@ -16,6 +16,7 @@ from hashslot.cluster.events import ClusterError, Level, PauseWrites
 from hashslot.cluster.failover import elections, restarts, write_confirmation
 from hashslot.cluster.failover.failover_state import ManualFailover
 from hashslot.cluster.synchronous import sync_epochs, sync_queries, sync_waits
+from hashslot.cluster.voters import voter_list
 from hashslot.gossip import verification
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import BusHeader, MessageFlag, MessageType, MfStart
@@ -43,6 +44,7 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
     By default, ask the primary to pause writes first. With `mode` FORCE, request votes without asking it. With
     TAKEOVER, become the primary at once, without votes. TAKEOVER also makes a primary that is waiting for a node with more
     data serve what it has, and one that has waited for a majority of the shards answer for its shard alone.
+    If too few of the listed voters are left to change their list, it makes the owners of slots the voters.
 
     Raises: ClusterError with Redis's message if this node is not a replica, or if `mode` needs a primary that is down.
         Also if the rules of synchronous replication would keep this replica from winning or from serving.
@@ -53,7 +55,9 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
         restarts.stop_waiting(core, now_ms)
         sync_epochs.force(core)
         return
-    if mode is FailoverMode.TAKEOVER and core.myself.is_voter and sync_waits.is_round_overdue(core):
+    if mode is FailoverMode.TAKEOVER and voter_list.force(core, now_ms):
+        return
+    if mode is FailoverMode.TAKEOVER and core.myself.is_owner_or_voter and sync_waits.is_round_overdue(core):
         core.outbox.log(Level.WARNING, "Answering for this shard without its unreachable nodes (user request).")
         sync_epochs.establish(core, core.sync.get_record(core.shard_name).accepted)
         return

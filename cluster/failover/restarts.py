@@ -188,7 +188,7 @@ def is_confirmed(core: ClusterCore) -> bool:
 
     A restarted primary is confirmed once every replica has answered with no more data, or it has stopped waiting.
     """
-    if core.sync.stage is SyncStage.FENCED or (core.recovery.lacks_data and core.myself.is_voter):
+    if core.sync.stage is SyncStage.FENCED or (core.recovery.lacks_data and core.myself.owns_slots):
         return False
     return not _is_recovering(core) or not any(
         not replica.has_answered or replica.offset > core.advertised_offset for replica in _eligible_replicas(core)
@@ -198,7 +198,9 @@ def is_confirmed(core: ClusterCore) -> bool:
 def _is_recovering(core: ClusterCore) -> bool:
     """Return whether this primary has restarted with slots, and has yet to decide whether to serve them."""
     stage = core.recovery.stage
-    return core.myself.is_voter and (stage is RecoveryStage.WAITING or (stage is RecoveryStage.CHECKING and core.rejoining))
+    return core.myself.owns_slots and (
+        stage is RecoveryStage.WAITING or (stage is RecoveryStage.CHECKING and core.rejoining)
+    )
 
 
 def refuses_replica(core: ClusterCore, offset: int | None = None) -> bool:
@@ -206,7 +208,7 @@ def refuses_replica(core: ClusterCore, offset: int | None = None) -> bool:
 
     `offset` is the replica's replication offset, if it has any data.
     """
-    if (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in NON_SERVING_STAGES:
+    if (core.recovery.lacks_data and core.myself.owns_slots) or core.sync.stage in NON_SERVING_STAGES:
         return True
     return (
         offset is not None

@@ -81,7 +81,7 @@ def vote_validity_ms(core: ClusterCore, is_manual: bool) -> int:
 def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
     """Vote for the replica `candidate`, whose FAILOVER_AUTH_REQUEST arrived on `link`, or log why the vote is denied.
 
-    Only a primary that owns slots votes. A replica just remembers the request, because its own primary may have granted
+    Only a voter votes. A replica just remembers the request, because its own primary may have granted
     the vote.
     """
     core.rival_election_epoch = max(core.rival_election_epoch, header.current_epoch)
@@ -166,7 +166,7 @@ def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
     saved = {
         node: SavedVote(vote.candidate, vote.epoch)
         for node, vote in core.votes.items()
-        if core.members[node].lease_blocked_until_ms or (vote.is_handover and core.myself.is_voter)
+        if core.members[node].lease_blocked_until_ms or (vote.is_handover and core.myself.is_owner_or_voter)
     }
     if core.manual_failover.paused and core.manual_failover.replica is not None:
         saved[core.myself.id] = SavedVote(core.manual_failover.replica, 0)
@@ -245,7 +245,7 @@ def _end_handover_if_over(core: ClusterCore, now_ms: int) -> None:
     is_late = now_ms >= vote.granted_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
     if is_late or candidate is None or _is_outcome_known(candidate, vote):
         core.votes[myself.id] = replace(vote, is_handover=False)
-        if myself.is_voter:
+        if myself.is_owner_or_voter:
             core.outbox.mark_changed(durable=False)
 
 

@@ -84,12 +84,12 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
 def is_needed(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this primary's writes need confirmation, because it could be replaced while it is partitioned.
 
-    That is so if it has an electable replica, and the other slot-owning primaries form a majority without it.
+    That is so if it has an electable replica, and the other voters form a majority without it.
     """
     if not core.myself.replicas or not lease.is_needed(core) or core.sync.stage is not SyncStage.OFF:
         return False
-    owners = core.slotmap.owner_count
-    return owners > quorum(owners) and bool(failover_candidates(core, now_ms))
+    other_voter_count = core.voter_count - core.myself.is_voter
+    return other_voter_count >= quorum(core.voter_count) and bool(failover_candidates(core, now_ms))
 
 
 def window_ms(core: ClusterCore) -> int:
@@ -109,7 +109,7 @@ def _base_window_ms(core: ClusterCore) -> int:
     if (basis := core.confirmation.basis) is not None:
         return basis.base_window_ms
     wanted_ms = min(max(core.settings.node_timeout_ms // WINDOW_DIVISOR, MIN_WINDOW_MS), MAX_BASE_WINDOW_MS)
-    return max(wanted_ms, PER_VOTER_MS * (quorum(core.slotmap.owner_count) - 1))
+    return max(wanted_ms, PER_VOTER_MS * (quorum(core.voter_count) - 1))
 
 
 def reply_deadline_ms(core: ClusterCore) -> int | None:

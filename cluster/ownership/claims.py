@@ -164,7 +164,7 @@ def _has_silent_replica(core: ClusterCore, now_ms: int) -> bool:
 
 def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
     """Take the slots `bits`, for which this node and `sender` redirect to each other, as after a missed override."""
-    if bits and core.myself.is_voter and core.is_confirmed:
+    if bits and core.myself.owns_slots and core.is_confirmed:
         core.outbox.log(Level.NOTICE, f"Taking {bits.bit_count()} slot(s) that {sender.display_name} has lost to this shard")
         transfers.transfer_slots(core, bits, core.myself)
         handovers.record_override(core, bits, core.myself)

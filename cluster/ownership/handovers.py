@@ -46,7 +46,7 @@ def is_numbered_move(core: ClusterCore, peer: Member) -> bool:
     nodes = [member for member in core.members.values() if core.get_shard_name(member) in shards]
     if any(member.lacks_numbers for member in nodes):
         return False
-    shards_of_owners = [core.get_shard_name(member) for member in nodes if member.is_voter]
+    shards_of_owners = [core.get_shard_name(member) for member in nodes if member.owns_slots]
     return len(shards_of_owners) == len(set(shards_of_owners))
 
 
@@ -209,7 +209,7 @@ def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
     numbered = [member for member in core.gossip.members.others() if not member.lacks_numbers]
     if any(member.shard_id in (None, shard) for member in numbered):
         return True
-    live_voters = [member for member in numbered if member.is_voter and not member.is_failed]
+    live_voters = [member for member in numbered if member.is_owner_or_voter and not member.is_failed]
     return any(_get_last_status(voter).digest != core.handovers.digest for voter in live_voters)
 
 

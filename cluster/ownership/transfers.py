@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.events import Level, SlotsLost
+from hashslot.cluster.events import SlotsLost
 from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.voters import voter_list
 from hashslot.gossip.members import Member
 
 
@@ -14,6 +15,7 @@ def transfer_slots(core: ClusterCore, bits: int, owner: Member | None, *, is_fai
 
     If its shard loses the last one, this node normally becomes a replica instead: of its successor, or of `owner`. Only
     in a failover does it do that despite `cluster-allow-replica-migration no`, or while its shard is importing.
+    A shard in the list of voters waits until it is unlisted.
     """
     myself = core.myself
     own_primary = core.shard_primary(myself)
@@ -24,13 +26,18 @@ def transfer_slots(core: ClusterCore, bits: int, owner: Member | None, *, is_fai
     has_lost_last_slot = had_slots and not own_primary.slot_count
     if has_lost_last_slot and owner is not None:
         primary = _choose_primary_to_follow(core, owner, is_failover=is_failover)
-        if primary is not None:
-            notice = f"Configuration change detected. Reconfiguring myself as a replica of {primary.display_name}"
-            core.outbox.log(Level.NOTICE, notice)
-            roles.replicate(core, primary)
+        if primary is not None and _must_keep_voting(core, primary):
+            core.voters.leaves_for = primary.id
+        elif primary is not None:
+            roles.follow_new_owner(core, primary)
             return
     if lost:
         core.outbox.put(SlotsLost(tuple(bits_to_slots(lost))))
+
+
+def _must_keep_voting(core: ClusterCore, primary: Member) -> bool:
+    """Return whether following `primary` would take this node out of a shard that is still among the listed voters."""
+    return core.get_shard_name(primary) != core.shard_name and voter_list.must_stay(core, core.shard_name)
 
 
 def _choose_primary_to_follow(core: ClusterCore, new_owner: Member, *, is_failover: bool) -> Member | None:

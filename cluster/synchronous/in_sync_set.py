@@ -56,7 +56,7 @@ def has_leaving_replica(core: ClusterCore) -> bool:
 
 def has_too_few_replicas(core: ClusterCore) -> bool:
     """Return whether this primary must refuse writes because of `min-sync-replicas`, also while the mode is not on yet."""
-    is_serving = core.sync.stage is SyncStage.ACTIVE or (core.sync.stage is SyncStage.OFF and core.myself.is_voter)
+    is_serving = core.sync.stage is SyncStage.ACTIVE or (core.sync.stage is SyncStage.OFF and core.myself.owns_slots)
     return is_serving and len(list_members(core)) < core.settings.min_sync_replicas
 
 

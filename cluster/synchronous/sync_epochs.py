@@ -11,13 +11,7 @@ when it is promoted, and to remove a replica from its set:
 Sync epochs are separate from config epochs, which decide who owns slots and which nodes take without an election. A node
 that owns slots but fails the fence only waits to be replaced.
 
-Voters are replaced too, and a successor does not know what its predecessor promised. So every node keeps records, and a
-shard's answer counts in two cases:
-
-- It comes from the shard's *established* primary: one that has been confirmed itself, and took over the records of those
-  who confirmed it. The answer is void if another one shows that the shard has a later primary.
-- It comes from all nodes of the shard, and its last primary. This starts a new cluster, and resolves simultaneous failovers.
-
+Voters are replaced too, so a shard answers through its *established* primary or through all its nodes (`shard_answers.py`).
 An established primary that steps down passes its *standing* to its successor, together with its records. The two then act
 as one voter that has moved, so a planned failover needs no answer from the shard's other nodes.
 
@@ -27,27 +21,31 @@ completes a round.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths
 from hashslot.cluster.failover.failover_state import RecoveryStage
-from hashslot.cluster.synchronous import in_sync_set, sync_queries, sync_state
-from hashslot.cluster.synchronous.sync_queries import is_foreign
+from hashslot.cluster.synchronous import in_sync_set, shard_answers, sync_queries, sync_state
 from hashslot.cluster.synchronous.sync_state import RoundPhase, get_epoch_number, is_synchronous_epoch
-from hashslot.gossip.detector import quorum
-from hashslot.gossip.ids import NodeId
-from hashslot.gossip.members import FAIL, PFAIL, Member
+from hashslot.cluster.voters import voter_list
+from hashslot.gossip.members import Member
 from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
 
 RETRY_MS = 200
 """After losing a round, a primary waits for a random time up to this before the next."""
 
 
-def build_status(core: ClusterCore, *, with_records: bool, stalled_primary: str = "") -> SyncStatus:
-    """Return this node's sync status, including its records of all shards if `with_records`."""
+def build_status(
+    core: ClusterCore, *, with_records: bool, with_voters: bool = False, stalled_primary: str = ""
+) -> SyncStatus:
+    """Return this node's sync status, with its records of all shards if `with_records`.
+
+    With `with_voters`, it has the whole list of voters, and the records too.
+    """
     sync, is_primary = core.sync, core.myself.is_primary
+    has_open_round = sync.phase is not RoundPhase.IDLE or core.voters.phase is not RoundPhase.IDLE
     return SyncStatus(
         shard=core.shard_name,
         stage=sync.stage,
@@ -57,25 +55,21 @@ def build_status(core: ClusterCore, *, with_records: bool, stalled_primary: str 
         held=sync.held,
         won=sync.won,
         asked=sync.asked if sync.phase is RoundPhase.ELECTION else 0,
-        wants_records=sync.phase is not RoundPhase.IDLE or _has_lost_primary(core),
+        wants_records=has_open_round or _has_lost_primary(core),
         link=sync.link,
         members=in_sync_set.list_members(core),
         links=tuple(sync.acks),
         committed=min(in_sync_set.get_committed_offset(core), core.stream_end),
-        records=tuple(sync.records.values()) if with_records else (),
+        records=tuple(sync.records.values()) if with_records or with_voters else (),
         heir=sync.heir,
         stalled_primary=stalled_primary,
+        voters=voter_list.build_status(core, with_shards=with_voters),
     )
 
 
 def _has_lost_primary(core: ClusterCore) -> bool:
     """Return whether this replica cannot reach its primary. Only other nodes' records can then show that it was removed."""
-    return core.myself.primary is not None and _is_down(core.myself.primary)
-
-
-def _is_down(member: Member) -> bool:
-    """Return whether `member` is suspected or known to have failed."""
-    return bool(member.flags & (PFAIL | FAIL))
+    return core.myself.primary is not None and core.myself.primary.is_down
 
 
 def needs_records(core: ClusterCore, receiver: Member) -> bool:
@@ -88,6 +82,7 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_pri
     """Store the verified `status` of `sender`, answer the request in it, and count its answer to this node's request."""
     sync, is_news = core.sync, status.differs_from(sender.sync)
     sender.sync = status
+    core.voters.is_stale |= is_news
     if not sync.is_in_use and (status.is_eligible or is_synchronous_epoch(status.won)):
         sync.is_in_use = sync.must_announce = True
     if not sync.is_in_use:
@@ -102,7 +97,7 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_pri
     if sync.phase is not RoundPhase.IDLE and status.records:
         _count_answer(core, sender, status)
     elif status.records and _has_lost_primary(core):
-        _raise_record(core, _find_record(status, core.shard_name))
+        _raise_record(core, shard_answers.find_record(status, core.shard_name))
     if sender is core.myself.primary:
         in_sync_set.on_primary_status(core, status)
 
@@ -135,7 +130,7 @@ def _is_being_replaced(core: ClusterCore, sender: Member, status: SyncStatus) ->
 
     Such a primary must not win a new sync epoch, which would fence out its successor.
     """
-    owners = [core.members[node] for node in core.slotmap.owners()]
+    owners = core.list_owners()
     has_successor = not sender.slot_count and any(owner.shard_id == status.shard for owner in owners)
     return has_successor or bool(sender.lease_blocked_until_ms)
 
@@ -175,10 +170,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
     """Ping the nodes whose answers this primary's round is waiting for, and warn of voters that void the promise."""
     sync = core.sync
     if sync.phase is not RoundPhase.IDLE:
-        for member in core.gossip.members.others():
-            link = member.link
-            if link is not None and link.opened and not link.pending_pings and not is_foreign(member):
-                core.gossip.ping_now(member, link, now_ms, with_gossip=False)
+        shard_answers.ping_all(core, now_ms)
     foreign = sync_queries.list_foreign_voters(core) if sync_queries.is_wanted(core) else []
     if foreign and not sync.warned_of_foreign_voters:
         core.outbox.log(
@@ -202,7 +194,7 @@ def _update_stage(core: ClusterCore) -> None:
     sync, stage = core.sync, core.sync.stage
     record = sync.get_record(core.shard_name)
     is_overtaken = record.accepted > sync.won
-    if sync.is_established and (is_overtaken or not core.myself.is_voter):
+    if sync.is_established and (is_overtaken or not core.myself.is_owner_or_voter):
         sync.is_established = False
         core.outbox.mark_changed(update_state=False)
     if is_overtaken:
@@ -236,9 +228,13 @@ def _is_first_round_blocked(core: ClusterCore) -> bool:
     sync = core.sync
     if sync.phase is not RoundPhase.ELECTION or _knows_of_epoch(core):
         return False
-    silent = [member for member in core.gossip.members.others() if member.id not in sync.answers and _can_answer(member)]
+    silent = [
+        member
+        for member in core.gossip.members.others()
+        if member.id not in sync.answers and shard_answers.can_answer(member)
+    ]
     answered = {core.shard_name, *(answer.shard for answer in sync.answers.values())}
-    return bool(silent) and all(map(_is_down, silent)) and _is_majority(core, answered)
+    return bool(silent) and all(member.is_down for member in silent) and shard_answers.is_majority(core, answered)
 
 
 def _knows_of_epoch(core: ClusterCore) -> bool:
@@ -253,7 +249,7 @@ def _needs_round(core: ClusterCore) -> bool:
         not sync.confirmed
         or sync.confirmed != sync.won
         or is_synchronous_epoch(sync.confirmed) != sync_queries.is_wanted(core)
-        or (core.myself.is_voter and not sync.is_established)
+        or (core.myself.is_owner_or_voter and not sync.is_established)
         or in_sync_set.has_leaving_replica(core)
     )
 
@@ -283,7 +279,7 @@ def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None
     for record in status.records:
         if record.shard == shard or not sync.is_established:
             _learn_record(core, record)
-    record = _find_record(status, shard)
+    record = shard_answers.find_record(status, shard)
     if sync.phase is RoundPhase.ELECTION:
         agrees = record.promised == sync.asked and (_may_ignore_fence(core) or _passes_fence(record, sync.held))
     else:
@@ -292,14 +288,15 @@ def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None
         sync.answers[sender.id] = status
 
 
+def learn_records(core: ClusterCore, status: SyncStatus) -> None:
+    """Take over all records in another node's `status`."""
+    for record in status.records:
+        _learn_record(core, record)
+
+
 def _learn_record(core: ClusterCore, record: ShardRecord) -> None:
     """Take over another node's `record`, so that this node keeps the promises that its predecessor may have made."""
     _raise_record(core, record)
-
-
-def _find_record(status: SyncStatus, shard: str) -> ShardRecord:
-    """Return the record of `shard` in `status`, which is empty if it has none."""
-    return next((record for record in status.records if record.shard == shard), ShardRecord(shard))
 
 
 def _advance_round(core: ClusterCore, now_ms: int) -> bool:
@@ -319,54 +316,20 @@ def _advance_round(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _has_majority(core: ClusterCore) -> bool:
-    """Return whether a majority of the shards that own slots has agreed with the current phase of the open round."""
-    return _is_majority(core, _list_agreeing_shards(core))
-
-
-def _group_by_shard(core: ClusterCore) -> dict[str, list[Member]]:
-    """Return the nodes that can answer a round, for each shard that owns slots and follows these rules."""
-    owners = [core.members[node] for node in core.slotmap.owners()]
-    shards: dict[str, list[Member]] = {core.get_shard_name(owner): [] for owner in owners if not is_foreign(owner)}
-    for member in core.gossip.members:
-        if _can_answer(member) and core.get_shard_name(member) in shards:
-            shards[core.get_shard_name(member)].append(member)
-    return shards
-
-
-def _can_answer(member: Member) -> bool:
-    """Return whether `member` takes part in rounds."""
-    return not member.in_handshake and not is_foreign(member)
-
-
-def _is_majority(core: ClusterCore, agreeing: Collection[str]) -> bool:
-    """Return whether the shards named in `agreeing` are a majority of those that own slots."""
-    shards = _group_by_shard(core)
-    # Foreign voters void the promise, and count as agreeing so that they do not also prevent a failover.
-    foreign_count = len(sync_queries.list_foreign_voters(core))
-    return not shards or sum(shard in agreeing for shard in shards) + foreign_count >= quorum(len(shards) + foreign_count)
+    """Return whether a majority of the voting shards has agreed with the current phase of the open round."""
+    return shard_answers.is_majority(core, _list_agreeing_shards(core))
 
 
 def _list_agreeing_shards(core: ClusterCore) -> list[str]:
     """Return the shards that have agreed with the current phase of the open round."""
     answers = {**core.sync.answers, core.myself.id: build_status(core, with_records=True)}
-    return [shard for shard, nodes in _group_by_shard(core).items() if _has_shard_agreed(shard, nodes, answers)]
-
-
-def _has_shard_agreed(shard: str, nodes: list[Member], answers: Mapping[NodeId, SyncStatus]) -> bool:
-    """Return whether `answers` count as the answer of `shard`, which consists of `nodes`."""
-    own_answers = [answers[node.id] for node in nodes if node.id in answers and answers[node.id].shard == shard]
-    latest = _find_latest_epoch(shard, answers.values())
-    if len(own_answers) < len(nodes):
-        return any(_speaks_for_shard(answer) and answer.won >= latest for answer in own_answers)
-    # The shard's last primary may have moved to another shard, and its records with it.
-    has_last_primary = any(sync_state.was_taken_by(latest, node) for node in answers)
-    return has_last_primary or any(answer.won >= latest for answer in own_answers)
+    return shard_answers.list_agreeing_shards(core, answers)
 
 
 def list_missing_answers(core: ClusterCore) -> list[Member]:
     """Return the nodes whose answers this primary's open round lacks, in the shards that have not agreed."""
     agreeing = _list_agreeing_shards(core)
-    nodes = [node for shard, nodes in _group_by_shard(core).items() if shard not in agreeing for node in nodes]
+    nodes = [node for shard, nodes in shard_answers.group_by_shard(core).items() if shard not in agreeing for node in nodes]
     return [node for node in nodes if node is not core.myself and node.id not in core.sync.answers]
 
 
@@ -376,25 +339,16 @@ def list_nodes_blocking_promotion(core: ClusterCore) -> list[Member]:
         return []
     available: list[str] = []
     failed: list[Member] = []
-    for shard, nodes in _group_by_shard(core).items():
-        statuses = [node.sync for node in nodes if node.sync is not None and not _is_down(node)]
+    for shard, nodes in shard_answers.group_by_shard(core).items():
+        statuses = [node.sync for node in nodes if node.sync is not None and not node.is_down]
         # An older version does not pass its standing on.
         statuses = [status for status in statuses if shard != core.shard_name or status.heir is not None]
-        if any(map(_speaks_for_shard, statuses)) or not any(map(_is_down, nodes)):
+        down = [node for node in nodes if node.is_down]
+        if any(map(shard_answers.speaks_for_shard, statuses)) or (nodes and not down):
             available.append(shard)
         else:
-            failed += filter(_is_down, nodes)
-    return [] if _is_majority(core, available) else failed
-
-
-def _speaks_for_shard(answer: SyncStatus) -> bool:
-    """Return whether `answer` counts for its sender's shard without the answers of the shard's other nodes."""
-    return answer.is_established
-
-
-def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
-    """Return the highest sync epoch of `shard` that any of `answers` has accepted. Answers from before it are void."""
-    return max(_find_record(answer, shard).accepted for answer in answers)
+            failed += down
+    return [] if shard_answers.is_majority(core, available) else failed
 
 
 def _win_election(core: ClusterCore) -> None:
@@ -414,8 +368,8 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
     """Start serving in the sync epoch that a majority has saved, and stop waiting for the replicas that it leaves out."""
     sync = core.sync
     assert sync.held == sync.won == sync.asked, "a round ends in the epoch that it won"
-    is_first = not sync.confirmed
-    sync.confirmed, sync.is_established, sync.is_forced = sync.won, core.myself.is_voter, False
+    is_first, was_forced = not sync.confirmed, sync.is_forced
+    sync.confirmed, sync.is_established, sync.is_forced = sync.won, core.myself.is_owner_or_voter, False
     sync.close_round()
     stage = SyncStage.ACTIVE if is_synchronous_epoch(sync.won) else SyncStage.OFF
     since = f"from sync epoch {get_epoch_number(sync.won)}"
@@ -429,10 +383,23 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
         )
     sync.enter_stage(stage)
     in_sync_set.on_epoch_confirmed(core)
-    if is_first and stage is SyncStage.ACTIVE and core.succession.former_primary is not None:
-        # Only now does every majority that could renew the former primary's lease include a node that knows of this one.
-        core.succession.lease_end_ms = now_ms + lease_lengths.find_longest_ms(core)
+    if is_first and stage is SyncStage.ACTIVE and not was_forced:
+        _wait_for_former_primary(core, now_ms)
     core.outbox.mark_changed()
+
+
+def _wait_for_former_primary(core: ClusterCore, now_ms: int) -> None:
+    """Make this newly confirmed primary wait out its predecessor's lease, if its election may not have ended that.
+
+    Only now does every majority that could renew that lease include a node that knows of this primary.
+    """
+    succession = core.succession
+    if succession.former_primary is None and core.voters.taken_ms:
+        shard = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
+        former = max((member for member in shard if member.is_primary), key=core.rank_primary, default=None)
+        succession.former_primary = None if former is None else former.id
+    if succession.former_primary is not None:
+        succession.lease_end_ms = max(succession.lease_end_ms, now_ms + lease_lengths.find_longest_ms(core))
 
 
 # Roles and restarts ---------------------------------------------------------------------------------------------------
@@ -460,7 +427,9 @@ def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
     """Return whether the sender of `status` names this primary as its heir, and no other primary came between the two."""
     sync = core.sync
     is_offered = status.heir == core.myself.id and status.shard == core.shard_name and bool(status.records)
-    return is_offered and core.myself.is_voter and not sync.is_established and _is_direct_successor(core, status.won)
+    return (
+        is_offered and core.myself.is_owner_or_voter and not sync.is_established and _is_direct_successor(core, status.won)
+    )
 
 
 def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
@@ -476,8 +445,7 @@ def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
 
 def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
     """Take over the records in `status`, which is from this primary's predecessor, and answer for the shard in its place."""
-    for record in status.records:
-        _learn_record(core, record)
+    learn_records(core, status)
     establish(core, status.won)
 
 

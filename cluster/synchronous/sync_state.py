@@ -93,7 +93,7 @@ class SyncState(Struct):
     won: int = 0
     """The last sync epoch that this node won."""
     is_established: bool = False
-    """This node is a voter, and `records` has all that its predecessors answered, so it answers for its shard alone."""
+    """This node owns slots or votes, and `records` has all that its predecessors answered. It answers for its shard."""
     heir: str = ""
     """The primary to which this replica passed its standing when it stepped down. Invariant: "" if `is_established`."""
     storage: str = NO_STORAGE

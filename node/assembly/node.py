@@ -417,7 +417,7 @@ class Node:
         cluster = self.cluster
         if cluster is None:
             return
-        may_lack_data = restarts.refuses_replica(cluster) and cluster.myself.is_voter
+        may_lack_data = restarts.refuses_replica(cluster) and cluster.myself.owns_slots
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
         self.migrations.pause_pending_slots()

@@ -84,7 +84,7 @@ def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> S
     """
     cluster, keeper = shard.core.cluster, shard.catalog_keeper
     assert cluster is not None
-    own, is_spare = shard.search.catalog, cluster.myself.is_primary and not cluster.myself.is_voter
+    own, is_spare = shard.search.catalog, cluster.myself.is_primary and not cluster.myself.owns_slots
     newest, _ = yield from _compare_catalogs(shard, Catalog() if is_spare else own, skips_foreign=skips_foreign)
     if is_spare and shard.search.catalog is own and 0 < newest.version <= own.version and newest != own and keeper.can_write:
         keeper.store(newest)  # All voters have lost the versions that this node has seen, and have made others.

@@ -118,7 +118,7 @@ class CatalogKeeper:
         """Return the catalog that has been loaded so far, without its version unless this cluster has committed it."""
         catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
-        return admit_loaded_catalog(catalog, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).is_voter)
+        return admit_loaded_catalog(catalog, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).owns_slots)
 
     def _record(self, stamp: Stamp) -> None:
         """Save in nodes.conf that a catalog with a higher stamp than `stamp` in a data file is not this cluster's."""
@@ -131,7 +131,7 @@ class CatalogKeeper:
         """Record that this node has a catalog as new as that of every voter. If that is provisional, a voter commits it."""
         catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
-        self.is_current = cluster.myself.is_voter
+        self.is_current = cluster.myself.owns_slots
         if self.is_current and catalog.is_provisional and self.can_write:
             self.store(catalog.build_next(catalog.data))
 
@@ -173,13 +173,13 @@ class CatalogKeeper:
         if self._core.flags.mask & SlowPathFlags.LOADING:
             return
         myself = cluster.myself
-        self.is_current &= myself.is_voter
+        self.is_current &= myself.owns_slots
         earlier, self._holders = self._holders, [*cluster.slotmap.owners(), *cluster.slotmap.migrating.values()]
-        if myself.is_primary and not myself.is_voter:
+        if myself.is_primary and not myself.owns_slots:
             self._give_up_foreign_catalog()
         if myself.id in earlier:
             self.announce(node_id for node_id in self._holders if node_id not in earlier)
-        elif myself.is_voter:
+        elif myself.owns_slots:
             self.announce(self._holders)
 
     def _give_up_foreign_catalog(self) -> None:
@@ -226,7 +226,7 @@ class CatalogKeeper:
         assert cluster is not None
         if catalog == Catalog():
             return
-        is_only_voter = cluster.myself.is_voter and cluster.slotmap.owner_count == 1
+        is_only_voter = cluster.myself.owns_slots and cluster.slotmap.owner_count == 1
         request = CatalogRequest(catalog.stamp, catalog, is_committed=is_only_voter)
         for node_id in node_ids:
             if node_id not in self._announcements or self._announcements[node_id].catalog != catalog:

@@ -164,6 +164,8 @@ class SynchronousReplication:
             "sync_committed_offset": min(in_sync_set.get_committed_offset(cluster), self._replication.offset),
             "sync_replicas": len(members or ()),
             "sync_replica_ids": " ".join(members or ()),
+            "sync_voters": len(cluster.voters.current.shards),
+            "sync_voter_list": cluster.voters.current.number,
             "sync_warnings": " ".join(warnings + ["one-copy"] * (members == ())),
             "sync_waiting_for": " ".join(member.id for member in sync_waits.list_awaited_nodes(cluster)),
         }

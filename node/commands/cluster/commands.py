@@ -22,7 +22,9 @@ from hashslot.node.commands.cluster.topology_cache import build_cached
 from hashslot.node.commands.help import container_help
 from hashslot.node.migration.setslot_batch import format_save_error
 from hashslot.node.protocol.changes import NewArity, NewOptions, NewReply
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import NOT_CLUSTERED, SYNTAX, CommandError
+from hashslot.node.protocol.output_labels import Reveals
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, Handler
 from hashslot.node.protocol.resp import OK, Reply, Verbatim
 from hashslot.node.state import redirection
@@ -36,6 +38,10 @@ QUERY_FLAGS = Flag.STALE
 STATUS_FLAGS = Flag.LOADING | Flag.STALE
 ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
 NONDETERMINISTIC = ("nondeterministic_output",)
+
+VOTER_WAIT_MS = 2000
+"""For how long FORGET, REPLICATE and RESET wait for a change of the voters."""
+_VOTER_POLL_MS = 10
 
 _MODE_FLAGS = Flag.LOADING | Flag.STALE | Flag.FAST
 
@@ -74,6 +80,31 @@ def run_cluster_operation(ctx: Context, operation: Callable[[], Sequence[Effect]
     except ClusterError as error:
         raise CommandError(str(error)) from None
     return OK
+
+
+def _run_when_voters_agree(ctx: Context, node: NodeId, run: Callable[[], Reply]) -> Reply:
+    """Return the reply of `run`, which takes `node` out of its shard, once the voters no longer need that node.
+
+    Tools send such a command right after a shard's last slot has moved. After `VOTER_WAIT_MS`, it runs and may be refused.
+    """
+    operations, io = require_cluster(ctx).operations, ctx.node.io
+    if not ctx.may_block or not operations.should_wait_for_voters(node):
+        return run()
+    reply, deadline_ms = Deferred(blocks_client=True), io.monotonic_ms() + VOTER_WAIT_MS
+    reply.reveals = Reveals.NOTHING
+
+    def run_if_due() -> None:
+        """Run the command and reply, or check again later."""
+        if operations.should_wait_for_voters(node) and io.monotonic_ms() < deadline_ms:
+            io.call_later(_VOTER_POLL_MS, run_if_due)
+            return
+        try:
+            reply.resolve(run())
+        except CommandError as error:
+            reply.resolve(error)
+
+    io.call_later(_VOTER_POLL_MS, run_if_due)
+    return reply
 
 
 def apply_cluster_effects(ctx: Context, effects: Sequence[Effect]) -> None:
@@ -325,8 +356,13 @@ def forget(ctx: Context, args: Args) -> Reply:
 
     The removed node is banned temporarily, so that gossip cannot add it again.
     """
-    cluster = require_cluster(ctx)
-    return run_cluster_operation(ctx, lambda: cluster.operations.forget(parse_node_id(args[2]), ctx.node.io.monotonic_ms()))
+    cluster, node = require_cluster(ctx), parse_node_id(args[2])
+
+    def run() -> Reply:
+        """Forget the node."""
+        return run_cluster_operation(ctx, lambda: cluster.operations.forget(node, ctx.node.io.monotonic_ms()))
+
+    return _run_when_voters_agree(ctx, node, run)
 
 
 @subcommand(
@@ -349,9 +385,15 @@ def replicate(ctx: Context, args: Args) -> Reply:
         if (args[2].upper(), args[3].upper()) != (b"NO", b"ONE"):
             raise CommandError(SYNTAX)
         return run_cluster_operation(ctx, lambda: cluster.operations.leave_shard(ctx.node.io.monotonic_ms()))
-    return run_cluster_operation(
-        ctx, lambda: cluster.operations.replicate(parse_node_id(args[2]), has_keys(ctx), ctx.node.io.monotonic_ms())
-    )
+    node = parse_node_id(args[2])
+
+    def run() -> Reply:
+        """Become a replica of the node."""
+        return run_cluster_operation(
+            ctx, lambda: cluster.operations.replicate(node, has_keys(ctx), ctx.node.io.monotonic_ms())
+        )
+
+    return _run_when_voters_agree(ctx, cluster.myself.id, run)
 
 
 @subcommand(
@@ -373,9 +415,15 @@ def reset(ctx: Context, args: Args) -> Reply:
     mode = args[2].lower() if len(args) == 3 else b"soft"
     if mode not in (b"hard", b"soft"):
         raise CommandError(SYNTAX)
-    run_cluster_operation(ctx, lambda: cluster.operations.reset(mode == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms()))
-    ctx.node.catalog_keeper.on_cluster_reset()
-    return OK
+    is_hard = mode == b"hard"
+
+    def run() -> Reply:
+        """Reset this node."""
+        run_cluster_operation(ctx, lambda: cluster.operations.reset(is_hard, has_keys(ctx), ctx.node.io.monotonic_ms()))
+        ctx.node.catalog_keeper.on_cluster_reset()
+        return OK
+
+    return _run_when_voters_agree(ctx, cluster.myself.id, run)
 
 
 @subcommand(

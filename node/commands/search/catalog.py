@@ -40,7 +40,7 @@ def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
 
 def _may_lack_changes(node: Node) -> bool:
     """Return whether the cluster may have acknowledged a change that has not reached this node."""
-    return node.cluster is not None and not (node.catalog_keeper.is_current and node.cluster.myself.is_voter)
+    return node.cluster is not None and not (node.catalog_keeper.is_current and node.cluster.myself.owns_slots)
 
 
 def find_index(node: Node, name: bytes, error: str) -> Steps[SearchIndex]:

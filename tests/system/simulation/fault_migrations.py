@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import write_confirmation
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, Stage
@@ -109,6 +111,36 @@ def _pick_slot_ranges(host: FaultRunNode, random: Random) -> list[SlotRange]:
         else:
             ranges.append((slot, slot))
     return ranges
+
+
+def resize(fault_run: FaultRun, random: Random) -> None:
+    """Let one primary change the number of shards: give some slots to each empty primary, or all its slots to another.
+
+    Without an empty primary, a spare replica may become one instead.
+    """
+    up = [host for host in fault_run.hosts if host.running and host.paused_events is None]
+    sources = [host for host in up if host.cluster.myself.owns_slots and host.cluster.ok and not host.mover.has_active_job]
+    if not sources:
+        return
+    source = random.choice(sources)
+    slotmap, members = source.cluster.slotmap, source.cluster.members
+    targets = [host for host in up if host is not source and host.id in members and members[host.id].is_primary]
+    empty = [host for host in targets if not members[host.id].slot_count]
+    spares = [host for host in up if host.cluster.myself.primary and len(host.cluster.myself.primary.replicas) > 1]
+    if slotmap.importing or slotmap.migrating:
+        return
+    if empty and random.random() < 0.7:
+        written = [slot for slot in SLOTS if slotmap.owner_of(slot) == source.id]
+        for target, slot in zip(empty, written, strict=False):
+            source.mover.start_export(target.mover, [(slot, slot)], random_id(random))
+    elif spares and random.random() < 0.6:
+        host = random.choice(spares)
+        with suppress(ClusterError):
+            effects = host.cluster.operations.leave_shard(host.now_ms)
+            host.replica_of = None  # This promotion is not an election.
+            host.apply_effects(effects)
+    elif targets:
+        source.mover.start_export(random.choice(targets).mover, list(slotmap.ranges_of(source.id)), random_id(random))
 
 
 def move(fault_run: FaultRun, random: Random) -> None:

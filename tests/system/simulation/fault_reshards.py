@@ -107,7 +107,7 @@ class Reshard:
 def reshard(fault_run: FaultRun, random: Random) -> None:
     """Start moving a slot with SETSLOT and MIGRATE. Like redis-cli, this skips slots that are already open."""
     up = [host for host in fault_run.hosts if host.running and host.paused_events is None]
-    primaries = [host for host in up if host.cluster.myself.is_voter]
+    primaries = [host for host in up if host.cluster.myself.owns_slots]
     if len(primaries) < 2:
         return
     source, target = random.sample(primaries, 2)

@@ -283,7 +283,7 @@ class FaultRun(CheckedWorld):
         cluster, timeout_ms = winner.cluster, self.timeout_ms
         epoch = cluster.myself.config_epoch
         voters = [name for (name, at), candidate in self.votes.items() if at == epoch and candidate == winner.id]
-        needed = quorum(cluster.slotmap.owner_count)
+        needed = quorum(cluster.voter_count)
         assert len(voters) >= needed, f"{winner.name} is elected in epoch {epoch} with {voters} of {needed} votes, {self}"
         # Its former primary may have notified it late that it belongs to another shard.
         shards = {cluster.shard_name, *(host.cluster.shard_name for host in self.hosts if host.id == former)}

@@ -21,7 +21,7 @@ from hashslot.gossip.messages import (
     Update,
 )
 from hashslot.simulation.network import NetworkFaults
-from tests.system.simulation.fault_migrations import SLOTS, move
+from tests.system.simulation.fault_migrations import SLOTS, move, resize
 from tests.system.simulation.fault_nodes import BufferedStream, FaultRunNode, ScheduledCrash
 from tests.system.simulation.fault_reshards import override, reshard
 from tests.system.simulation.fault_run import FORGED_EPOCH, FaultRun
@@ -422,12 +422,13 @@ KINDS: dict[str, Fault] = {
         zone,
         override,
         downgrade,
+        resize,
     )
 }
 UNREALISTIC_KINDS = frozenset(("lossy",))
 """Faults beyond what the protocol is designed to tolerate. They run only on request, and with fewer checks."""
 DEFAULT_KINDS = tuple(
-    kind for kind in KINDS if kind not in UNREALISTIC_KINDS and kind not in ("zone", "override", "downgrade")
+    kind for kind in KINDS if kind not in UNREALISTIC_KINDS and kind not in ("zone", "override", "downgrade", "resize")
 )
-SYNC_KINDS = (*(kind for kind in DEFAULT_KINDS if kind != "blank"), "zone")
+SYNC_KINDS = (*(kind for kind in DEFAULT_KINDS if kind != "blank"), "zone", "resize")
 """The faults of synchronous runs. The promise does not cover a lost nodes.conf."""

@@ -30,12 +30,17 @@ TIMEOUT_MS = 2000
 class Shard:
     """A synchronous cluster, with the first shard's nodes at hand."""
 
+    has_voter_list = True
+    """False while `test_rules.py` keeps the nodes from agreeing on a list."""
+
     def __init__(self, replicas: int = 1, shards: int = 3, **settings: object) -> None:
         self.world = world = SyncFaultRun(1)
         world.settings.update(settings)
         world.is_last_copy = lambda node: False
         world.start_planned_cluster(shards * (1 + replicas), replicas)
         world.run_until(world.are_all_replicas_in_sync if world.settings["sync_eligible"] else world.has_converged, 10_000)
+        if self.has_voter_list and world.settings["sync_eligible"] and world.settings.get("target_sync_replicas") != 0:
+            world.run_until(world.has_listed_the_owners, 10_000)
         world.run(0 if world.settings["sync_eligible"] else 500)
         self.primary = world.owner_of(SLOTS[0])
         self.replica, *self.siblings = [host for host in world.hosts if host.following[0] == self.primary.id]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.synchronous import in_sync_set
-from hashslot.gossip.sync_status import SyncStage
+from hashslot.gossip.sync_status import SyncStage, VoterList
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import Action, Operation, Outcome
 from tests.system.simulation.fault_migrations import SLOTS
@@ -30,6 +30,8 @@ class SyncFaultRun(FaultRun):
         self.appends: dict[int, Operation] = {}
         self.reads: list[Operation] = []
         self._events = 0
+        self._voter_lists: dict[tuple[int, int], tuple[str, ...]] = {}
+        """(generation, number) -> the shards of that list of voters."""
 
     def _stamp(self) -> float:
         """Return a time for the history that is later than all earlier ones, even within a millisecond."""
@@ -51,12 +53,26 @@ class SyncFaultRun(FaultRun):
     def check_disk(self, node: FaultRunNode, before: SavedState | None, after: SavedState) -> None:
         """Also check that no two nodes have the standing to answer for a shard in the same sync epoch."""
         super().check_disk(node, before, after)
+        if after.sync is not None:
+            self._check_voters(node, after.sync.voters)
         if after.sync is not None and after.sync.is_established and after.sync.won and not node.cluster.sync.is_forced:
             for host in self.hosts:
                 other = None if host is node or host.synced is None else host.synced.sync
                 is_rival = other is not None and other.is_established and other.won == after.sync.won
                 is_same_shard = host.cluster.shard_name == node.cluster.shard_name
                 assert not (is_rival and is_same_shard), f"{node.name} and {host.name} answer for one shard, {self}"
+
+    def _check_voters(self, node: FaultRunNode, voters: VoterList) -> None:
+        """Check that each number has one list of voters, which differs from the previous one by one shard."""
+        shards = self._voter_lists.setdefault((voters.generation, voters.number), voters.shards)
+        assert shards == voters.shards, f"{node.name} has a second list of voters with the number {voters.number}, {self}"
+        previous = self._voter_lists.get((voters.generation, voters.number - 1))
+        assert previous is None or len(set(previous) ^ set(shards)) == 1, f"the voters have jumped on {node.name}, {self}"
+
+    def has_listed_the_owners(self) -> bool:
+        """Return whether every running node lists exactly the shards that own slots as the voters."""
+        owners = sorted(host.cluster.shard_name for host in self.hosts if host.cluster.myself.owns_slots)
+        return all(list(host.cluster.voters.current.shards) == owners for host in self.list_running_nodes())
 
     # The history ------------------------------------------------------------------------------------------------------
 
@@ -96,7 +112,7 @@ class SyncFaultRun(FaultRun):
     # The end of the run -----------------------------------------------------------------------------------------------
 
     def are_all_replicas_in_sync(self) -> bool:
-        owners = [host.cluster for host in self.hosts if host.cluster.myself.is_voter]
+        owners = [host.cluster for host in self.hosts if host.cluster.myself.owns_slots]
         return self.has_converged(self.hosts) and all(
             owner.sync.stage is SyncStage.ACTIVE and len(in_sync_set.list_members(owner)) == len(owner.myself.replicas)
             for owner in owners
@@ -104,6 +120,7 @@ class SyncFaultRun(FaultRun):
 
     def check_end(self) -> None:
         """Check that every shard serves with all its replicas in sync, and that the history is linearizable."""
+        self.run_until(self.has_listed_the_owners, AGREED_WITHIN_MS, "a list of voters that has followed the owners")
         self.run_until(self.are_all_replicas_in_sync, AGREED_WITHIN_MS, "complete in-sync sets")
         super().check_end()
         for _ in range(FINAL_READS):

@@ -46,6 +46,14 @@ def test_replica_that_has_left_is_in_a_new_shard_and_is_not_waited_for(is_synchr
     assert not shard.replica.cluster.myself.slot_count
 
 
+def test_all_nodes_agree_on_the_epoch_of_a_replica_that_has_left() -> None:
+    shard = Shard()
+    shard.fail_over(shard.replica)
+    shard.world.run(TIMEOUT_MS)
+    leave_shard(shard.primary)
+    shard.world.run_until(shard.world.has_converged, 2 * TIMEOUT_MS)
+
+
 def test_replica_that_leaves_commits_no_handover_of_its_old_shard_and_closes_its_slots() -> None:
     shard = Shard()
     cluster, slot = shard.replica.cluster, SLOTS[0]

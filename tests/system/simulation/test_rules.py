@@ -23,10 +23,11 @@ from hashslot.cluster.failover import (
 )
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.operations import ClusterOperations
-from hashslot.cluster.ownership import claims, handovers
+from hashslot.cluster.ownership import claims, handovers, transfers
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.slotmap import ALL_SLOTS
-from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
+from hashslot.cluster.synchronous import in_sync_set, shard_answers, sync_epochs, sync_queries
+from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip.machine import Gossip
 from tests.support.checked_world import CheckedWorld
 from tests.support.disabling import returning, unchecked, without
@@ -204,10 +205,10 @@ DISABLED = {
         without(sync_epochs, "_raise_record", "core.outbox.mark_changed(update_state=False)", "pass")
     ],
     "test_new_voter_takes_over_the_records_of_others": [returning(sync_epochs, "_learn_record", None)],
-    "test_answer_of_a_primary_that_is_not_established_does_not_count": [returning(sync_epochs, "_speaks_for_shard", True)],
-    "test_answer_of_a_replaced_voter_does_not_count": [returning(sync_epochs, "_find_latest_epoch", 0)],
+    "test_answer_of_a_primary_that_is_not_established_does_not_count": [returning(shard_answers, "speaks_for_shard", True)],
+    "test_answer_of_a_replaced_voter_does_not_count": [returning(shard_answers, "_find_latest_epoch", 0)],
     "test_heir_keeps_the_promises_of_its_predecessor": [
-        without(sync_epochs, "_inherit_standing", "_learn_record(core, record)", "pass")
+        without(sync_epochs, "_inherit_standing", "learn_records(core, status)", "pass")
     ],
     "test_standing_is_inherited_only_once_and_only_by_the_heir": [returning(sync_epochs, "_is_direct_successor", True)],
     "test_primary_that_restarts_with_the_mode_off_passes_the_fence_first": [
@@ -217,7 +218,7 @@ DISABLED = {
     "test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update": [
         without(claims, "_learn_epoch", "core.slotmap.bits(member.id) & ~claimed", "0")
     ],
-    "test_voter_and_its_successor_count_as_one_vote": [without(elections, "on_vote", " & set(core.slotmap.owners())", "")],
+    "test_voter_and_its_successor_count_as_one_vote": [without(elections, "on_vote", " & present_voters", "")],
     "test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up": [
         returning(replica_migration, "_is_needed_in_sync", False)
     ],
@@ -231,6 +232,31 @@ DISABLED = {
     "test_member_that_has_lost_its_primary_does_not_leave_and_is_elected": [
         without(ClusterOperations, "leave_shard", "if is_member and", "if False and")
     ],
+    # The voters
+    "test_shards_that_join_during_a_partition_create_no_second_majority": [
+        patch.object(Shard, "has_voter_list", False),
+        returning(voter_rounds, "_choose_proposal", None),
+    ],
+    "test_list_changes_by_one_shard_at_a_time": [
+        without(voter_rounds, "_choose_next_shards", "listed | {shard}", "listed | set(joining)")
+    ],
+    "test_removal_that_only_departed_voters_have_saved_still_fences_the_replica": [
+        returning(voter_rounds, "_gather_records", None),
+        returning(voter_rounds, "_take_over_records", None),
+    ],
+    "test_node_that_takes_a_list_takes_the_records_with_it": [returning(voter_rounds, "_take_over_records", None)],
+    "test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer": [
+        without(voter_rounds, "_choose_proposal", "if state.ballot.accepted:", "if False:")
+    ],
+    "test_answer_from_a_node_that_has_promised_a_higher_ballot_does_not_count": [
+        without(voter_rounds, "_raise_ballot", "max(own.promised, other.promised)", "other.promised or own.promised")
+    ],
+    "test_answer_under_a_newer_list_renews_no_lease": [without(lease, "_renews_lease", "voter.acked_list_number", "0")],
+    "test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecessor": [
+        without(sync_epochs, "_wait_for_former_primary", "core.voters.taken_ms", "False")
+    ],
+    "test_emptied_shard_votes_until_it_is_unlisted": [returning(transfers, "_must_keep_voting", False)],
+    "test_used_node_does_not_impose_the_list_of_another_cluster": [returning(voter_list, "_is_defunct", False)],
 }
 """By the name of a rule's test, the patches that disable the rule."""
 SELF_CHECKING = {"test_broken_rule_is_detected"}

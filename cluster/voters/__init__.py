@@ -1,0 +1,1 @@
+"""The numbered list of shards that vote in a synchronous cluster, and how it follows ownership."""

@@ -1,0 +1,240 @@
+"""The voters of a synchronous cluster: a numbered list of shards, which follows ownership one shard at a time.
+
+In Redis, the voters are the primaries that own slots in each node's own view. A primary that hands slots to two new shards
+during a partition thus creates a second majority. And when shards give up their slots, the records that only they have saved
+(`sync_epochs.py`) leave with them. Either loses acknowledged writes.
+
+The invariant: **each number has one list, and consecutive lists differ by one shard, so their majorities overlap.** A node
+that has list n has every sync record that a majority saved under list n-2 or earlier. These rules keep it:
+
+1. Every majority is counted over the list. A node takes the newer list in a message before it counts that message.
+2. A majority of the present list agrees on the next one (`voter_rounds.py`).
+3. Sync records travel with the list.
+4. A shard that has lost its last slot still votes until it is unlisted. Only then does it become a replica.
+5. After a change, the winner of an election waits out its predecessor's lease, which an older list may have renewed.
+
+An empty list means that the owners vote, as in Redis. It applies until the first list is agreed, while no shard is
+synchronous, and while a voting shard has a node that does not know these rules. Emptying the list, and an operator's
+override, start a new *generation* without agreement. The higher generation wins, and the promise does not hold across them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from zlib import crc32
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease_lengths
+from hashslot.cluster.synchronous import sync_queries
+from hashslot.cluster.synchronous.sync_state import is_synchronous_epoch, next_sync_epoch
+from hashslot.cluster.voters.voter_state import VoterState
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.members import Member
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.gossip.sync_status import NO_BALLOT, VoterList, VoterStatus
+
+# What this node sends -------------------------------------------------------------------------------------------------
+
+
+def build_status(core: ClusterCore, *, with_shards: bool) -> VoterStatus:
+    """Return what this node knows about the voters. Without `with_shards`, the list is only identified."""
+    state, current = core.voters, core.voters.current
+    shards = current.shards if with_shards else None
+    return VoterStatus(current.generation, current.number, shards, digest_owners(core), state.ballot)
+
+
+def digest_owners(core: ClusterCore) -> int:
+    """Return a checksum of the shards that should be listed, in this node's view. 0 if there must be no list."""
+    return crc32("".join(core.voters.owners).encode())
+
+
+def may_lack_list(core: ClusterCore, member: Member) -> bool:
+    """Return whether `member` is not known to have this node's list, or a later one of the same generation."""
+    current, status = core.voters.current, get_status(member)
+    if status is None:
+        return current.number > 0 and member.sync is None
+    return status.generation != current.generation or status.number < current.number
+
+
+def get_status(member: Member) -> VoterStatus | None:
+    """Return what `member` last said about the voters, or None if it has said nothing."""
+    return None if member.sync is None else member.sync.voters
+
+
+# Taking a list --------------------------------------------------------------------------------------------------------
+
+
+def should_take(core: ClusterCore, offered: VoterList, sender_shard: str) -> bool:
+    """Return whether the list `offered`, from a node in `sender_shard`, replaces this node's.
+
+    A node that was used before may bring a list of another cluster, so another generation must fit this cluster's owners.
+    """
+    current = core.voters.current
+    if offered.generation == current.generation:
+        return offered.number > current.number
+    owners = _list_owning_shards(core)
+    if sender_shard not in owners or _is_defunct(offered, owners):
+        return False
+    return offered.generation > current.generation or _is_defunct(current, owners)
+
+
+def _is_defunct(voters: VoterList, owners: Collection[str]) -> bool:
+    """Return whether `voters` lists shards, but none of the `owners`."""
+    return bool(voters.shards) and set(voters.shards).isdisjoint(owners)
+
+
+def _list_owning_shards(core: ClusterCore) -> set[str]:
+    """Return the names of the shards that own slots."""
+    return {core.get_shard_name(owner) for owner in core.list_owners()}
+
+
+def take(core: ClusterCore, voters: VoterList, now_ms: int) -> None:
+    """Count majorities over `voters` from now on, and have that saved and announced."""
+    state = core.voters
+    if voters.shards or state.current.shards:
+        counted = f"{len(voters.shards)} shard(s)" if voters.shards else "the primaries that own slots"
+        core.outbox.log(Level.NOTICE, f"The voters are now {counted} (list {voters.number}).")
+    state.current, state.ballot, state.taken_ms, state.has_warned = voters, NO_BALLOT, now_ms, False
+    state.close_round()
+    core.sync.must_announce = True
+    core.outbox.mark_changed()
+    refresh(core)
+
+
+def start_generation(core: ClusterCore, shards: tuple[str, ...], now_ms: int) -> None:
+    """Replace the list with `shards`, without the agreement of other nodes."""
+    take(core, create_generation(core, shards), now_ms)
+
+
+def create_generation(core: ClusterCore, shards: tuple[str, ...]) -> VoterList:
+    """Return a list of `shards` in a generation above this node's, which no other node creates."""
+    current = core.voters.current
+    return VoterList(next_sync_epoch(current.generation, core.myself.id, is_synchronous=False), current.number + 1, shards)
+
+
+def forget(core: ClusterCore) -> None:
+    """Forget the list, which would mean nothing in another cluster."""
+    core.voters = VoterState()
+    core.outbox.mark_changed()
+    refresh(core)
+
+
+def end_recency(core: ClusterCore, now_ms: int) -> None:
+    """Clear `taken_ms` if all leases from before it have ended, unless this primary has yet to be confirmed."""
+    is_unconfirmed = core.myself.is_primary and not core.sync.confirmed
+    if not is_unconfirmed and now_ms > core.voters.taken_ms + lease_lengths.find_longest_ms(core):
+        core.voters.taken_ms = 0
+        core.outbox.mark_changed(update_state=False, durable=False)
+
+
+# The members' part in the list ----------------------------------------------------------------------------------------
+
+
+def refresh(core: ClusterCore) -> None:
+    """Mark the primary of each listed shard as its voter, and compute which shards should be listed."""
+    state, listed = core.voters, set(core.voters.current.shards)
+    primaries: dict[str, Member] = {}
+    for member in core.members.values():
+        member.is_listed = False if listed else None
+        shard = member.shard_id or member.id
+        if member.is_primary and shard in listed:
+            primaries[shard] = max(primaries.get(shard, member), member, key=core.rank_primary)
+    for primary in primaries.values():
+        primary.is_listed = True
+    owners = _list_owning_shards(core)
+    wanted = tuple(sorted(owners)) if _may_have_list(core, owners | listed) else ()
+    core.sync.must_announce |= wanted != state.owners and core.myself.is_owner_or_voter
+    state.owners, state.is_stale = wanted, False
+
+
+def _may_have_list(core: ClusterCore, shards: Collection[str]) -> bool:
+    """Return whether one of `shards` is synchronous, and none has a node that is known to count voters as Redis does."""
+    if not any(is_synchronous_epoch(core.sync.get_record(shard).accepted) for shard in shards):
+        return False
+    return not any(_ignores_lists(member) and core.get_shard_name(member) in shards for member in core.members.values())
+
+
+def _ignores_lists(member: Member) -> bool:
+    """Return whether `member` is known to be a Redis or Valkey node, or a hashslot node that has no list of voters."""
+    return sync_queries.is_foreign(member) or (member.sync is not None and member.sync.voters is None)
+
+
+def list_working_shards(core: ClusterCore) -> set[str]:
+    """Return the shards with a primary that is neither suspected nor known to have failed."""
+    return {core.get_shard_name(member) for member in core.members.values() if member.is_primary and not member.is_down}
+
+
+def has_working_majority(core: ClusterCore, shards: Collection[str]) -> bool:
+    """Return whether a majority of `shards` has a working primary."""
+    return len(list_working_shards(core).intersection(shards)) >= quorum(len(shards))
+
+
+# Shards that leave ----------------------------------------------------------------------------------------------------
+
+
+def must_stay(core: ClusterCore, shard: str) -> bool:
+    """Return whether `shard` is listed, or may be in a list that this node has yet to learn."""
+    state = core.voters
+    return shard in state.current.shards or shard in state.ballot.proposal.shards
+
+
+def is_awaiting_removal(core: ClusterCore, member: Member) -> bool:
+    """Return whether `member` is the working primary of a shard that has handed over all its slots, and still votes."""
+    is_emptied = member.is_primary and not member.slot_count and core.slotmap.assigned_count == SLOT_COUNT
+    shard = core.get_shard_name(member)
+    return is_emptied and not member.is_down and must_stay(core, shard) and core.find_shard_primary(shard) is member
+
+
+def is_spreading(core: ClusterCore) -> bool:
+    """Return whether this node has just taken a list that a working node is known to lack."""
+    if not core.voters.taken_ms or not core.voters.current.shards:
+        return False
+    others = [member for member in core.gossip.members.others() if not member.is_down and get_status(member) is not None]
+    return any(may_lack_list(core, member) for member in others)
+
+
+# Overrides ------------------------------------------------------------------------------------------------------------
+
+
+def abandon_forgotten_shards(core: ClusterCore, forgotten: Member) -> None:
+    """Record that an operator has given up the listed shards that have no known node besides the `forgotten` one."""
+    known = {core.get_shard_name(member) for member in core.members.values() if member is not forgotten}
+    core.voters.abandoned.update(set(core.voters.current.shards) - known)
+
+
+def abandon_dispossessed_shards(core: ClusterCore) -> None:
+    """Record that an operator, who has just assigned slots, has given up the listed shards that are down and own none."""
+    core.voters.abandoned.update(set(core.voters.current.shards) - _list_owning_shards(core) - list_working_shards(core))
+
+
+def unlist_abandoned_shards(core: ClusterCore, now_ms: int) -> None:
+    """Remove the shards that an operator has given up from the list, if no majority is left to agree on that."""
+    state = core.voters
+    state.abandoned -= list_working_shards(core)
+    remaining = tuple(shard for shard in state.current.shards if shard not in state.abandoned)
+    if remaining != state.current.shards and core.myself.owns_slots and not has_working_majority(core, state.current.shards):
+        _override(core, remaining, now_ms)
+
+
+def force(core: ClusterCore, now_ms: int) -> bool:
+    """List the owners instead, if no majority is left to agree on that. Return whether this has changed the list."""
+    if not is_stuck(core):
+        return False
+    _override(core, core.voters.owners, now_ms)
+    return True
+
+
+def is_stuck(core: ClusterCore) -> bool:
+    """Return whether the list differs from the owners, and too few of its shards work to change it."""
+    state, shards = core.voters, core.voters.current.shards
+    return bool(shards) and shards != state.owners and core.myself.owns_slots and not has_working_majority(core, shards)
+
+
+def _override(core: ClusterCore, shards: tuple[str, ...], now_ms: int) -> None:
+    """Make `shards` the voters on an operator's order, and log what that risks."""
+    core.outbox.log(
+        Level.WARNING,
+        "Changing the voters without a majority (user request). Acknowledged writes can be lost if the others still run.",
+    )
+    start_generation(core, shards, now_ms)

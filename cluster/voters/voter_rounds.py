@@ -1,0 +1,257 @@
+"""Agree on the next list of voters, as in Paxos. `voter_list.py` says why, and states the invariant.
+
+An established voter that sees a difference between the list and the owners opens a round with a new ballot number:
+
+1. **Election.** A majority of the listed shards promises to save no proposal with a lower number. If the voter then knows of
+   a proposal, it must repeat the latest, which may already be in force. Otherwise it adds or removes one shard.
+2. **Confirmation.** A majority saves the proposal. Only then does it become the list.
+
+A shard's answer counts as in the rounds for sync epochs (`shard_answers.py`). Every node adopts the highest promise and the
+latest proposal in any status about the same list. So requests need no fields of their own, and a voter's successor has its
+predecessor's promises as soon as it is established.
+
+The first list has no majority to ask. It is the owners, once they own all slots and every one of them has agreed.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from hashslot.cluster import roles
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.synchronous import shard_answers, sync_epochs
+from hashslot.cluster.synchronous.sync_state import RoundPhase, next_sync_epoch
+from hashslot.cluster.voters import voter_list
+from hashslot.gossip.members import Member
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.gossip.sync_status import Ballot, SyncStatus, VoterList
+
+TURN_MS = 300
+"""Voters that see the same change propose it this far apart, in the order of their IDs."""
+RETRY_MS = 200
+"""After losing a round, a voter waits for a random time up to this, beyond its turn."""
+
+
+# Every node's side ----------------------------------------------------------------------------------------------------
+
+
+def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int) -> None:
+    """Take a newer list from the verified `status` of `sender`, answer the round in it, and count its answer."""
+    state, theirs = core.voters, status.voters
+    if theirs is None:
+        return
+    if theirs.shards is not None:
+        offered = VoterList(theirs.generation, theirs.number, theirs.shards)
+        if voter_list.should_take(core, offered, status.shard):
+            core.sync.is_in_use |= bool(offered.shards)
+            _take_over_records(core, status)
+            voter_list.take(core, offered, now_ms)
+    if (theirs.generation, theirs.number) != (state.current.generation, state.current.number):
+        return
+    _raise_ballot(core, theirs.ballot)
+    if status.records and _agrees_with_round(core, theirs.ballot):
+        _gather_records(core, status)
+        state.answers[sender.id] = status
+
+
+def _take_over_records(core: ClusterCore, status: SyncStatus) -> None:
+    """Take over the sync records that have come with a list, among which are those of the voters that have left."""
+    sync_epochs.learn_records(core, status)
+
+
+def _gather_records(core: ClusterCore, status: SyncStatus) -> None:
+    """Take over the sync records in an answer, so that the next list carries all that a majority has saved."""
+    sync_epochs.learn_records(core, status)
+
+
+def _raise_ballot(core: ClusterCore, other: Ballot) -> None:
+    """Adopt the promise in `other` if it is higher than this node's, and its proposal if that is later."""
+    own = core.voters.ballot
+    latest = other if other.accepted > own.accepted else own
+    raised = Ballot(max(own.promised, other.promised), latest.accepted, latest.proposal)
+    if raised != own:
+        core.voters.ballot = raised
+        core.outbox.mark_changed(update_state=False)
+
+
+def _agrees_with_round(core: ClusterCore, ballot: Ballot) -> bool:
+    """Return whether a node with `ballot` agrees with the current phase of this node's open round."""
+    state = core.voters
+    if state.phase is RoundPhase.IDLE or ballot.promised != state.asked:
+        return False
+    return state.phase is RoundPhase.ELECTION or ballot.accepted == state.asked
+
+
+def after_event(core: ClusterCore, now_ms: int) -> None:
+    """Bring the voters up to date with the members, and advance this voter's round. Called after every event."""
+    if core.voters.current.number and not core.slotmap.owner_count:
+        voter_list.forget(core)
+    state = core.voters
+    if state.is_stale or core.outbox.needs_persist:
+        voter_list.refresh(core)
+    if state.current.shards and not state.owners and core.myself.owns_slots:
+        voter_list.start_generation(core, (), now_ms)
+    if state.abandoned:
+        voter_list.unlist_abandoned_shards(core, now_ms)
+    while _advance(core, now_ms):
+        continue
+    if state.taken_ms:
+        voter_list.end_recency(core, now_ms)
+    if state.leaves_for is not None and not voter_list.must_stay(core, core.shard_name):
+        _leave_emptied_shard(core)
+
+
+def _leave_emptied_shard(core: ClusterCore) -> None:
+    """Replicate the shard that has taken this shard's last slot, unless this shard has new slots or is receiving some."""
+    state, slotmap = core.voters, core.slotmap
+    assert state.leaves_for is not None
+    new_owner, state.leaves_for = core.members.get(state.leaves_for), None
+    if new_owner is None or core.shard_name in state.owners or slotmap.importing or slotmap.imports:
+        return
+    primary = core.find_shard_primary(core.get_shard_name(new_owner))
+    if primary is not None and primary.slot_count and not core.myself.slot_count:
+        roles.follow_new_owner(core, primary)
+
+
+def tick(core: ClusterCore, now_ms: int) -> None:
+    """Ping the nodes that this voter's round is waiting for, and warn if the list cannot follow the owners."""
+    state = core.voters
+    state.is_stale = True
+    if state.phase is not RoundPhase.IDLE:
+        shard_answers.ping_all(core, now_ms)
+    is_stuck = state.current.shards != state.owners and voter_list.is_stuck(core)
+    if is_stuck and not state.has_warned:
+        core.outbox.log(
+            Level.WARNING,
+            "Too few of the voting shards answer to agree that shards have joined or left. Start their nodes, including "
+            "those without slots. If they are gone for good, remove them with CLUSTER FORGET, or run CLUSTER FAILOVER "
+            "TAKEOVER on this primary.",
+        )
+    state.has_warned = is_stuck
+
+
+# The proposer's side --------------------------------------------------------------------------------------------------
+
+
+def _advance(core: ClusterCore, now_ms: int) -> bool:
+    """Open a round when it is due, end its phase if enough shards agree, or give it up. Return whether to go on."""
+    state = core.voters
+    may_propose = core.myself.is_voter and core.sync.is_established and bool(state.owners)
+    if state.phase is RoundPhase.IDLE:
+        return _open_round_if_due(core, now_ms) if may_propose else _close_round(core)
+    if not may_propose:
+        return _close_round(core)
+    if state.ballot.promised > state.asked:
+        _close_round(core)
+        state.due_ms = now_ms + _find_turn_ms(core) + 1 + int(core.random.random() * RETRY_MS)
+        return False
+    if not _has_agreement(core):
+        return False
+    if state.phase is RoundPhase.ELECTION:
+        return _propose(core)
+    voter_list.take(core, state.ballot.proposal, now_ms)
+    return True
+
+
+def _close_round(core: ClusterCore) -> bool:
+    """Give up this node's round or its turn to open one. Return False, because nothing follows from that."""
+    core.sync.must_announce |= core.voters.phase is not RoundPhase.IDLE
+    core.voters.close_round()
+    return False
+
+
+def _open_round_if_due(core: ClusterCore, now_ms: int) -> bool:
+    """Ask for promises if the list should change and it is this voter's turn. Return whether it has asked."""
+    state = core.voters
+    if _choose_proposal(core) is None:
+        return _close_round(core)
+    state.due_ms = state.due_ms or now_ms + _find_turn_ms(core)
+    if now_ms < state.due_ms:
+        return False
+    state.asked = next_sync_epoch(state.ballot.promised, core.myself.id, is_synchronous=False)
+    _begin_phase(core, RoundPhase.ELECTION, replace(state.ballot, promised=state.asked))
+    return True
+
+
+def _find_turn_ms(core: ClusterCore) -> int:
+    """Return for how long this voter leaves a change to the working voters with lower IDs."""
+    return TURN_MS * sum(voter.id < core.myself.id and not voter.is_down for voter in core.list_voters())
+
+
+def _propose(core: ClusterCore) -> bool:
+    """Ask the shards to save the next list, unless there is no longer a reason to change it. Return whether it has asked."""
+    proposal, asked = _choose_proposal(core), core.voters.asked
+    if proposal is None:
+        return _close_round(core)
+    _begin_phase(core, RoundPhase.CONFIRMATION, Ballot(asked, asked, proposal))
+    return True
+
+
+def _begin_phase(core: ClusterCore, phase: RoundPhase, ballot: Ballot) -> None:
+    """Enter `phase`, agree to its `ballot` on this node, and have that sent to the others."""
+    core.voters.phase, core.sync.must_announce = phase, True
+    core.voters.answers.clear()
+    _raise_ballot(core, ballot)
+
+
+def _has_agreement(core: ClusterCore) -> bool:
+    """Return whether a majority of the list has agreed with the current phase. For the first list, every owner must."""
+    state = core.voters
+    answers = {**state.answers, core.myself.id: sync_epochs.build_status(core, with_records=True)}
+    agreeing = shard_answers.list_agreeing_shards(core, answers)
+    if state.current.shards:
+        return shard_answers.is_majority(core, agreeing)
+    return set(agreeing).issuperset(state.owners)
+
+
+# What to propose ------------------------------------------------------------------------------------------------------
+
+
+def _choose_proposal(core: ClusterCore) -> VoterList | None:
+    """Return the list that should follow the current one, or None if it should stay."""
+    state, current = core.voters, core.voters.current
+    if state.ballot.accepted:
+        return state.ballot.proposal
+    if current.shards == state.owners or not _is_view_shared(core):
+        return None
+    if not current.shards:
+        is_complete = core.slotmap.assigned_count == SLOT_COUNT and len(state.owners) == core.slotmap.owner_count
+        return voter_list.create_generation(core, state.owners) if is_complete else None
+    shards = _choose_next_shards(core)
+    return None if shards is None else VoterList(current.generation, current.number + 1, tuple(sorted(shards)))
+
+
+def _is_view_shared(core: ClusterCore) -> bool:
+    """Return whether most working voters see the same owners as this one. For the first list, all voters must.
+
+    Otherwise two voters with different views would add and remove the same shard in turn.
+    """
+    others = [voter for voter in core.list_voters() if voter is not core.myself]
+    digest = voter_list.digest_owners(core)
+    statuses = [voter_list.get_status(voter) for voter in others if not voter.is_down]
+    agreeing = sum(status is not None and status.owners_digest == digest for status in statuses)
+    if not core.voters.current.shards:
+        return agreeing == len(others)
+    return 1 + agreeing > len(statuses) - agreeing
+
+
+def _choose_next_shards(core: ClusterCore) -> set[str] | None:
+    """Return the listed shards with one owner more or, if none is to come, one emptied shard less. None if both must wait.
+
+    No change may leave the list without a majority that can answer.
+    """
+    listed, owners = set(core.voters.current.shards), set(core.voters.owners)
+    working = voter_list.list_working_shards(core)
+    if joining := sorted((owners - listed) & working):
+        return next((listed | {shard} for shard in joining if _is_established(core, shard)), None)
+    for shard in sorted(listed - owners, key=lambda shard: (shard in working, shard)):
+        if voter_list.has_working_majority(core, listed - {shard}):
+            return listed - {shard}
+    return None
+
+
+def _is_established(core: ClusterCore, shard: str) -> bool:
+    """Return whether the primary of `shard`, which is another node, says that it can answer for its shard alone."""
+    primary = core.find_shard_primary(shard)
+    return primary is not None and primary.sync is not None and primary.sync.is_established

@@ -1,0 +1,42 @@
+"""A node's state in the agreement on the voters. `voter_list.py` and `voter_rounds.py` have the rules."""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+
+from hashslot.cluster.synchronous.sync_state import RoundPhase
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, SyncStatus, VoterList
+
+
+class VoterState(Struct):
+    """A node's state in the agreement on the voters. The first two fields are in nodes.conf."""
+
+    current: VoterList = NO_VOTER_LIST
+    """Invariant: this node has every sync record that a majority saved under the lists before the previous one."""
+    ballot: Ballot = NO_BALLOT
+    """What this node knows of the rounds for the next list. Invariant: neither number decreases while `current` stays."""
+    taken_ms: int = 0
+    """When this node took `current`. 0 once no lease that was renewed under an earlier list can outlast an election."""
+    owners: tuple[str, ...] = ()
+    """The sorted names of the shards that own slots, or () if this cluster must do without a list."""
+    phase: RoundPhase = RoundPhase.IDLE
+    asked: int = 0
+    """The ballot number of the open round. Invariant: 0 exactly if `phase` is IDLE."""
+    answers: dict[NodeId, SyncStatus] = field(default_factory=dict)
+    """The statuses that agree with the current phase."""
+    due_ms: int = 0
+    """When this voter opens a round for the change that it sees. 0 if it sees none."""
+    abandoned: set[str] = field(default_factory=set)
+    """The listed shards that an operator has given up, by forgetting their nodes or by taking their slots."""
+    leaves_for: NodeId | None = None
+    """The primary that this node will replicate once its own shard, which has lost its last slot, is unlisted."""
+    is_stale: bool = True
+    """`owners` and the members' `is_listed` must be computed again."""
+    has_warned: bool = False
+    """This node has logged that too few of the listed shards are left to change the list."""
+
+    def close_round(self) -> None:
+        """End the open round, if any."""
+        self.phase, self.asked, self.due_ms = RoundPhase.IDLE, 0, 0
+        self.answers.clear()

@@ -1,0 +1,331 @@
+"""The list of voters, while shards come and go. `test_rules.py` checks that each safety test fails without its rule."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.failover import lease
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.slots import SlotRange, expand_ranges
+from hashslot.cluster.synchronous import sync_epochs
+from hashslot.cluster.synchronous.sync_state import RoundPhase, next_sync_epoch
+from hashslot.cluster.voters import voter_list, voter_rounds
+from hashslot.gossip.ids import random_id
+from hashslot.gossip.sync_status import Ballot, ShardRecord, VoterList, VoterStatus
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.fault_nodes import FaultRunNode
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+LONG_MS = 10 * TIMEOUT_MS
+
+
+def add_primaries(shard: Shard, count: int) -> list[FaultRunNode]:
+    """Add `count` primaries without slots, and wait until they can receive some."""
+    world, hosts = shard.world, shard.world.start_new_nodes(count)
+    world.meet([shard.primary, *hosts])
+    world.run_until(lambda: world.are_fully_meshed(world.hosts) and all(host.cluster.ok for host in hosts), LONG_MS)
+    world.run(TIMEOUT_MS)
+    return hosts
+
+
+def move_slots(source: FaultRunNode, target: FaultRunNode, ranges: list[SlotRange] | None = None) -> None:
+    """Move `ranges`, or all slots of `source`, and wait until `target` owns them."""
+    ranges = ranges or list(source.cluster.slotmap.ranges_of(source.id))
+    source.mover.start_export(target.mover, ranges, random_id(source.world.random))
+    for _ in range(TIMEOUT_MS):
+        if target.cluster.slotmap.owner_of(ranges[0][0]) == target.id:
+            return
+        source.world.run(1)
+    pytest.fail("the slots have not moved")
+
+
+def take_last_slots(host: FaultRunNode, count: int) -> list[list[SlotRange]]:
+    """Return `count` ranges of one slot of `host` each, to which no client writes."""
+    last = host.cluster.slotmap.ranges_of(host.id)[-1][1]
+    return [[(last - index, last - index)] for index in range(count)]
+
+
+def get_listed(host: FaultRunNode) -> set[str]:
+    return set(host.cluster.voters.current.shards)
+
+
+def name_shards(*hosts: FaultRunNode) -> set[str]:
+    return {host.cluster.shard_name for host in hosts}
+
+
+def find_replica(shard: Shard, primary: FaultRunNode) -> FaultRunNode:
+    return next(host for host in shard.world.hosts if host.following[0] == primary.id)
+
+
+def send_status(host: FaultRunNode, sender: FaultRunNode, **fields: object) -> None:
+    """Give `host` the sync status of `sender`, with its list and records, and with `fields` changed."""
+    status = replace(sync_epochs.build_status(sender.cluster, with_records=True, with_voters=True), **fields)
+    cluster = host.cluster
+    cluster.on_verified_sync_status(cluster.members[sender.id], sender.cluster.build_header(), status, host.now_ms)
+    host.apply_effects(cluster.operations.finish_step(host.now_ms))
+
+
+# Safety ---------------------------------------------------------------------------------------------------------------
+
+
+def test_shards_that_join_during_a_partition_create_no_second_majority() -> None:
+    shard = Shard(require_full_coverage=False)
+    (source, other), new = shard.voters, add_primaries(shard, 2)
+    shard.isolate(shard.primary, other)
+    for target, ranges in zip(new, take_last_slots(source, 2), strict=True):
+        move_slots(source, target, ranges)
+    shard.world.run(3 * TIMEOUT_MS)
+    assert shard.write(shard.primary, TIMEOUT_MS)
+    assert shard.replica.cluster.myself.is_replica
+    shard.world.network.heal()
+    shard.world.run_until(shard.world.has_listed_the_owners, LONG_MS)
+    assert len(get_listed(source)) == 5 and shard.has_all_acknowledged(shard.world.owner_of(SLOTS[0]))
+
+
+def test_list_changes_by_one_shard_at_a_time(shard: Shard) -> None:
+    number, new = shard.primary.cluster.voters.current.number, add_primaries(shard, 2)
+    shard.isolate(*shard.others)
+    for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
+        move_slots(shard.primary, target, ranges)
+    shard.world.network.heal()
+    shard.world.run_until(shard.world.has_listed_the_owners, LONG_MS)
+    assert shard.primary.cluster.voters.current.number == number + 2
+
+
+def test_removal_that_only_departed_voters_have_saved_still_fences_the_replica() -> None:
+    shard = Shard(shards=5, allow_replica_migration=False)
+    world, leaving, staying = shard.world, shard.voters[:2], shard.voters[2:]
+    unaware = [*staying, *(find_replica(shard, host) for host in staying)]
+    world.network.partition({shard.primary.name}, {host.name for host in unaware})
+    shard.replica.durable = shard.primary.durable = True
+    shard.replica.kill()
+    assert shard.write(shard.primary, TIMEOUT_MS)
+    shard.primary.kill()
+    world.network.heal()
+    for source, target in zip(leaving, staying, strict=True):
+        move_slots(source, target)
+    world.run_until(lambda: all(len(get_listed(host)) == 3 for host in staying), LONG_MS)
+    for host in [*(find_replica(shard, host) for host in leaving), *leaving]:
+        host.kill()
+    shard.replica.start()
+    world.run(LONG_MS)
+    assert shard.replica.cluster.myself.is_replica
+    shard.primary.start()
+    world.run_until(lambda: shard.primary.cluster.ok, LONG_MS)
+    assert shard.write(shard.primary, TIMEOUT_MS) and shard.has_all_acknowledged(shard.primary)
+
+
+def test_node_that_takes_a_list_takes_the_records_with_it(shard: Shard) -> None:
+    host, sender = shard.voters
+    current, epoch = host.cluster.voters.current, shard.next_epoch(shard.primary)
+    record = ShardRecord(shard.primary.cluster.shard_name, epoch, epoch)
+    voters = VoterStatus(current.generation, current.number + 1, current.shards[1:])
+    send_status(host, sender, voters=voters, records=(record,))
+    assert get_listed(host) == set(current.shards[1:]) and host.cluster.sync.get_record(record.shard) == record
+    assert parse_nodes_conf(format_nodes_conf(host.synced)).sync == host.synced.sync
+
+
+def test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer() -> None:
+    """A voter learns that its proposal has a majority, and stops before it can announce the list."""
+    shard = Shard(require_full_coverage=False)
+    world, new = shard.world, add_primaries(shard, 2)
+    proposer, *others = sorted([shard.primary, *shard.voters], key=lambda host: host.id)
+    first, second = sorted(new, key=lambda host: host.cluster.shard_name, reverse=True)
+    slots = take_last_slots(others[0], 2)
+    number = proposer.cluster.voters.current.number
+    move_slots(others[0], first, slots[0])
+    while proposer.cluster.voters.current.number == number:
+        world.run(1)
+    shard.isolate(proposer)
+    assert all(host.cluster.voters.current.number == number for host in others)
+    with patch.object(voter_rounds, "TURN_MS", TIMEOUT_MS // 2):
+        move_slots(others[0], second, slots[1])
+        world.run_until(lambda: len(get_listed(others[0])) == 5, LONG_MS)
+    world.network.heal()
+    world.run_until(lambda: len(get_listed(proposer)) == 5, LONG_MS)
+
+
+def test_answer_from_a_node_that_has_promised_a_higher_ballot_does_not_count(shard: Shard) -> None:
+    rival, host = sorted(shard.voters, key=lambda voter: voter.id)  # It is not the turn of `host` to propose.
+    current, low = host.cluster.voters.current, next_sync_epoch(0, shard.primary.id, is_synchronous=False)
+    high = next_sync_epoch(low, rival.id, is_synchronous=False)
+    proposal = VoterList(current.generation, current.number + 1, current.shards[1:])
+    send_status(host, rival, voters=VoterStatus(current.generation, current.number, ballot=Ballot(high)))
+    send_status(
+        host, shard.primary, voters=VoterStatus(current.generation, current.number, ballot=Ballot(low, low, proposal))
+    )
+    assert parse_nodes_conf(format_nodes_conf(host.synced)).sync.ballot == host.cluster.voters.ballot
+    proposer = shard.primary.cluster
+    proposer.voters.phase, proposer.voters.asked = RoundPhase.CONFIRMATION, low
+    proposer.voters.ballot = Ballot(low, low, proposal)
+    send_status(shard.primary, host)
+    assert proposer.voters.current == current
+
+
+def test_answer_under_a_newer_list_renews_no_lease(shard: Shard) -> None:
+    cluster = shard.primary.cluster
+    assert lease.expiry_ms(cluster) > shard.primary.now_ms
+    cluster.lease.granted_ms = 0
+    for voter in lease.other_voters(cluster):
+        header = replace(voter.verified_header, voter_list_number=cluster.voters.current.number + 1)
+        cluster.gossip._record_answer(voter, header, shard.primary.now_ms)
+    assert lease.has_expired(cluster, shard.primary.now_ms)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecessor(shard: Shard, restarts: bool) -> None:
+    world, winner = shard.world, shard.replica
+    shard.configure(node_timeout_ms=3 * TIMEOUT_MS)
+    winner.settings = winner.cluster.settings
+    new = add_primaries(shard, 1)
+    shard.primary.kill(silent=True)
+    move_slots(shard.voters[0], new[0], take_last_slots(shard.voters[0], 1)[0])
+    world.run(2 * TIMEOUT_MS)
+    winner.cluster.voters.taken_ms = winner.now_ms  # As if the list had reached it late.
+    world.run_until(lambda: winner.cluster.myself.is_primary, LONG_MS)
+    if restarts:
+        winner.durable = True
+        winner.kill()
+        winner.start()
+    world.run_until(lambda: bool(winner.cluster.sync.confirmed), LONG_MS)
+    assert world.run_until(lambda: winner.cluster.ok, LONG_MS) >= 3 * TIMEOUT_MS - 100
+
+
+def test_emptied_shard_votes_until_it_is_unlisted() -> None:
+    shard = Shard(shards=2)
+    world, (leaving,) = shard.world, shard.voters
+    name, operations = leaving.cluster.shard_name, leaving.cluster.operations
+    with patch.object(voter_rounds, "_choose_proposal", lambda core: None):
+        move_slots(leaving, shard.primary)
+        world.run(2 * TIMEOUT_MS)
+        assert leaving.cluster.myself.is_voter and shard.write(shard.primary)
+        for refused in (
+            lambda: operations.replicate(shard.primary.id, False, leaving.now_ms),
+            lambda: operations.reset(False, False, leaving.now_ms),
+            lambda: shard.primary.cluster.operations.forget(leaving.id, shard.primary.now_ms),
+        ):
+            with pytest.raises(ClusterError, match="no longer votes"):
+                refused()
+    world.run_until(lambda: len(shard.primary.cluster.myself.replicas) == 3, LONG_MS)
+    assert name not in get_listed(shard.primary) and shard.write(shard.primary, TIMEOUT_MS)
+
+
+def test_used_node_does_not_impose_the_list_of_another_cluster(shard: Shard) -> None:
+    listed, used = get_listed(shard.primary), shard.replica
+    used.cluster.voters.current = VoterList(2**60, 99, (random_id(shard.world.random),))
+    used.apply_effects(used.cluster.operations.save_config(used.now_ms))
+    shard.world.run(2 * TIMEOUT_MS)
+    assert all(get_listed(host) == listed for host in shard.world.hosts) and shard.write(shard.primary)
+
+
+# Progress -------------------------------------------------------------------------------------------------------------
+
+
+def test_list_follows_the_owners_and_every_shard_fails_over() -> None:
+    """One shard becomes three, and then one again."""
+    shard = Shard(shards=1)
+    world, new = shard.world, add_primaries(shard, 2)
+    for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
+        move_slots(shard.primary, target, ranges)
+        assert world.run_until(world.has_listed_the_owners, TIMEOUT_MS) < 500 and shard.write(shard.primary)
+    world.run(TIMEOUT_MS)
+    shard.primary.kill(silent=True)
+    world.run(TIMEOUT_MS + 800)
+    assert shard.write(shard.replica)
+    shard.primary.start()
+    world.run_until(world.are_all_replicas_in_sync, LONG_MS)
+    for source in new:
+        move_slots(source, shard.replica)
+        assert world.run_until(world.has_listed_the_owners, TIMEOUT_MS) < 500 and shard.write(shard.replica)
+    world.run_until(world.are_all_replicas_in_sync, LONG_MS)
+    shard.fail_over(shard.primary)
+    world.run(TIMEOUT_MS)
+    assert shard.write(shard.primary) and shard.has_all_acknowledged(shard.primary)
+
+
+def test_growing_and_shrinking_never_take_the_cluster_down(shard: Shard) -> None:
+    new = add_primaries(shard, 2)
+    for host in shard.world.hosts:
+        host.logs.clear()
+    for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
+        move_slots(shard.primary, target, ranges)
+    for source in (*shard.voters, *new):
+        shard.world.run(300)
+        move_slots(source, shard.primary)
+    shard.world.run_until(shard.world.has_listed_the_owners, TIMEOUT_MS)
+    assert not any("Cluster state changed: fail" in line for host in shard.world.hosts for line in host.logs)
+
+
+def test_emptied_shard_stays_while_the_others_need_its_vote() -> None:
+    shard = Shard(require_full_coverage=False)
+    leaving, failed = shard.voters
+    for host in (find_replica(shard, failed), failed):
+        host.durable = True
+        host.kill()
+    shard.world.run(2 * TIMEOUT_MS)
+    move_slots(leaving, shard.primary)
+    shard.world.run(3 * TIMEOUT_MS)
+    assert leaving.cluster.myself.is_voter and shard.write(shard.primary)
+    shard.world.revive_nodes(shard.world.hosts)
+    shard.world.run_until(lambda: leaving.following[0] == shard.primary.id, LONG_MS)
+
+
+@pytest.mark.parametrize("remedy", ["forget", "add_slots", "takeover"])
+def test_operator_recovers_from_the_loss_of_most_shards(remedy: str) -> None:
+    shard = Shard(require_full_coverage=False)
+    host, cluster = shard.primary, shard.primary.cluster
+    slots = [slot for voter in shard.voters for slot in expand_ranges(cluster.slotmap.ranges_of(voter.id))]
+    shard.world.overridden.update(slots)
+    for lost in shard.others:
+        lost.kill()
+    shard.world.run(3 * TIMEOUT_MS)
+    assert not cluster.ok
+    if remedy == "forget":
+        for lost in shard.others:
+            host.apply_effects(cluster.operations.forget(lost.id, host.now_ms))
+    else:
+        host.apply_effects(cluster.operations.del_slots(slots, host.now_ms))
+    if remedy == "add_slots":
+        host.apply_effects(cluster.operations.add_slots(slots, host.now_ms))
+    if remedy == "takeover":
+        shard.world.run(3 * TIMEOUT_MS)
+        assert not cluster.ok and "CLUSTER FAILOVER TAKEOVER on this primary" in "".join(host.logs)
+        shard.fail_over(host, FailoverMode.TAKEOVER)
+    shard.world.run(3 * TIMEOUT_MS)
+    assert shard.write(host) and get_listed(host) == get_listed(shard.replica) == name_shards(host)
+
+
+def test_owners_vote_while_a_node_knows_no_list(shard: Shard) -> None:
+    build_status, old = voter_list.build_status, shard.replica.cluster
+
+    def build_unless_old(core, **options):
+        return None if core is old else build_status(core, **options)
+
+    with patch.object(voter_list, "build_status", build_unless_old):
+        shard.world.run(2 * TIMEOUT_MS)
+        number = shard.primary.cluster.voters.current.number
+        shard.world.run(2 * TIMEOUT_MS)
+        assert not any(map(get_listed, shard.world.hosts)) and shard.write(shard.primary)
+        assert shard.primary.cluster.voters.current.number == number
+    shard.world.run_until(shard.world.has_listed_the_owners, 2 * TIMEOUT_MS)
+
+
+def test_owners_vote_while_no_shard_is_synchronous(shard: Shard) -> None:
+    shard.configure(sync_eligible=False)
+    shard.world.run_until(lambda: not any(map(get_listed, shard.world.hosts)), 2 * TIMEOUT_MS)
+    assert shard.write(shard.primary)
+    shard.configure(sync_eligible=True)
+    shard.world.run_until(shard.world.has_listed_the_owners, 2 * TIMEOUT_MS)
+
+
+def test_unchanged_list_is_not_sent_again(shard: Shard) -> None:
+    shard.world.run(2 * TIMEOUT_MS)
+    cluster = shard.primary.cluster
+    statuses = [cluster.build_sync_status(member) for member in cluster.gossip.members.others()]
+    assert all(status.voters.shards is None and not status.records for status in statuses)
+    assert not cluster.voters.taken_ms
