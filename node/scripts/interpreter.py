@@ -9,6 +9,7 @@ that `lua/libraries.lua` lists.
 from __future__ import annotations
 
 import os
+import struct
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -40,8 +41,10 @@ _GARBAGE_MIN = 8 << 20
 _LUA_DIRECTORY = Path(__file__).parent / "lua"
 _LIBRARY_MODULES = (
     "libraries", "limits", "standard", "patterns", "replies", "random", "binary", "bit", "cjson", "cmsgpack", "struct",
+    "long_integers",
 )  # fmt: skip
 _CONSTANTS = {
+    "LONG_BITS": 8 * struct.calcsize("l"),
     "MEMORY_MAX": limits.MEMORY_MAX,
     "RESULTS_MAX": limits.RESULTS_MAX,
     "SHARED_VALUES_MAX": limits.SHARED_VALUES_MAX,

@@ -17,7 +17,8 @@ _RETURNS = re.compile(
     _STRINGS_AND_COMMENTS
     + rb"""| [()] | \breturn(?=\s++(?:
         (?P<single>(?:redis|server|bit)\s*+\.\s*+\w++ | cjson\s*+\.\s*+(?:en|de)code | cmsgpack\s*+\.\s*+pack
-            | struct\s*+\.\s*+(?:pack|size) | math\s*+\.\s*+random | string\s*+\.\s*+rep | setmetatable | rawset | rawget)
+            | struct\s*+\.\s*+(?:pack|size) | math\s*+\.\s*+random | string\s*+\.\s*+(?:rep|format)
+            | setmetatable | rawset | rawget | tonumber)
         | (?P<multiple>(?:cjson|cmsgpack|struct|table)\s*+\.\s*+\w++ | string\s*+\.\s*+(?:find|g?match|gsub)
             | math\s*+\.\s*+randomseed | unpack)
     )\s*+\()""",

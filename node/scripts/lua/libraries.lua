@@ -16,7 +16,7 @@ local error, select, tonumber, tostring, type, unpack, xpcall = error, select, t
 local byte, sub = string.byte, string.sub
 
 local limits = modules.limits(host, checks)
-local read_reply, encode_reply = modules.replies(limits)
+local read_reply, encode_reply = modules.replies(checks, limits)
 local binary = modules.binary()
 
 local library = {
@@ -26,6 +26,7 @@ local library = {
   set_running = limits.set_running, is_killed = limits.is_killed, check_killed = limits.check_killed,
 }
 library.base, library.table, library.string.rep = modules.standard(host, checks, limits, contents)
+if host.LONG_BITS < 64 then library.string.format, library.base.tonumber = modules.long_integers(checks) end
 
 -- redis -----------------------------------------------------------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 -- Converts between RESP and Lua: a command's reply becomes a Lua value, and a script's result becomes a reply.
 
-local limits = ...
+local checks, limits = ...
 
 local byte, concat, find, gsub, sub, tonumber = string.byte, table.concat, string.find, string.gsub, string.sub, tonumber
 local type, rawget, next = type, rawget, next
@@ -76,8 +76,8 @@ local MAX_DEPTH = 4000
 local MAPPING_DEPTH = 3 -- a map or set counts as this many levels, because it needs more of the native engine's stack
 
 local function format_integer(number)
-  if number ~= number or number >= 9223372036854775808 or number < -9223372036854775808 then return '-9223372036854775808' end
-  return format('%d', number)
+  if number > -2 ^ 31 and number < 2 ^ 31 then return format('%d', number) end
+  return format('%.0f', checks.truncate(number)) -- %d converts to C's `long`, which has only 32 bits on Windows
 end
 
 local function format_double(number)
