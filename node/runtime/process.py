@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import io
+import locale
 import os
 import random
 import signal
@@ -112,6 +113,9 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     """
     if hasattr(signal, "SIGHUP"):  # As in Redis, neither a closed terminal nor a log rotation script stops the node.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    # Python adopts the user's character classes, and Redis does not. Lua's string.lower and %s would then treat single bytes
+    # of UTF-8 as letters and spaces. The default encoding of text files becomes ASCII, so other text needs an explicit one.
+    locale.setlocale(locale.LC_ALL, "C")
     is_daemon = config.daemonize and not detect_supervisor(config.supervised)
     waiting_parent = daemonize(arguments, _STDIN.last_read) if is_daemon else None
     start_directory = os.getcwd()
