@@ -22,6 +22,7 @@ from hashslot.local import control
 from hashslot.local.launcher import Launcher, LaunchError
 from hashslot.local.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
 from hashslot.local.readiness import format_address
+from hashslot.node.base.system_errors import describe_listen_error
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import format_subcommand_help
@@ -404,5 +405,5 @@ def _listen(bind: str, ports: list[int]) -> socket.socket:
             family = socket.AF_INET6 if ":" in bind else socket.AF_INET
             return socket.create_server(("" if bind == "*" else bind, port), family=family)
         except OSError as error:
-            problem = f"Cannot listen on {bind}:{port}: {os.strerror(error.errno or 0)}."
+            problem = f"Cannot listen on {bind}:{port}: {describe_listen_error(error)}."
     raise LaunchError(f"{problem} Free the port, or choose another with --control-port (0 picks a free port).")

@@ -12,7 +12,6 @@ from typing import IO
 import click
 
 from hashslot.cli.output import format_table
-from hashslot.cli.rdb_json import key_to_json
 from hashslot.cli.rdb_summary import RdbSummary
 from hashslot.formats.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
 from hashslot.node.binary.errors import RdbError
@@ -166,6 +165,8 @@ def as_json(file: Path, lines: bool) -> None:
 
     Strings that are not valid UTF-8 become {"base64": "..."}. Hashes and sorted sets are lists of pairs.
     """
+    from hashslot.cli.rdb_json import key_to_json  # Only this subcommand needs orjson.
+
     out, separator = sys.stdout.buffer, b"" if lines else b"[\n"
     try:
         for record in read_records(file):

@@ -21,6 +21,7 @@ from hashslot.local.launcher import Launcher, LaunchError, StartInterrupted
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, encode_message
 from hashslot.local.node_options import may_restrict_default_user
 from hashslot.local.tls_setup import get_client_files
+from hashslot.node.base.system_errors import ADDRESS_IN_USE
 
 _START_ATTEMPTS = 3
 """Another process may take a free port before the node binds it."""
@@ -70,7 +71,7 @@ def _start_cluster(options: LaunchOptions) -> Launcher:
             return launcher
         except LaunchError as error:
             launcher.shut_down()
-            if options.port or attempt == _START_ATTEMPTS or "ddress already in use" not in str(error):
+            if options.port or attempt == _START_ATTEMPTS or ADDRESS_IN_USE not in str(error):
                 raise
         except StartInterrupted:
             launcher.shut_down()

@@ -7,6 +7,7 @@ import socket
 import sys
 
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.node.base.system_errors import describe_listen_error
 
 _AIRPLAY = (5000, 7000)
 """Ports on which the AirPlay receiver of macOS listens."""
@@ -64,7 +65,7 @@ def find_bind_problem(address: Address, *, with_bus: bool = True) -> str:
             _bind_socket(address.ip, port).close()
         except OSError as error:
             return (
-                f"Cannot listen on {address.ip}:{port}: {error.strerror}{_explain_airplay(port)}. "
+                f"Cannot listen on {address.ip}:{port}: {describe_listen_error(error)}{_explain_airplay(port)}. "
                 "Free the port, or choose another with --port (0 picks free ports)."
             )
     return ""

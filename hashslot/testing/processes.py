@@ -20,6 +20,7 @@ from hashslot.local.launcher_process import LauncherChannel, LauncherProcess
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
 from hashslot.local.node_options import REHEARSE_SETTINGS, format_arguments
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.base.system_errors import ADDRESS_IN_USE
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.testing.endpoints import ClientEndpoint
@@ -74,7 +75,7 @@ class NodeProcesses(ClientEndpoint):
             try:
                 self.attach(launcher)
             except NotStarted as error:
-                if self._plan["port"] and "PYTEST_XDIST_WORKER" in os.environ and "already in use" in str(error):
+                if self._plan["port"] and "PYTEST_XDIST_WORKER" in os.environ and ADDRESS_IN_USE in str(error):
                     error.add_note("The workers of pytest-xdist cannot share a fixed port. Remove the port, or pytest's -n.")
                 raise
         return self

@@ -6,7 +6,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.state.context import Context
@@ -120,9 +120,9 @@ class _SuspendedQuery:
             self._reply.resolve(end.value)
         except CommandError as error:
             self._fail(error)
-        except Exception:
+        except Exception as error:
             log.exception("Internal error in a query")
-            self._fail(CommandError("ERR internal error, see the log of this node"))
+            self._fail(make_internal_error(error))
         else:
             self.start(awaited)
 

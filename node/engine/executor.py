@@ -25,7 +25,7 @@ from hashslot.node.engine.metering import RequestMetering
 from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.output_labels import Reveals, add_label
 from hashslot.node.protocol.registry import Args, Command, Flag, unknown_command_error
 from hashslot.node.protocol.resp import Reply, append_messages, encode_error, keep_only_messages
@@ -230,7 +230,7 @@ class Executor:
             log.warning("Out of memory in %r", args[0][:64])
             return client.encode(CommandError(_ALLOCATION_REFUSED))
         log.error("Internal error in %r", args[0][:64], exc_info=error)
-        return client.encode(CommandError("ERR internal error, see the log of this node"))
+        return client.encode(make_internal_error(error))
 
     def execute(self, client: Client, args: Args) -> Reply:
         """Run one request and return its reply. `args` must hold at least the command name.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hashslot.node.base.system_errors import describe_missing_package
 from hashslot.node.protocol.output_labels import Reveals
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -101,3 +102,10 @@ def make_refusal(text: str) -> CommandError:
 def arity_error(name: str) -> CommandError:
     """Return the "wrong number of arguments" error. `name` is the full lower-case command name, such as "client|kill"."""
     return CommandError(WRONG_ARITY.format(name))
+
+
+def make_internal_error(error: BaseException) -> CommandError:
+    """Return the reply to a command that has raised the unexpected `error`. If a package is missing, the reply names it."""
+    if problem := describe_missing_package(error):
+        return CommandError(f"ERR {problem} in this node's Python environment")
+    return CommandError("ERR internal error, see the log of this node")

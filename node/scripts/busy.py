@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from hashslot.node.base.logs import log
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.client import Client, SlowPathFlags
@@ -217,9 +217,9 @@ class BusyScript:
         except CommandError as error:
             core.stats.record_error(error.code)
             reply = error
-        except Exception:
+        except Exception as error:
             log.exception("Internal error in a script")
-            reply = CommandError("ERR internal error, see the log of this node")
+            reply = make_internal_error(error)
         self._rdb_saver.count_changes(context.dirty)
         context.discard_effects()
         context.may_block = True

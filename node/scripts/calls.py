@@ -23,7 +23,7 @@ from hashslot.node.base.version import NOT_IN_REDIS, REDIS_VERSION, is_later
 from hashslot.node.engine.executor import Executor
 from hashslot.node.protocol import errors, resp
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.replication.propagation import REPL_ALL
@@ -167,10 +167,10 @@ class ScriptCalls:
         self.is_executing = True
         try:
             reply = self._execute_checked(args)
-        except Exception:
+        except Exception as error:
             log.exception("Internal error in %r, called by a script", args and args[0][:64])
             context.discard_effects()
-            reply = CommandError("ERR internal error, see the log of this node")
+            reply = make_internal_error(error)
         self.is_executing = False
         client.resp, context.client = protocol, client
         context.select_slot(client.database, max(self.slot, 0))

@@ -11,7 +11,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.engine.executor import Executor
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.registry import Args, Command
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.replication.state import Replication
@@ -102,9 +102,9 @@ class ScriptDebugMode:
             except CommandError as error:
                 core.stats.record_error(error.code)
                 reply = error
-            except Exception:
+            except Exception as error:
                 log.exception("Internal error while debugging a script")
-                reply = CommandError("ERR internal error, see the log of this node")
+                reply = make_internal_error(error)
         self._rdb_saver.count_changes(core.context.dirty)
         core.context.discard_effects()
         return reply
