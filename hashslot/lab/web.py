@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import queue
 import re
 import socket
@@ -103,6 +104,7 @@ class LabHttpServer(ThreadingHTTPServer):
     """
 
     daemon_threads = True
+    allow_reuse_address = os.name == "posix"  # On Windows, it would let this server share a port that is in use.
 
     def __init__(
         self, address: tuple[str, int], token: str, frames: FrameBroadcaster, get_full_frame: Callable[[], Frame],

@@ -34,6 +34,7 @@ from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.net import clock
+from hashslot.node.net.accepting import Listener
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
 from hashslot.node.net.delayed_input import DelayedInput
@@ -224,7 +225,7 @@ class ClusterBus:
         self.gossip_links = self._cluster.gossip.links
         self.native: NativeBus | None = None
         self.delegation: DelegatedConfirmation | None = None
-        self._listeners: list[asyncio.Server] = []
+        self._listeners: list[Listener] = []
         self._resolver = HostnameResolver(self._loop, self._on_hostname_resolved)
         self._encoded: tuple[Message, bytes] | None = None
         self._unsynced_ms: int | None = None

@@ -12,7 +12,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from hashslot.node.base.logs import log
-from hashslot.node.net.sockets import Listener, ListenError, bind_socket, bind_sockets, set_client_options
+from hashslot.node.base.system_errors import describe_listen_error
+from hashslot.node.net.accepting import Listener
+from hashslot.node.net.sockets import ListenError, bind_socket, bind_sockets, set_client_options
 from hashslot.node.settings.config import Config
 
 ListenerFactory = Callable[[socket.socket, bool], Awaitable[Listener]]
@@ -107,7 +109,7 @@ class _TcpPort:
         except OSError as error:  # Two processes can bind a port at the same time, but only one can listen.
             for sock in sockets:
                 sock.close()
-            raise ListenError(f"Failed listening on port {number} ({name}): {error.strerror}") from error
+            raise ListenError(f"Failed listening on port {number} ({name}): {describe_listen_error(error)}") from error
         self._bound_address = (config.bind, number)
         return sockets
 

@@ -6,7 +6,6 @@ On Linux the engine owns the client sockets. Elsewhere it sits between the event
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 import socket
 import sys
@@ -18,13 +17,12 @@ from importlib import import_module
 from hashslot.node.base.logs import log
 from hashslot.node.native import core
 from hashslot.node.net import clock
+from hashslot.node.net.accepting import ACCEPT_RETRY_S, RESOURCE_ERRORS
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import TlsSession
 from hashslot.node.net.server import NodeServer
 from hashslot.node.net.sockets import set_client_options
 
-_RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-_ACCEPT_RETRY_S = 1.0
 _COUNTERS_LAG_MS = 20
 """Flushing statistics after every request would be a noticeable part of its cost when requests come one at a time."""
 
@@ -129,10 +127,10 @@ class SocketAcceptor:
 
     def _on_error(self, number: int) -> None:
         """Pause accepting for a second if file descriptors or memory have run out. Other errors concern one connection."""
-        if number in _RESOURCE_ERRORS:
+        if number in RESOURCE_ERRORS:
             log.warning("Accepting client connection: %s", os.strerror(number))
             self._poller.remove_listener(self.socket.fileno())
-            self._loop.call_later(_ACCEPT_RETRY_S, self._start_accepting)
+            self._loop.call_later(ACCEPT_RETRY_S, self._start_accepting)
 
     def close(self) -> None:
         """Stop accepting and close the listening socket."""

@@ -11,6 +11,7 @@ import gc
 import os
 import signal
 import socket
+import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -31,6 +32,7 @@ from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net import clock
+from hashslot.node.net.accepting import Listener, start_accepting
 from hashslot.node.net.bus import ClusterBus
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
@@ -42,7 +44,7 @@ from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
 from hashslot.node.net.peer_pool import PeerPool
 from hashslot.node.net.replication_link import ReplicaLink
-from hashslot.node.net.sockets import Listener, is_loopback, is_output_sent, raise_open_files_limit
+from hashslot.node.net.sockets import is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
 from hashslot.node.net.transports import TransportFactory
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
@@ -222,10 +224,10 @@ class NodeServer:
         if encrypted:
             adopt = self._native.adopt_tls_client if self._native is not None and self._native.owns_sockets else None
             accept = self.transports.accept_client
-            return await self.loop.create_server(lambda: accept(self._create_protocol, adopt), sock=sock, backlog=backlog)
+            return await start_accepting(self.loop, sock, lambda: accept(self._create_protocol, adopt), backlog)
         if self._native is not None and self._native.owns_sockets:
             return self._native.listen(sock, backlog)
-        return await self.loop.create_server(self._create_protocol, sock=sock, backlog=backlog)
+        return await start_accepting(self.loop, sock, self._create_protocol, backlog)
 
     async def _create_unix_listener(self, path: str) -> Listener:
         """Start accepting clients on the Unix socket at `path`."""
@@ -644,6 +646,10 @@ class NodeServer:
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Return a uvloop event loop if uvloop is installed, otherwise a standard one."""
+    if sys.platform == "win32" and sys.version_info < (3, 12):
+        from hashslot.node.net.windows_loop import BytesEventLoop
+
+        return BytesEventLoop()
     try:
         import uvloop
     except ImportError:

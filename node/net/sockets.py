@@ -7,10 +7,11 @@ import errno
 import os
 import socket
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Protocol
 
+from hashslot.node.base.system_errors import describe_listen_error
+from hashslot.node.net.accepting import Listener, ProtocolFactory, start_accepting
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import Client
 
@@ -28,28 +29,25 @@ class ListenError(Exception):
     """A port or socket cannot be opened. The message says which one and why."""
 
 
-class Listener(Protocol):
-    """Anything that accepts clients until it is closed."""
-
-    def close(self) -> None: ...
-
-
 async def open_listeners(
     loop: asyncio.AbstractEventLoop,
     hosts: Sequence[str],
     port: int,
-    protocol: Callable[[], asyncio.BaseProtocol],
+    protocol: ProtocolFactory,
     backlog: int,
     name: str,
-) -> list[asyncio.Server]:
-    """Listen on `port` of each of `hosts` and return the servers. Each connection gets a new `protocol()`.
+) -> list[Listener]:
+    """Listen on `port` of each of `hosts` and return the listeners. Each connection gets a new `protocol()`.
 
     A host with a leading "-" is skipped if its address is unavailable. `name` describes the port in errors.
 
     Raises: ListenError if a required address cannot be bound, or no address could be.
     """
     opened = bind_sockets(hosts, port, name)
-    return [await loop.create_server(protocol, sock=sock, backlog=backlog) for sock in opened]
+    try:
+        return [await start_accepting(loop, sock, protocol, backlog) for sock in opened]
+    except OSError as error:  # Two processes can bind a port at the same time, but only one can listen.
+        raise ListenError(f"Failed listening on port {port} ({name}): {describe_listen_error(error)}") from error
 
 
 def bind_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.socket]:
@@ -70,7 +68,7 @@ def bind_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.sock
             for sock in opened:
                 sock.close()
             raise ListenError(
-                f"Could not create server TCP listening socket {address}:{port} ({name}): {error.strerror}"
+                f"Could not create server TCP listening socket {address}:{port} ({name}): {describe_listen_error(error)}"
             ) from error
     if not opened:
         raise ListenError(f"Failed listening on port {port} ({name}), aborting.")
