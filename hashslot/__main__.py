@@ -21,7 +21,7 @@ def run_command_line() -> None:
         sys.exit(run_console(sys.argv[2:]))
     from hashslot.cli.main import main as run
 
-    run()
+    run(windows_expand_args=False)  # click would expand `*`, `~`, `$` and `%`, also in passwords and ACL rules.
 
 
 def run_server() -> None:
@@ -34,7 +34,10 @@ def run_server() -> None:
 
 @contextmanager
 def start_process() -> Iterator[None]:
-    """Hide the passwords in the command line before the block runs. Exit with status 130 on Ctrl-C during startup."""
+    """Hide the passwords in the command line before the block runs. Exit with status 130 on Ctrl-C during startup.
+
+    Exit with a one-line message if the block needs a package that is not installed.
+    """
     try:
         from hashslot.node.base.hidden_passwords import restore_hidden_arguments
         from hashslot.node.base.subprocesses import raise_gc_thresholds, restart_if_passwords_are_visible
@@ -46,9 +49,13 @@ def start_process() -> Iterator[None]:
     except KeyboardInterrupt:  # Ctrl-C while the imports are still running.
         sys.exit(130)
     except ImportError as error:
-        if error.name != "hashslot.node.native.core":
-            raise
-        sys.exit(f"hashslot: {error}")  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
+        if error.name == "hashslot.node.native.core":  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
+            sys.exit(f"hashslot: {error}")
+        from hashslot.node.base.system_errors import describe_missing_package
+
+        if problem := describe_missing_package(error):
+            sys.exit(f"hashslot: {problem}")
+        raise
 
 
 if __name__ == "__main__":

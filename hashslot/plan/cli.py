@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import glob
 import io
+import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -89,6 +91,8 @@ def plan(
 
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # A key may not fit the terminal's encoding.
+    if sys.platform == "win32":
+        sources = tuple(path for source in sources for path in _expand_wildcards(source))
     try:
         if page is not None and (page.suffix.lower() not in (".html", ".htm") or not page.parent.is_dir()):
             raise PlanError(f"Cannot write {page}: the name must end in .html, and its directory must exist.")
@@ -122,6 +126,11 @@ def _write_page(path: Path, html: str) -> None:
     except OSError as error:
         raise PlanError(f"Cannot write {path}: {error.strerror}") from None
     click.echo(f"Wrote {path}", err=True)
+
+
+def _expand_wildcards(source: str) -> list[str]:
+    """Return the files that `source` matches, or else `source` itself. The shells of Windows leave that to the program."""
+    return sorted(glob.glob(os.path.expanduser(source), recursive=True)) or [source]
 
 
 @contextmanager

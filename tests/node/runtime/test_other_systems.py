@@ -1,6 +1,6 @@
 """The code paths for macOS and Windows, run on Linux by pretending to be those systems.
 
-This shows that the paths work, not that those systems behave as they assume. `.ci/build_for_macos.py` checks the native
+This shows that the paths work, not that those systems behave as they assume. `.ci/cross_build.py` checks the native
 engine against macOS's headers and libraries.
 """
 
@@ -18,9 +18,11 @@ import sys
 import time
 from types import SimpleNamespace
 
+import click
 import pytest
 from click.testing import CliRunner
 
+from hashslot.__main__ import run_command_line
 from hashslot.cli.main import main
 from hashslot.gossip.ids import Address
 from hashslot.local import certificates, ports, supervisor
@@ -130,6 +132,14 @@ def test_macos_sleep_does_not_look_like_a_reboot(monkeypatch, tmp_path):
     monkeypatch.setattr(ctypes, "CDLL", lambda _: SimpleNamespace(sysctlbyname=sysctlbyname))
     monkeypatch.setattr(storage, "time", SimpleNamespace(time=lambda: time.time() + 60, monotonic=time.monotonic))
     assert storage.get_written_aof_storage.__wrapped__() == "aof-BOOT-1"
+
+
+def test_windows_arguments_are_not_expanded(monkeypatch, capsys):
+    monkeypatch.setattr(click.core, "os", SimpleNamespace(**{**vars(os), "name": "nt"}))
+    monkeypatch.setattr(sys, "argv", ["hashslot", "$PATH"])
+    with pytest.raises(SystemExit):
+        run_command_line()
+    assert "No such command '$PATH'" in capsys.readouterr().err
 
 
 def test_open_file_limit_stops_at_a_maximum_that_the_system_does_not_report(monkeypatch):
