@@ -93,6 +93,8 @@ SKIP_REASONS = {
 COMPILING_NOTICE = (
     "hashslot: compiling the native engine, which takes up to a minute on two cores. HASHSLOT_NATIVE=0 skips this."
 )
+NEWEST_PYTHON = (3, 14)
+"""The newest version for which every dependency has wheels."""
 
 
 class NativeBuildError(Exception):
@@ -422,7 +424,12 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
     """Adds the engine to wheels, compiles it in place for editable installs, and adds Cython's output to the sdist."""
 
     def dependencies(self) -> list[str]:
-        """Return Cython as a build requirement, unless core.c is bundled or a wheel is built without the native engine."""
+        """Return Cython as a build requirement, unless core.c is bundled or a wheel is built without the native engine.
+
+        Installers call this before they fetch any dependency, so it is also where an unsupported Python is refused.
+        """
+        if self.target_name == "wheel":
+            check_python_version(sys.version_info[:2], os.environ)
         if (SOURCES / "core.c").exists():
             return []
         if self.target_name == "wheel":
@@ -457,6 +464,21 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Remove the temporary files after the archive has been written."""
         self._temp_dir.cleanup()
+
+
+def check_python_version(version: tuple[int, int], environ: Mapping[str, str]) -> None:
+    """Exit with an explanation if the dependencies have no wheels for this `version` of Python, unless the user insists.
+
+    An upper bound in `requires-python` could not say what is missing, and uv ignores it.
+    """
+    if version > NEWEST_PYTHON and environ.get("HASHSLOT_ANY_PYTHON") != "1":
+        newest, running = ("{}.{}".format(*each) for each in (NEWEST_PYTHON, version))
+        sys.exit(
+            f"hashslot supports Python up to {newest}, and this is Python {running}. Its dependencies lupa, orjson and "
+            f"pystemmer had no wheels for Python {running} when this version was released.\n"
+            f"Use Python {newest}, for example with: uvx --python {newest} --from . hashslot up\n"
+            "To install it anyway, set HASHSLOT_ANY_PYTHON=1. Without wheels, those packages need a C compiler and Rust."
+        )
 
 
 def _check_not_disabled() -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import pty
+import re
 import shutil
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -195,6 +197,21 @@ def test_a_deleted_part_makes_its_unit_outdated(tmp_path: Path) -> None:
         source.write_text(text)
         result.touch()
         assert build_native.needs_rebuild(result, build_native.list_cython_inputs(source)) == is_outdated
+
+
+def test_newer_python_is_refused_before_any_dependency_is_fetched(monkeypatch: pytest.MonkeyPatch) -> None:
+    hook = SimpleNamespace(target_name="wheel")
+    monkeypatch.setattr(build_native, "NEWEST_PYTHON", (3, 10))
+    with pytest.raises(SystemExit, match=r"(?s)up to 3\.10.*lupa, orjson and pystemmer.*HASHSLOT_ANY_PYTHON=1"):
+        build_native.NativeBuildHook.dependencies(hook)
+    monkeypatch.setenv("HASHSLOT_ANY_PYTHON", "1")
+    build_native.NativeBuildHook.dependencies(hook)
+
+
+def test_newest_python_of_the_build_is_the_newest_of_the_classifiers() -> None:
+    minors = re.findall(r"Python :: 3\.(\d+)", (ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    assert (3, max(map(int, minors))) == build_native.NEWEST_PYTHON
+    build_native.check_python_version(build_native.NEWEST_PYTHON, {})
 
 
 def test_free_threaded_python_does_not_compile_the_engine(monkeypatch: pytest.MonkeyPatch) -> None:
