@@ -1,17 +1,15 @@
 """What must work on every operating system, through the installed package alone.
 
 Name this file to run it: it needs a pytest session of its own, because the fixtures' nodes run until the session ends.
-It imports nothing from `tests`, so a copy runs on a machine with only hashslot and pytest. For Windows under Wine:
-
-    micromamba create -p win --platform win-64 -c conda-forge python=3.12
-    HASHSLOT_NATIVE=0 uv build --wheel
-    uv pip install --target win/Lib/site-packages --python-version 3.12 --python-platform windows dist/*.whl pytest
-    cp tests/system/packaging/check_any_system.py win && cd win && wine python.exe -m pytest check_any_system.py
+It imports nothing from `tests`, so a copy runs on a machine with only hashslot and pytest.
+`.ci/run windows arm64` runs it under Wine and qemu.
 """
 
 import json
 import os
+import signal
 import socket
+import struct
 import subprocess
 import sys
 import time
@@ -28,6 +26,71 @@ pytestmark = pytest.mark.real
 
 LINE_ENDS = b"a\nb\r\nc\x1a"
 """Bytes that Windows changes, or takes for the end, in a file that was opened as text."""
+
+SCRIPT_REPLIES = [
+    # C's `long` has only 32 bits on Windows.
+    (
+        "return {2147483648, -2147483649, 1700000000000.9, -1700000000000.9, -0.5}",
+        [2147483648, -2147483649, 1700000000000, -1700000000000, 0],
+    ),
+    ("return {redis.call('incrby', 'n', 5000000000)}", [5000000000]),
+    ("redis.call('set', 'k', 1700000000000) return redis.call('get', 'k')", b"1700000000000"),
+    ("return string.format('%d %i %15d', 1700000000000, 2^31, -2^40)", b"1700000000000 2147483648  -1099511627776"),
+    (
+        "return string.format('%x %#X %o %u', 2^40, 2^53, 2^33, 2^32)",
+        b"10000000000 0X20000000000000 100000000000 4294967296",
+    ),
+    (
+        "return {tonumber('ffffffffff', 16), tonumber('zzzzzzzz', 36), 0x1ffffffff}",
+        [1099511627775, 2821109907455, 8589934591],
+    ),
+    ("return bit.tohex(-1) .. bit.tohex(2^31 + 5) .. bit.band(2^32 + 7, 255)", b"ffffffff800000057"),
+    ("return struct.pack('>lL', -2^40, 2^33)", b"\xff\xff\xff\x00\x00\x00\x00\x00\x00\x00\x00\x02\x00\x00\x00\x00"),
+    (
+        "return cmsgpack.pack(1700000000000, -5000000000)",
+        b"\xcf\x00\x00\x01\x8b\xcf\xe5h\x00\xd3\xff\xff\xff\xfe\xd5\xfa\x0e\x00",
+    ),
+    ("return cjson.encode({1700000000000, 0.1, 1e100})", b"[1700000000000,0.1,1e+100]"),
+    (
+        "local ok, text = pcall(function() return string.format('%d', {}) end) return text",
+        b"user_script:1: bad argument #2 to 'format' (number expected, got table)",
+    ),
+    # The locale may take bytes of UTF-8 for letters, spaces, punctuation or digits.
+    (r"return string.lower('CAF\195\137 \195\169')", b"caf\xc3\x89 \xc3\xa9"),
+    (r"return string.upper('caf\195\169 \226\130\172')", b"CAF\xc3\xa9 \xe2\x82\xac"),
+    (r"return (string.gsub('\195\160 \209\133', '%s', '_'))", b"\xc3\xa0_\xd1\x85"),
+    (r"return (string.gsub('caf\195\169', '%w', 'x'))", b"xxx\xc3\xa9"),
+    (r"return (string.gsub('\194\161\194\129\194\178', '[%p%c%d]', '.'))", b"\xc2\xa1\xc2\x81\xc2\xb2"),
+    (r"local t = {'b', 'A', '\195\169', 'a', 'B', '_'} table.sort(t) return t", [b"A", b"B", b"_", b"a", b"b", b"\xc3\xa9"]),
+    (r"return cjson.encode('\194\129')", b'"\xc2\x81"'),
+    # C libraries round and print numbers differently.
+    ("return string.format('%.0f %.0f %5.2f %g %e', 0.5, 2.5, 2.675, 1e100, 1e-7)", b"0 2  2.67 1e+100 1.000000e-07"),
+    ("return tostring(1/0) .. tostring(-1/0)", b"inf-inf"),
+]
+"""Scripts whose replies could depend on the system, each with the reply of Redis on Linux."""
+
+COMMAND_REPLIES = [
+    # ARM's `char` has no sign, its `long double` differs, and its compilers fuse multiplications with additions.
+    (["SET b \xe9", "BITFIELD b GET i8 0 GET u15 1"], [-61, 17321]),
+    (["SET \xe9 1", "KEYS [\xc3]*"], [b"\xc3\xa9"]),
+    (
+        ["PFADD p a b \xe9", "GET p"],
+        b"HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80q\xa6\x84B\x80\x80Iy\x80BZ",
+    ),
+    (["INCRBYFLOAT f 10.5", "INCRBYFLOAT f 5.0e3"], b"5010.5"),
+    (["ZADD a 0.1 m", "ZADD b 0.7 m", "ZUNION 2 a b WEIGHTS 0.3 0.1 WITHSCORES"], [b"m", b"0.09999999999999999"]),
+    (["ZADD z 1e-320 a 1e22 b", "ZRANGE z 0 -1 WITHSCORES"], [b"a", b"1e-320", b"b", b"1e+22"]),
+    (
+        [
+            "GEOADD g 13.361389 38.115556 a 15.087269 37.502669 b",
+            "GEOSEARCH g FROMMEMBER a BYRADIUS 200 km DESC COUNT 1 WITHDIST WITHHASH",
+        ],
+        [[b"b", b"166.2742", 3479447370796909]],
+    ),
+    (["SET k 1 PXAT 99999999999999", "PEXPIRETIME k"], 99999999999999),
+    (["SET k abc", "GETRANGE k -5000000000 5000000000"], b"abc"),
+]
+"""Likewise, sequences of commands, each with the reply to the last one."""
 
 
 posix_only = pytest.mark.skipif(os.name != "posix", reason="Windows lacks this feature")
@@ -162,6 +225,132 @@ def test_plan_of_a_test_suite_reports_a_request_that_a_cluster_refuses(tmp_path)
     (tmp_path / "test_app.py").write_text("def test_union(redis_node):\n    redis_node.sunion('a', 'b')\n")
     output = run_module("pytest", "--hashslot-plan-check", "test_app.py", status=1, cwd=tmp_path)
     assert "1 passed" in output and "test_app.py:2" in output
+
+
+def find_wrong_replies(port):
+    """Return the cases of the tables of replies that the server on `port` answers differently, each with its answer."""
+    cases = [([("EVAL", script, 0)], reply) for script, reply in SCRIPT_REPLIES]
+    cases += [([line.split() for line in lines], reply) for lines, reply in COMMAND_REPLIES]
+    wrong = []
+    with redis.Redis("127.0.0.1", port, protocol=2) as client:
+        client.response_callbacks.clear()
+        for requests, expected in cases:
+            client.flushall()
+            replies = [client.execute_command(*request) for request in requests]
+            if replies[-1] != expected:
+                wrong.append((requests, replies[-1]))
+    return wrong
+
+
+def test_replies_do_not_depend_on_the_processor_the_c_library_or_the_locale(tmp_path):
+    with run_node(tmp_path) as client:
+        assert find_wrong_replies(client.info("server")["tcp_port"]) == []
+
+
+def test_replica_is_elected_in_place_of_a_killed_primary_and_has_its_keys():
+    command = [sys.executable, "-m", "hashslot", "up", "--json", "--port", "0", "--cluster-node-timeout", "3000"]
+    keys = {f"{{b}}{number}": LINE_ENDS + bytes([number]) for number in range(100)}  # The first primary has their slot.
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as up:
+        try:
+            ports = [node["port"] for node in json.loads(up.stdout.readline())["nodes"]]
+            with redis.Redis("127.0.0.1", ports[0], single_connection_client=True, socket_timeout=60) as primary:
+                assert primary.mset(keys) and primary.wait(1, 30_000) == 1
+                os.kill(primary.info("server")["process_id"], getattr(signal, "SIGKILL", signal.SIGTERM))
+            with redis.Redis("127.0.0.1", ports[3]) as replica:
+                wait_until(lambda: replica.info("replication")["role"] == "master")
+                wait_until(lambda: replica.cluster("info")["cluster_state"] == "ok")
+                assert replica.mget(keys) == list(keys.values())
+        finally:
+            up.terminate()
+    wait_until(lambda: not any(map(is_listening, ports)))
+
+
+def find_free_port():
+    """Return a port that nothing listens on now."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+@contextmanager
+def run_node(directory, *options, password=None):
+    """Yield a client of `hashslot node` with `options`. Afterwards check that the node has printed no traceback."""
+    port, output_path = find_free_port(), directory / "output.txt"
+    command = [sys.executable, "-m", "hashslot", "node", "--port", str(port), "--bind", "127.0.0.1", *map(str, options)]
+    with (
+        output_path.open("wb") as output,
+        subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as node,
+        redis.Redis("127.0.0.1", port, password=password, socket_timeout=60, retry=None) as client,
+    ):
+        try:
+            wait_until(lambda: b"Ready to accept" in output_path.read_bytes() or node.poll() is not None)
+            assert node.poll() is None, output_path.read_text()
+            yield client
+            client.shutdown(nosave=True)
+            assert node.wait(60) == 0
+        finally:
+            node.kill()
+    printed = output_path.read_text()
+    assert "Traceback" not in printed and "Task was destroyed" not in printed, printed
+
+
+def reset_connections_before_accept(client, ports):
+    """Open and reset connections to `ports` while the node of `client` sleeps."""
+    sleeper = client.connection_pool.make_connection()
+    sleeper.send_command("DEBUG", "SLEEP", 2)
+    time.sleep(0.5)  # A node that sleeps cannot say so.
+    linger = struct.pack("HH" if os.name == "nt" else "ii", 1, 0)
+    for port in 3 * ports:
+        with socket.create_connection(("127.0.0.1", port), 10) as connection:
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+    assert sleeper.read_response() == b"OK"
+    sleeper.disconnect()
+
+
+def test_client_and_bus_ports_stay_open_after_connections_are_reset_before_accept(tmp_path):
+    bus_port = find_free_port()
+    options = ("--cluster-enabled", "yes", "--cluster-port", bus_port, "--enable-debug-command", "yes")
+    with run_node(tmp_path, *options) as client:
+        port = client.info("server")["tcp_port"]
+        reset_connections_before_accept(client, [port, bus_port])
+        assert is_listening(port)
+        with socket.create_connection(("127.0.0.1", bus_port), 10) as peer:
+            peer.sendall(b"This is not a bus message.")
+            assert peer.recv(1) == b"", "the node reads from the connection, and closes it"
+
+
+def test_tls_port_stays_open_after_connections_are_reset_before_accept():
+    with Server(tls=True, enable_debug_command="yes") as server, server.get_client() as client:
+        reset_connections_before_accept(client, [server.port])
+        with server.get_client() as other:
+            assert other.ping()
+
+
+def test_node_moves_to_another_port_and_closes_the_old_one(tmp_path):
+    with run_node(tmp_path) as client:
+        old_port, new_port = client.info("server")["tcp_port"], find_free_port()
+        client.config_set("port", new_port)
+        assert is_listening(new_port) and not is_listening(old_port)
+
+
+def test_arguments_reach_the_node_unchanged(tmp_path):
+    password = "pa$$word%%1$PATH%PATH%"
+    options = ("--requirepass", password, "--masterauth", "*", "--masteruser", "~")
+    with run_node(tmp_path, *options, password=password) as client:
+        assert client.config_get("masterauth", "masteruser") == {"masterauth": "*", "masteruser": "~"}
+
+
+@pytest.mark.skipif(os.name == "posix", reason="the shell expands wildcards")
+def test_plan_expands_wildcards_in_its_sources(tmp_path):
+    for name in ("first", "second"):
+        (tmp_path / f"{name}.keys").write_text(f"{name}:1\n{name}:2\n")
+    output = run_module("hashslot", "plan", "--json", "*.keys", cwd=tmp_path)
+    assert "first.keys" in output and "second.keys" in output
+
+
+def test_port_in_use_is_reported_in_the_words_that_the_launcher_looks_for(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        options = ("--bind", "127.0.0.1", "--port", other.getsockname()[1])
+        assert "Address already in use" in run_module("hashslot", "node", *options, status=1, cwd=tmp_path)
 
 
 @posix_only
