@@ -16,7 +16,7 @@ spec:
       labels:
         app.kubernetes.io/name: hashslot
     spec:
-      terminationGracePeriodSeconds: 60  # For the handover (at most 5 s) and the final snapshot.
+      terminationGracePeriodSeconds: 60  # For the handover (about 5 s per replica at most) and the final snapshot.
       automountServiceAccountToken: false
       enableServiceLinks: false  # They would add variables that start with HASHSLOT_.
       securityContext:

@@ -5,15 +5,15 @@ if save points are configured or SAVE was requested, and only then does the proc
 save starts, so the file contains every acknowledged write.
 
 With the `failover` flag, a cluster primary first fails over to a replica and then stays up briefly to redirect its
-clients, so that they see no errors.
+clients, so that they see no errors. If that replica does not take over, the primary asks the next (`successors.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
-from hashslot.cluster.synchronous import sync_queries
 from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.assembly.successors import Successors
 from hashslot.node.base.logs import log
 from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.dataset.rdb_saver import RdbSaver
@@ -30,6 +30,8 @@ from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerReply
 SHUTDOWN_FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 _LINGER_AFTER_FAILOVER_MS = 1000
 """How long a node keeps redirecting clients after it has failed over."""
+_CATCH_UP_MS = 1000
+"""How long a primary with several replicas waits for one to catch up, before it chooses among those that have not."""
 
 
 class ShutdownController:
@@ -51,7 +53,16 @@ class ShutdownController:
         self._flags: frozenset[str] = frozenset()
         self._offset = 0
         self._deadline_ms = 0
-        self._is_failing_over = self._has_failed_over = False
+        self._successors: Successors | None = None
+        """The replicas that may still be asked to take over. None unless the shutdown is waiting for a failover."""
+        self._cancel_failover_request: Callable[[], None] | None = None
+        """Set while a replica has been asked to take over, and has not refused or timed out."""
+        self._has_failed_over = False
+
+    @property
+    def _is_failing_over(self) -> bool:
+        """Whether the shutdown is waiting for a failover, or is redirecting clients after it."""
+        return self._successors is not None
 
     @property
     def is_pending(self) -> bool:
@@ -104,15 +115,21 @@ class ShutdownController:
 
     def tick(self, now_ms: int) -> None:
         """Follow the failover of a pending shutdown, and finish the shutdown at its timeout. Called ten times per second."""
-        if self._is_failing_over and not self._has_failed_over and not self._is_voter:
-            self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
-        if self._is_failing_over and now_ms < self._deadline_ms:
-            return
         if self._is_failing_over and not self._has_failed_over and not self._core.flags.is_exiting:
-            log.warning("The failover has timed out.")
-            self._wait_for_replicas()
-        if now_ms >= self._deadline_ms:
+            self._follow_failover(now_ms)
+        is_awaiting_successor = self._is_failing_over and not self._has_failed_over
+        if now_ms >= self._deadline_ms and not is_awaiting_successor:
             self._finish()
+
+    def _follow_failover(self, now_ms: int) -> None:
+        """Begin to linger if a replica has taken over. Otherwise ask the next replica once the present wait has ended."""
+        assert self._core.cluster is not None
+        if not self._is_voter:
+            self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
+        elif now_ms >= self._deadline_ms and not self._core.cluster.is_failing_over:
+            if self._cancel_failover_request is not None:
+                log.warning("The failover has timed out.")
+            self._ask_next_replica()
 
     def _finish(self) -> None:
         """Save and exit if a shutdown is pending. If that fails, log the error."""
@@ -128,33 +145,56 @@ class ShutdownController:
         self._save_and_exit(restart=True)
 
     def _start_failover(self) -> None:
-        """Before a shutdown, ask the connected replica with the highest offset to take over with CLUSTER FAILOVER.
-
-        Does nothing unless this node owns slots.
-        """
-        core, cluster = self._core, self._core.cluster
+        """Begin to hand over to a replica that has caught up. Does nothing unless this node owns slots."""
+        cluster, now_ms = self._core.cluster, self._core.io.monotonic_ms()
         if cluster is None or not self._is_voter:
             return
-        candidates = [replica for replica in cluster.myself.replicas if not replica.is_failed and replica.link is not None]
-        if not candidates:
+        self._replication.flush()
+        successors = Successors(cluster, self._replication, now_ms)
+        if not successors.list_candidates():
             log.warning("No connected replica is available for a failover before shutting down.")
             return
-        chosen = max(candidates, key=lambda replica: (sync_queries.is_in_sync(cluster, replica), replica.offset))
+        self._successors = successors
+        if successors.is_choice_clear():
+            self._ask_next_replica()
+            return
+        self._deadline_ms = now_ms + _CATCH_UP_MS
+        self._replication.request_acks()
+        self._replication.waits.start(self, successors.is_choice_clear, self._ask_next_replica)
+
+    def _ask_next_replica(self) -> None:
+        """Send CLUSTER FAILOVER to the best replica that has not been asked. If none is left, go on without a failover."""
+        core = self._core
+        if self._successors is None or core.flags.is_exiting or not self._is_voter:
+            return
+        self._end_failover_attempt()
+        chosen = self._successors.take_best()
+        if chosen is None:
+            self._wait_for_replicas()
+            return
         log.warning("Failing over to replica %s before shutting down.", chosen.display_name)
-        self._is_failing_over = True
         self._deadline_ms = core.io.monotonic_ms() + core.config.cluster_manual_failover_timeout
-        core.io.send_to_peer(chosen.id, [b"CLUSTER", b"FAILOVER"], self._on_failover_reply, CONTROL_TIMEOUT_S)
+        self._cancel_failover_request = core.io.send_to_peer(
+            chosen.id, [b"CLUSTER", b"FAILOVER"], self._on_failover_reply, CONTROL_TIMEOUT_S
+        )
 
     def _on_failover_reply(self, reply: PeerReply) -> None:
-        """Continue the shutdown without a failover, unless the replica has accepted CLUSTER FAILOVER."""
-        if reply != b"OK" and self._is_failing_over and not self._core.flags.is_exiting:
+        """Ask the next replica, unless this one has accepted CLUSTER FAILOVER."""
+        if reply != b"OK":
             reason = reply.text if isinstance(reply, CommandError) else "the replica is unreachable"
             log.warning("The replica could not start the failover: %s", reason)
-            self._wait_for_replicas()
+            self._ask_next_replica()
+
+    def _end_failover_attempt(self) -> None:
+        """Stop waiting for acknowledgements, and for the reply of the replica that was asked last."""
+        self._replication.waits.cancel(self)
+        if self._cancel_failover_request is not None:
+            self._cancel_failover_request()
+            self._cancel_failover_request = None
 
     def _wait_for_replicas(self) -> None:
         """Stop waiting for a failover. Unless the node can exit at once, pause writes until the replicas have them all."""
-        core, self._is_failing_over = self._core, False
+        core, self._successors = self._core, None
         self._replication.flush()
         self._offset = self._replication.offset
         lagging = sum(acked_offset < self._offset for acked_offset in self._reply_gate.acknowledged.values())
@@ -232,8 +272,8 @@ class ShutdownController:
     def _cancel(self) -> None:
         """Cancel the shutdown: resume writes, and send an error to the clients that are waiting for it."""
         waiting, self._pending_replies = self._pending_replies, []
-        self._is_failing_over = self._has_failed_over = False
-        self._replication.waits.cancel(self)
+        self._successors, self._has_failed_over = None, False
+        self._end_failover_attempt()
         if self._deadline_ms:
             self._deadline_ms = 0
             self._core.pause.pause_for_shutdown(False)

@@ -10,7 +10,8 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.protocol.errors import CommandError
-from tests.support.fakes.machines import ME, NOW, SETTINGS, D, make_saved_state, primary, replica
+from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities
+from tests.support.fakes.machines import ME, NOW, SETTINGS, C, D, make_saved_state, primary, replica
 from tests.support.harness import Harness
 
 REPLICA = 7
@@ -90,3 +91,64 @@ def test_loss_of_the_lagging_replica_ends_a_shutdown_without_a_tick_unless_it_wa
         redis.run("SHUTDOWN", "ABORT")
     redis.io.timers.pop()()
     assert redis.node.flags.is_exiting != is_aborted
+
+
+def start_failover_with_two_replicas():
+    """Return a primary that has received SHUTDOWN FAILOVER, and the replication links of its replicas C and D."""
+    saved = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), replica(C, ME), replica(D, ME))
+    cluster = ClusterMachine.from_saved(saved, SETTINGS, Random(1), now_ms=NOW)
+    redis, links = Harness(cluster=cluster, settings={"save": ""}), {}
+    for number, node_id in enumerate((C, D), REPLICA):
+        member = cluster.members[node_id]
+        member.link = number
+        capabilities = ReplicaCapabilities(port=member.address.port, ip=member.address.ip)
+        links[node_id] = ConnectedReplica(redis.client, capabilities, None, redis.io.monotonic_ms() - 1)
+        redis.node.replication.primary_side.replicas[number] = links[node_id]
+    redis.node.replication.offset = 100
+    for link in links.values():
+        link.acked_offset = 100
+    redis.run("SHUTDOWN", "FAILOVER")
+    return redis, links
+
+
+def list_failover_requests(redis):
+    """Return the function that receives the reply to CLUSTER FAILOVER, by the replica that was asked."""
+    return {call[1]: call[3] for call in redis.io.calls if call[0] == "send_to_peer"}
+
+
+def pass_time(redis, duration_ms):
+    redis.advance(duration_ms)
+    redis.node.shutdown.tick(redis.io.monotonic_ms())
+
+
+@pytest.mark.parametrize("working", [C, D])
+def test_failover_goes_to_the_first_replica_that_acknowledges_all_writes_anew(working):
+    redis, links = start_failover_with_two_replicas()
+    redis.io.timers.pop()()
+    assert not list_failover_requests(redis)
+    links[working].acked_ms = redis.io.monotonic_ms()
+    redis.node.reply_gate.acknowledge(REPLICA, 100)
+    redis.io.timers.pop()()
+    assert list(list_failover_requests(redis)) == [working]
+
+
+@pytest.mark.parametrize("reply", [CommandError("ERR refused"), None, b"OK"])
+def test_each_replica_is_asked_once_before_the_shutdown_goes_on_without_a_failover(reply):
+    redis, _ = start_failover_with_two_replicas()
+    pass_time(redis, 1000)
+    for asked in ([C], [C, D]):
+        requests = list_failover_requests(redis)
+        assert list(requests) == asked and not redis.node.flags.is_exiting
+        requests[asked[-1]](reply)
+        pass_time(redis, redis.node.config.cluster_manual_failover_timeout if reply == b"OK" else 0)
+    redis.io.timers.pop()()
+    assert redis.node.flags.is_exiting
+
+
+def test_no_replica_is_asked_after_shutdown_abort():
+    redis, links = start_failover_with_two_replicas()
+    redis.run("SHUTDOWN", "ABORT")
+    links[C].acked_ms = redis.io.monotonic_ms()
+    redis.io.timers.pop()()
+    pass_time(redis, 1000)
+    assert not list_failover_requests(redis) and not redis.node.flags.is_exiting

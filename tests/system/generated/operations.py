@@ -331,6 +331,24 @@ class Operations(Operator):
         self._stop([self.random.choice(spare)])
         return True
 
+    def hand_over_past_stalled_replica(self) -> bool:
+        """Suspend one of a primary's replicas, and shut the primary down. It must hand over to another replica."""
+        world = self.world
+        if (primary := self._choose_replicated_primary()) is None or len(replicas := self.list_replicas(primary)) < 2:
+            return False
+        stalled = replicas.pop(self.random.randrange(len(replicas)))
+        world.call(primary, "CONFIG", "SET", "shutdown-on-sigterm", "failover")
+        with world.stop_clients(), world.hold_clock():
+            world.note(f"pause {stalled.name}")
+            world.platform.send_signal(stalled, signal.SIGSTOP)
+            world.begin_absence(stalled)
+            world.stop([primary])
+            if not any(world.call(host, "ROLE")[0] == b"master" for host in replicas):
+                raise Finding("failover failed", f"{primary.name} has exited without a successor")
+            world.platform.send_signal(stalled, signal.SIGCONT)
+            self.start_stopped_nodes()
+        return True
+
     def _restart(self, hosts: list[Host], number: int = signal.SIGTERM, *, has_new_addresses: bool = False) -> bool:
         world, random = self.world, self.random
         self._stop(random.sample(hosts, len(hosts)), number, random.choice((0, 0.05, 0.3)))

@@ -94,6 +94,14 @@ def test_keys_keep_their_options_when_an_aof_is_loaded_under_other_defaults(runn
     require_success(runner, Plan(1, features, clients, (Step("migrate_atomically", 1), Step("restart_all_nodes", 1))))
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_shutdown_hands_over_although_a_replica_has_stalled(runner: Runner, seed: int) -> None:
+    features = Features(native=NATIVE, shards=1, replicas=2, sync=seed > 1, node_timeout_ms=15_000)
+    clients = tuple(Step("run_commands", number) for number in range(3))
+    plan = Plan(seed, features, clients, (Step("hand_over_past_stalled_replica", seed),))
+    assert require_success(runner, plan).counts["hand_over_past_stalled_replica"]
+
+
 def test_plan_replays_exactly(runner: Runner) -> None:
     plan = generate_plan(1, native=NATIVE)
     plan = replace(plan, operations=(Step("fail_over", 1), Step("restart_all_nodes", 1)))

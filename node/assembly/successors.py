@@ -1,0 +1,53 @@
+"""Choose the replicas that a primary asks to take over before it shuts down (SHUTDOWN FAILOVER).
+
+The offsets on the cluster bus are old, so a replica that has just stalled looks as good as any other. As in Valkey, the
+primary therefore goes by the acknowledgements on its replication links.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import Member
+from hashslot.node.replication.state import Replication
+
+
+class Successors:
+    """The replicas that one shutdown has yet to ask. Each is asked at most once."""
+
+    def __init__(self, cluster: ClusterMachine, replication: Replication, now_ms: int) -> None:
+        """Count a replica as caught up once it has acknowledged the present offset, at or after the time `now_ms`."""
+        self._cluster, self._replication = cluster, replication
+        self._offset, self._since_ms = replication.offset, now_ms
+        self._asked: set[NodeId] = set()
+
+    def list_candidates(self) -> list[Member]:
+        """Return the connected replicas that have not failed, and have not been asked."""
+        connected = [replica for replica in self._cluster.myself.replicas if replica.link is not None]
+        return [replica for replica in connected if not replica.is_failed and replica.id not in self._asked]
+
+    def is_choice_clear(self) -> bool:
+        """Return whether further acknowledgements would show no better candidate."""
+        candidates = self.list_candidates()
+        if len(candidates) < 2:
+            return True
+        return any(self._has_caught_up(each) and sync_queries.is_in_sync(self._cluster, each) for each in candidates)
+
+    def take_best(self) -> Member | None:
+        """Return the candidate to ask next, or None if there is none. It is then no longer a candidate."""
+        best = max(self.list_candidates(), key=self._rank, default=None)
+        if best is not None:
+            self._asked.add(best.id)
+        return best
+
+    def _rank(self, replica: Member) -> tuple[bool, bool, int]:
+        """Return a key that is greater for the replica that is more likely to take over quickly."""
+        return self._has_caught_up(replica), sync_queries.is_in_sync(self._cluster, replica), replica.offset
+
+    def _has_caught_up(self, replica: Member) -> bool:
+        """Return whether `replica` has caught up. False if its replication link has another address than it announces."""
+        address = replica.address
+        addresses = (address.ip, address.port), (address.ip, address.secondary_port)
+        links = [link for link in self._replication.primary_side.replicas.values() if link.address in addresses]
+        return any(link.acked_ms >= self._since_ms and link.acked_offset >= self._offset for link in links)
