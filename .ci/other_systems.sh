@@ -27,7 +27,9 @@ compile_bytecode() { python3 -m compileall -q -j0 -x '/(lib2to3|idlelib|tests?|p
 check_any_system() {
   mkdir "$scratch/checks"
   cp tests/system/packaging/check_any_system.py "$scratch/checks"
+  # The pytest that a check starts would spend over a minute on rewriting the assertions of hashslot's modules.
+  local command=(env -u PYTHONPATH PYTEST_ADDOPTS=--assert=plain timeout 900 "$@" -m pytest --assert=rewrite)
+  local options=(-v -rs --maxfail=3 --disable-warnings --durations=5 --basetemp=temporary)
   # Wine can use a pipe as its output, but not every kind of file.
-  (cd "$scratch/checks" && env -u PYTEST_ADDOPTS -u PYTHONPATH timeout 900 "$@" -m pytest -v -rs --maxfail=3 --disable-warnings \
-    --durations=5 --basetemp=temporary check_any_system.py </dev/null 2>&1 | cat)
+  (cd "$scratch/checks" && "${command[@]}" "${options[@]}" check_any_system.py </dev/null 2>&1 | cat)
 }
