@@ -110,6 +110,11 @@ class SimulatedPlatform(logging.Handler):
         actions = {signal.SIGKILL: loop.close, signal.SIGSTOP: loop.suspend, signal.SIGCONT: loop.resume}
         actions.get(number, lambda: loop.call_soon(server.request_shutdown))()
 
+    def shut_down(self, host: Host, options: str) -> None:
+        """Send SIGTERM to a node whose `shutdown-on-sigterm` is `options`."""
+        self._nodes[host][1].node.config.shutdown_on_sigterm = options
+        self.send_signal(host, signal.SIGTERM)
+
     def power_off(self, host: Host) -> None:
         """End the node without closing its connections, and lose what its disk has not synced. `start` boots the host."""
         self._nodes[host][0].power_off()

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing, nullcontext, suppress
+from functools import partial
 from random import Random
 from typing import Any
 
+from hashslot.cluster.failover import elections
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.slots import key_slot
+from hashslot.cluster.slots import bits_to_ranges, key_slot
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.platform import SimulatedPlatform
@@ -34,9 +36,9 @@ class InterruptedOperations:
         self._world, self._platform, self._record, self._faults = world, platform, record, faults
         self._busy_slots: set[int] = set()
         """The slots that a step is moving. Two tools that move one slot at once are not supported."""
-        self.forgotten: Host | None = None
+        self.forgotten: Sequence[Host] = ()
 
-    def _send(self, host: Host, *request: bytes | str | int) -> bool:
+    def send(self, host: Host, *request: bytes | str | int) -> bool:
         """Send an operator's request once, and return whether it is known to have succeeded."""
         reply: Any
         try:
@@ -52,7 +54,7 @@ class InterruptedOperations:
 
     # Replicas and files -----------------------------------------------------------------------------------------------
 
-    def _choose_replica(self, random: Random) -> Sequence[Host]:
+    def choose_replica(self, random: Random) -> Sequence[Host]:
         """Return a running replica and its primary, or nothing."""
         pairs = [
             (replica, primary)
@@ -65,23 +67,45 @@ class InterruptedOperations:
         return self._faults.involved
 
     def start_failover(self, random: Random) -> bool:
-        if not (pair := self._choose_replica(random)):
+        if not (pair := self.choose_replica(random)):
             return False
         # A synchronous successor serves alone until its predecessor has caught up, so that counts as an outage.
         with self._faults.record_outage() if self._world.features.sync else nullcontext():
-            return self._send(pair[0], "CLUSTER", "FAILOVER")
+            return self.send(pair[0], "CLUSTER", "FAILOVER")
 
-    def start_full_sync(self, random: Random) -> bool:
-        if not (pair := self._choose_replica(random)):
+    def force_failover(self, random: Random) -> bool:
+        """In the default mode, FORCE gives up the data of a shard if the replica has none, so such a replica is spared."""
+        if not (pair := self.choose_replica(random)):
+            return False
+        view = self._platform.get_cluster_view(pair[0])
+        if view.myself.primary is None:
+            return False
+        if not self._world.features.sync and elections.find_data_obstacle(view, view.gossip.ticked_ms):
             return False
         with self._faults.record_outage():
-            return self._send(pair[1], "DEBUG", "CHANGE-REPL-ID") and self._send(
-                pair[1], "CLIENT", "KILL", "TYPE", "replica"
-            )
+            return self.send(pair[0], "CLUSTER", "FAILOVER", "FORCE")
+
+    def change_timeouts(self, random: Random) -> bool:
+        """Give one node or all a new timeout, which some of them keep after a restart."""
+        world = self._world
+        if not world.features.unequal_timeouts:
+            return False
+        timeout_ms = world.choose_timeout_ms(random)
+        for host in random.choice((world.list_members(), self._faults.choose_victims(random))):
+            if self.send(host, "CONFIG", "SET", "cluster-node-timeout", timeout_ms) and random.random() < 0.5:
+                world.timeouts_ms[host] = timeout_ms
+            world.actors.sleep(random.choice((0, 0, 0.1)))
+        return True
+
+    def start_full_sync(self, random: Random) -> bool:
+        if not (pair := self.choose_replica(random)):
+            return False
+        with self._faults.record_outage():
+            return self.send(pair[1], "DEBUG", "CHANGE-REPL-ID") and self.send(pair[1], "CLIENT", "KILL", "TYPE", "replica")
 
     def start_rewrite(self, random: Random) -> bool:
         self._faults.involved = hosts = self._faults.choose_victims(random) * bool(self._world.features.appendfsync)
-        return bool(hosts) and self._send(hosts[0], "BGREWRITEAOF")
+        return bool(hosts) and self.send(hosts[0], "BGREWRITEAOF")
 
     def bump_epoch(self, random: Random) -> bool:
         """Give a primary a new epoch, and wait for the pings that carry it to the other primaries."""
@@ -96,9 +120,9 @@ class InterruptedOperations:
             return all(other.current_epoch >= view.myself.config_epoch for other in views.values())
 
         if others and own.myself.config_epoch == own.current_epoch:  # The command leaves the highest epoch as it is.
-            self._send(other := random.choice(others), "CLUSTER", "BUMPEPOCH")
+            self.send(other := random.choice(others), "CLUSTER", "BUMPEPOCH")
             self._world.actors.poll(lambda: is_known(views[other]), self._world.node_timeout_s / 2)
-        is_sent = self._send(host, "CLUSTER", "BUMPEPOCH")
+        is_sent = self.send(host, "CLUSTER", "BUMPEPOCH")
         self._world.actors.poll(lambda: is_known(own), self._world.node_timeout_s / 2)
         return is_sent
 
@@ -123,57 +147,87 @@ class InterruptedOperations:
 
     def forget_replica(self, random: Random) -> bool:
         """Remove a replica from the cluster, perhaps reset it, and add it again."""
-        if self.forgotten is not None or not (pair := self._choose_replica(random)):
+        if self.forgotten or not (pair := self.choose_replica(random)):
             return False
-        world, self.forgotten = self._world, pair[0]
+        world, self.forgotten = self._world, pair[:1]
         with self._faults.record_outage():
             if self._platform.get_cluster_view(pair[0]).myself.is_replica and random.random() < 0.5:
-                self._send(pair[0], "CLUSTER", "RESET", "SOFT")
+                self.send(pair[0], "CLUSTER", "RESET", "SOFT")
             for host in world.list_members():
-                if not self._platform.get_cluster_view(pair[0]).myself.is_voter and random.random() < 0.7:
-                    self._send(host, "CLUSTER", "FORGET", pair[0].node_id)
-            world.actors.sleep(BAN_S + world.node_timeout_s)
-            if not world.actors.poll(lambda: self._add_again(pair[0]), _REJOIN_S, 1):
-                raise Finding("no recovery", f"{pair[0].name} cannot be added again")
-        self.forgotten = None
+                if not self._platform.get_cluster_view(pair[0]).myself.owns_slots and random.random() < 0.7:
+                    self.send(host, "CLUSTER", "FORGET", pair[0].node_id)
+            self.add_forgotten_hosts()
         return True
+
+    def add_forgotten_hosts(self) -> None:
+        """Wait until the `forgotten` hosts are no longer banned, and add them to their shards again."""
+        self._world.actors.sleep(BAN_S + self._world.node_timeout_s)
+        for host in self.forgotten:
+            if not self._world.actors.poll(partial(self._add_again, host), _REJOIN_S, 1):
+                raise Finding("no recovery", f"{host.name} cannot be added again")
+        self.forgotten = ()
 
     def _add_again(self, host: Host) -> bool:
         """Take the next step to make `host` a member of its shard again. Return whether it is one."""
         views, own = self._get_views(), self._platform.get_cluster_view(host)
-        strangers = [other for other in self._world.hosts if other.node_id not in own.members]
-        strangers += [other for other, view in views.items() if host.node_id not in view.members]
-        primaries = [other for other in self._faults.list_shard(host) if other in views and views[other].myself.is_voter]
+        known = [other for other in self._world.hosts if other is host or other not in self.forgotten]
+        strangers = [other for other in known if other.node_id not in own.members]
+        strangers += [other for other in known if other in views and host.node_id not in views[other].members]
         if strangers:
-            self._send(host, "CLUSTER", "MEET", strangers[0].ip, strangers[0].port)
-        elif own.myself.is_voter or own.myself.primary is not None:
+            self.send(host, "CLUSTER", "MEET", strangers[0].ip, strangers[0].port)
+        elif own.myself.owns_slots or own.myself.primary is not None or (primary := self._find_primary(host)) is host:
             return len(views) == len(self._world.hosts)
-        elif primaries:
-            self._send(host, "FLUSHALL")  # A crash just after RESET brings back the keys of the last fsync or snapshot.
-            self._send(host, "CLUSTER", "REPLICATE", primaries[0].node_id)
+        elif primary in views:
+            self.send(host, "FLUSHALL")  # A crash just after RESET brings back the keys of the last fsync or snapshot.
+            self.send(host, "CLUSTER", "REPLICATE", primary.node_id)
         return False
+
+    def _find_primary(self, host: Host) -> Host:
+        """Return the host that leads the shard of `host`, or that should if the shard has neither slots nor replicas."""
+
+        def rank(candidate: Host) -> tuple[bool, ...]:
+            myself = self._platform.get_cluster_view(candidate).myself
+            return myself.owns_slots, myself.is_primary, bool(myself.replicas)
+
+        return max(self._faults.list_shard(host), key=rank)
 
     # Slots ------------------------------------------------------------------------------------------------------------
 
     def _choose_key(self, random: Random) -> str:
         return random.choice(KEYS[: self._world.features.moving_keys])
 
+    def get_open_bits(self) -> int:
+        """Return the slots that a step is moving, or that a node has marked as migrating or importing."""
+        slotmaps = [self._platform.get_cluster_view(host).slotmap for host in self._world.hosts]
+        slots = self._busy_slots.union(*(each.migrating for each in slotmaps), *(each.importing for each in slotmaps))
+        return sum(1 << slot for slot in slots)
+
     def _choose_move(self, slot: int, random: Random, preferred: Host | None = None) -> Sequence[Host]:
         """Return a running host that claims `slot` and one that claims only other slots, or nothing if the slot is open."""
         views = self._get_views()
         sources = [host for host, view in views.items() if view.slot_owner(slot) is view.myself]
-        targets = [host for host, view in views.items() if view.myself.is_voter and host not in sources]
-        slotmaps = [self._platform.get_cluster_view(host).slotmap for host in self._world.hosts]
-        if slot in self._busy_slots or any(slot in each.migrating or slot in each.importing for each in slotmaps):
-            return ()
-        if not (sources and targets):
+        targets = [host for host, view in views.items() if view.myself.owns_slots and host not in sources]
+        if self.get_open_bits() >> slot & 1 or not (sources and targets):
             return ()
         target = preferred if preferred in targets else random.choice(self._faults.prefer_focus(targets, random))
         self._faults.involved = random.choice(sources), target
         return self._faults.involved
 
     def _move_atomically(self, slot: int, source: Host, target: Host) -> bool:
-        return self._send(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
+        return self.move_bits(1 << slot, source, target)
+
+    def move_bits(self, bits: int, source: Host, target: Host) -> bool:
+        """Start an atomic migration of the slots in `bits`."""
+        ends = [end for slots in bits_to_ranges(bits) for end in slots]
+        return self.send(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ends, "NODE", target.node_id)
+
+    def cancel_atomic_migration(self, random: Random) -> bool:
+        """Start an atomic migration, and cancel it at any stage."""
+        slot = key_slot(self._choose_key(random).encode())
+        if not (move := self._choose_move(slot, random)) or not self._move_atomically(slot, *move):
+            return False
+        self._world.actors.sleep(random.random() * random.choice((0.002, 0.01, 0.05, 0.3)))
+        return self.send(move[0], "CLUSTER", "CANCELSLOTMIGRATIONS")
 
     def start_atomic_migration(self, random: Random) -> bool:
         """Move the slot of a key, or slot 0, whose owner changes the indexes."""
@@ -201,14 +255,14 @@ class InterruptedOperations:
             )
         ):
             world.actors.sleep(random.choice(gaps_s) * bool(number))
-            if number == commands or not self._send(host, *request):
+            if number == commands or not self.send(host, *request):
                 self._busy_slots.remove(slot)
                 return False
         migration.end_s = world.now_s
         self._busy_slots.remove(slot)
         for host, view in self._get_views().items():
             if view.myself.is_primary and host not in (source, target) and random.random() < 0.5:
-                self._send(host, *setslot, "NODE", target.node_id)
+                self.send(host, *setslot, "NODE", target.node_id)
         return True
 
     def start_key_migration(self, random: Random) -> bool:
@@ -256,9 +310,9 @@ class InterruptedOperations:
             return False
         involved = {self._record.shards[host.name] for host in move}
         views = self._get_views()
-        others = [host for host in views if self._record.shards[host.name] not in involved and views[host].myself.is_voter]
+        others = [host for host in views if self._record.shards[host.name] not in involved and views[host].myself.owns_slots]
         self._busy_slots.add(slot)
-        is_sent = bool(others) and self._send(random.choice(others), "CLUSTER", "SETSLOT", slot, "NODE", move[1].node_id)
+        is_sent = bool(others) and self.send(random.choice(others), "CLUSTER", "SETSLOT", slot, "NODE", move[1].node_id)
         self._busy_slots.remove(slot)
         return is_sent
 
@@ -269,8 +323,8 @@ class InterruptedOperations:
             return False
         source, target = move
         self._busy_slots.add(slot)
-        self._send(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id)
-        is_closed = self._send(target, "CLUSTER", "SETSLOT", slot, "STABLE")
+        self.send(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id)
+        is_closed = self.send(target, "CLUSTER", "SETSLOT", slot, "STABLE")
         self._busy_slots.remove(slot)
         return is_closed
 
@@ -282,10 +336,10 @@ class InterruptedOperations:
                 return count > 0
             previous, taker = move
             if random.random() < 0.5:
-                self._send(taker, "CLUSTER", "SETSLOT", slot, "NODE", taker.node_id)
-            elif self._send(taker, "CLUSTER", "DELSLOTS", slot):
-                self._send(taker, "CLUSTER", "ADDSLOTS", slot)
+                self.send(taker, "CLUSTER", "SETSLOT", slot, "NODE", taker.node_id)
+            elif self.send(taker, "CLUSTER", "DELSLOTS", slot):
+                self.send(taker, "CLUSTER", "ADDSLOTS", slot)
             if random.random() < 0.7:
-                self._send(taker, "CLUSTER", "BUMPEPOCH")
+                self.send(taker, "CLUSTER", "BUMPEPOCH")
             self._world.actors.sleep(random.choice((0, 0.01, 0.3)))
         return True

@@ -56,6 +56,14 @@ class Operations(Operator):
         self.wait_until_healthy()
         self._broadcast("FUNCTION", "LOAD", build_library(0))
 
+    def add_empty_shard(self) -> None:
+        primary = self._add_node()
+        for _ in range(self.world.features.replicas):
+            self._add_node("--replica-of", primary)
+
+    def add_spare_replica(self) -> None:
+        self._add_node("--replica-of", self.list_primaries()[0])
+
     def _start_new_host(self, checkout: str = "", *, was_used: bool = False) -> Host:
         host = self.world.create_host()
         if was_used:

@@ -8,13 +8,16 @@ from __future__ import annotations
 import itertools
 import signal
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from random import Random
 
+from hashslot.cluster.failover import replica_migration
+from hashslot.gossip.detector import quorum
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.network import PARTITION_KINDS
 from tests.support.simulated.platform import SimulatedPlatform
+from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.promises import FaultRecord, Outage, SlowDisk
 from tests.system.generated.world import World
 
@@ -62,6 +65,16 @@ class OverlappingFaults:
     def list_shard(self, host: Host) -> list[Host]:
         return [other for other in self._world.hosts if self._record.shards[other.name] == self._record.shards[host.name]]
 
+    def list_owners(self) -> list[Host]:
+        """Return the running hosts that claim slots."""
+        return [host for host in self._world.list_members() if self._platform.get_cluster_view(host).myself.owns_slots]
+
+    def list_empty_shards(self) -> list[list[Host]]:
+        """Return the hosts of each shard in which no node claims slots."""
+        shards = {self._record.shards[host.name]: self.list_shard(host) for host in self._world.hosts}
+        get_view = self._platform.get_cluster_view
+        return [hosts for hosts in shards.values() if not any(get_view(host).myself.owns_slots for host in hosts)]
+
     def _wait_during_fault(self, random: Random) -> None:
         timeouts = random.uniform(0.3, 1) * random.choice((0.1, 1, 2, 4))
         self._world.actors.wait(self._ending, timeouts * self._world.node_timeout_s)
@@ -90,6 +103,16 @@ class OverlappingFaults:
         yield
         outage.end_s = self._world.now_s
 
+    @contextmanager
+    def end_by_itself(self) -> Iterator[None]:
+        """Record an outage that takes its own time, even during a check of progress."""
+        self.ending_count += 1
+        self.last_change_s = self._world.now_s
+        with self.record_outage():
+            yield
+        self.ending_count -= 1
+        self.last_change_s = self._world.now_s
+
     # Crashes ----------------------------------------------------------------------------------------------------------
 
     def _crash(self, hosts: list[Host], random: Random, *, loses_power: bool) -> bool:
@@ -105,14 +128,37 @@ class OverlappingFaults:
                 platform.power_off(host)
             else:
                 platform.send_signal(host, signal.SIGKILL)
+        self._restart(outages, random)
+        return bool(hosts)
+
+    def _restart(self, outages: dict[Host, Outage], random: Random) -> None:
+        """Start the hosts of `outages` after a while, which ends those."""
+        world, platform = self._world, self._platform
         self._wait_during_fault(random)
-        for host in random.sample(hosts, len(hosts)):
+        for host in random.sample(list(outages), len(outages)):
             self._wait_while_frozen()
             world.start(host)
             outages[host].end_s = world.now_s
             if (node_id := platform.get_cluster_view(host).myself.id) != host.node_id:
                 raise Finding("lost node ID", f"{host.name} was {host.node_id}, and has restarted as {node_id}")
             world.actors.sleep(random.choice((0, 0, 0.3, 2)))
+
+    def shut_down_node(self, random: Random) -> bool:
+        """Send SIGTERM, after which a primary waits for its replicas or hands over to one. Start the node again later."""
+        world, hosts = self._world, [host for host in self.choose_victims(random, 0.85) if host not in self.paused]
+        for host in hosts:
+            option = random.choice(("default", "failover"))
+            world.note(f"shut {host.name} down: {option}")
+            host.is_running = False
+            self._record.outages.append(outage := Outage(False, world.now_s))
+            self._platform.shut_down(host, option)
+            self.ending_count += 1
+            while not world.actors.poll(lambda host=host: self._platform.has_exited(host), 0.1):
+                self.last_change_s = world.now_s  # Writes are paused, and the node has yet to fail.
+                if world.now_s > outage.start_s + PATIENCE_S:
+                    raise Finding("no exit", host.name)
+            self.ending_count -= 1
+            self._restart({host: outage}, random)
         return bool(hosts)
 
     def kill_process(self, random: Random) -> bool:
@@ -157,6 +203,40 @@ class OverlappingFaults:
             self._partition(host, primaries if spares_replicas else others, random)
         return bool(hosts)
 
+    @contextmanager
+    def separate(self, side: Sequence[Host], others: Sequence[Host] | None = None) -> Iterator[None]:
+        """Drop all packets between the hosts of `side` and the `others`, which are by default all remaining hosts."""
+        world = self._world
+        others = [host for host in world.hosts if host not in side] if others is None else others
+        names = " ".join(host.name for host in side)
+        world.note(f"partition {names} from {' '.join(host.name for host in others)}")
+        with ExitStack() as partitions:
+            for host in side:
+                partitions.enter_context(self._platform.network.partition(host.ip, [other.ip for other in others]))
+            yield
+        world.note(f"heal the partition of {names}")
+
+    def split_cluster(self, random: Random) -> bool:
+        """Separate a minority of the primaries, the empty shards and most replicas from the majority of the primaries."""
+        if len(owners := self.list_owners()) < 2:
+            return False
+        self.involved = minority = random.sample(owners, max(1, len(owners) - quorum(len(owners))))
+        followers = [host for shard in (*map(self.list_shard, minority), *self.list_empty_shards()) for host in shard]
+        side = [host for host in self._world.hosts if host in followers or (host not in owners and random.random() < 0.8)]
+        with self.separate(side):
+            self._wait_while_disconnected(random, 0.1)
+        return True
+
+    def orphan_primary(self, random: Random) -> bool:
+        """Separate the replicas of a primary from all other hosts, for so long that another replica can migrate to it."""
+        owners = sorted(self.list_owners(), key=lambda host: (len(self.list_shard(host)), random.random()))
+        if not owners or not (replicas := [host for host in self.list_shard(owners[0]) if host is not owners[0]]):
+            return False
+        self.involved = owners[:1]
+        with self.end_by_itself(), self.separate(replicas):
+            self._world.actors.sleep(replica_migration.DELAY_MS / 1000 + random.uniform(1, 3) * self._world.node_timeout_s)
+        return True
+
     # Delays -----------------------------------------------------------------------------------------------------------
 
     def pause_process(self, random: Random) -> bool:
@@ -190,7 +270,7 @@ class OverlappingFaults:
 
     def slow_down_bus_links(self, random: Random) -> bool:
         """Give each pair of hosts its own delay, so that news overtakes other news. No ping times out for that."""
-        longest_ms = int(self._world.node_timeout_s * 1000 / random.choice((10, 30)))
+        longest_ms = int(self._world.shortest_timeout_s * 1000 / random.choice((10, 30)))
         self._world.note(f"bus links are delayed by up to {longest_ms} ms")
         pairs = itertools.combinations([host.ip for host in self._world.hosts], 2)
         self._platform.bus_delays_ms = delays = {frozenset(pair): random.randint(0, longest_ms) for pair in pairs}

@@ -20,6 +20,8 @@ from tests.system.generated.plan import Plan, Step
 from tests.system.generated.progress import ProgressChecker
 from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
+from tests.system.generated.shard_changes import ShardChanges
+from tests.system.generated.stranded_reader import StrandedReader
 from tests.system.generated.world import World
 
 _LONG_OPERATIONS = ("move_slot_back_and_forth", "bump_epoch")
@@ -35,8 +37,10 @@ class OverlappingRun:
         self._promises = Promises(plan.features, self._record, self._history)
         self._faults = OverlappingFaults(world, world.platform, self._record)
         self._operations = InterruptedOperations(world, world.platform, self._record, self._faults)
-        self._client = RecordedClient(world, self._history, Random(plan.seed))
-        self._checker = ProgressChecker(world, world.platform, self._faults, self._history)
+        self._shard_changes = ShardChanges(world, world.platform, self._record, self._faults, self._operations)
+        self._stranded_reader = StrandedReader(world, world.platform, self._faults, self._history, self._record)
+        self._client = RecordedClient(world, self._history, self._record, Random(plan.seed))
+        self._checker = ProgressChecker(world, world.platform, self._faults, self._history, self._record)
         self._steps: list[greenlet] = []
         self._previous = ""
 
@@ -66,12 +70,19 @@ class OverlappingRun:
             self._check_history(end_at_last_reads(self._history.operations))
 
     def _create_cluster(self) -> None:
-        """Create a cluster whose hosts stay in their shards, with lists and an index that are on all disks."""
-        world, operator, record = self._world, self._operator, self._record
-        world.settings |= {"cluster-allow-replica-migration": "no", "cluster-blacklist-ttl": str(BAN_S)}
+        """Create a cluster with lists and an index that are on all disks."""
+        world, operator, record, features = self._world, self._operator, self._record, self._plan.features
+        world.settings["cluster-allow-replica-migration"] = "yes" if features.replica_migration else "no"
+        world.settings["cluster-blacklist-ttl"] = str(BAN_S)
         operator.create_cluster()
-        for number, primary in enumerate(operator.list_primaries()):
-            record.shards |= {host.name: number for host in (primary, *operator.list_replicas(primary))}
+        for _ in range(features.spare_shards):
+            operator.add_empty_shard()
+        if features.replica_migration:
+            operator.add_spare_replica()
+        if features.unequal_timeouts:
+            self._vary_timeouts(Random(f"timeouts {self._plan.seed}"))
+        self._shard_changes.update_record()
+        world.actors.spawn(self._shard_changes.keep_record_current)
         self._attempt_on_all_keys(Action.APPEND)
         if not world.actors.poll(partial(self._client.create_index, "first"), PATIENCE_S):
             raise Finding("no service", "FT.CREATE fails")
@@ -79,8 +90,18 @@ class OverlappingRun:
         record.began_s = world.now_s
         world.platform.on_promotion = lambda name: record.promotions.append((world.now_s, name))
 
+    def _vary_timeouts(self, random: Random) -> None:
+        """Leave one primary the longest timeout, and give all other hosts a random one, or all the same."""
+        world, common_ms = self._world, random.choice((0, self._world.choose_timeout_ms(random)))
+        unchanged = random.choice(self._operator.list_primaries())
+        for host in world.hosts:
+            if host is not unchanged:
+                world.timeouts_ms[host] = common_ms or world.choose_timeout_ms(random)
+                world.call(host, "CONFIG", "SET", "cluster-node-timeout", world.timeouts_ms[host])
+        world.note(f"the shorter timeouts are { ({host.name: ms for host, ms in world.timeouts_ms.items()}) }")
+
     def _start_client(self, step: Step) -> greenlet:
-        client = RecordedClient(self._world, self._history, Random(step.seed))
+        client = RecordedClient(self._world, self._history, self._record, Random(step.seed))
         return self._world.actors.spawn(getattr(client if hasattr(client, step.name) else self._operations, step.name))
 
     def _take_step(self, step: Step) -> bool:
@@ -94,8 +115,9 @@ class OverlappingRun:
         elif step.name == "wait_for_recovery":
             return self._end_round(random)
         else:
-            is_operation = hasattr(self._operations, step.name)
-            act = getattr(self._operations if is_operation else self._faults, step.name)
+            kinds = self._operations, self._shard_changes, self._faults, self._stranded_reader
+            kind = next(each for each in kinds if hasattr(each, step.name))
+            act, is_operation = getattr(kind, step.name), kind in (self._operations, self._shard_changes)
             self._steps.append(actor := world.actors.spawn(lambda: world.counts.update({step.name: int(act(random))})))
             gaps_s = (0.01, 0.05, 0.3, 1) if is_operation else (0.02, 0.5, 2)
             gaps_s = (0.01, 0.05, 0.2) if world.features.is_focused else gaps_s

@@ -46,6 +46,14 @@ class Features(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=Tr
     """How many slots the migrations of an overlapping plan choose from."""
     is_focused: bool = False
     """Whether the steps of an overlapping plan follow each other quickly, and prefer one shard until the next recovery."""
+    spare_shards: int = 0
+    """How many shards without slots an overlapping plan starts with, in addition to `shards`."""
+    unequal_timeouts: bool = False
+    """Whether some nodes have a shorter timeout than `node_timeout_ms`, and steps may change the timeouts."""
+    replica_migration: bool = False
+    """Whether the nodes of an overlapping plan may change their shards by themselves. One shard gets a spare replica."""
+    partial_coverage: bool = False
+    """Whether nodes serve their slots while another shard is down."""
 
 
 class Step(Struct, frozen=True, array_like=True):
@@ -91,7 +99,8 @@ class Result(Struct, frozen=True):
 
 _OPTIONAL_FEATURES = (
     "tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "small_thresholds", "resp3", "sync", "rehearse",
-    "module_defaults", "node_timeout_ms", "native",
+    "module_defaults", "unequal_timeouts", "replica_migration", "partial_coverage", "spare_shards", "node_timeout_ms",
+    "native",
 )  # fmt: skip
 LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
 SEARCHERS = ("query_time_series", "search_documents")
@@ -108,15 +117,26 @@ OCCASIONAL_OPERATIONS = {
     "add_used_primary": 0.25, "reach_maxmemory": 0.2, "restart_primary": 0.1, "lose_flush": 0.7,
 }  # fmt: skip
 """A plan has each of these at most once, with the given chance. `lose_flush` is a fault that needs a partition."""
-_CRASHES = {"kill_process": 6, "power_off_host": 5, "power_off_all_hosts": 1}
-_DISCONNECTIONS = {"pause_process": 5, "partition_host": 2, "partition_link": 2, "partition_from_other_shards": 2}
+_CRASHES = {"kill_process": 6, "power_off_host": 5, "power_off_all_hosts": 1, "shut_down_node": 3}
+_DISCONNECTIONS = {
+    "pause_process": 5, "partition_host": 2, "partition_link": 2, "partition_from_other_shards": 2, "split_cluster": 1,
+}  # fmt: skip
 _DELAYS = {"slow_down_disk": 1, "slow_down_data_links": 1, "slow_down_bus_links": 2}
 OVERLAPPING_FAULTS = _CRASHES | _DISCONNECTIONS | _DELAYS
 INTERRUPTED_OPERATIONS = {
     "start_atomic_migration": 4, "start_key_migration": 3, "move_slot_back_and_forth": 4, "start_failover": 2,
     "start_full_sync": 1, "start_rewrite": 1, "bump_epoch": 5, "send_misleading_setslot": 1, "override_owner": 1,
-    "forget_replica": 1, "abandon_key_migration": 2, "open_and_close_spare_slot": 1,
+    "forget_replica": 1, "abandon_key_migration": 2, "open_and_close_spare_slot": 1, "force_failover": 2,
+    "cancel_atomic_migration": 2, "add_shards": 1, "remove_shard": 1, "change_timeouts": 1,
 }  # fmt: skip
+ROUND_OPENINGS = {
+    "grow": ("split_cluster", "add_shards"),
+    "shrink": ("shrink_behind_partition",),
+    "renew": ("forget_empty_shard",),
+    "strand": ("strand_reader",),
+    "orphan": ("orphan_primary",),
+}
+"""The first steps of the rounds that only some clusters have. `_choose_opening` says which."""
 FIXTURE_METHODS = {
     "start_move": 5, "finish_move": 2, "undo_move": 2, "add_shard": 3, "remove_shard": 3, "kill": 2, "failover": 1,
     "restart": 2, "reset": 1,
@@ -185,7 +205,8 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
     sync = random.random() < 0.5
     features = Features(
         native=random.random() < 0.7 and native,
-        shards=random.choice((1, 2, 3, 3, 3, 3, 3, 4)),
+        shards=random.choice((1, 2, 3, 3, 3, 3, 4, 5)),
+        spare_shards=random.choice((0, 0, 1, 2)),
         replicas=random.choice((0, 1, 1, 1, 1, 1, 2)),
         acl=random.random() < 0.2,
         appendfsync=random.choice(("always", "always", "always" if sync else "everysec", "everysec", "")),
@@ -194,20 +215,24 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
         small_thresholds=random.random() < 0.5,
         node_timeout_ms=random.choice((0, 0, 0, 50, 500, 1000)),
         moving_keys=random.choice((1, 2, 3, 9)),
+        replica_migration=random.random() < 0.25,
+        partial_coverage=random.random() < 0.4,
     )
     if random.random() < _FOCUSED_SHARE:
+        shards, spare_shards = random.choice(((3, 0), (3, 0), (3, 2), (5, 0)))
         features = replace(
             features,
             is_focused=True,
-            shards=3,
+            shards=shards,
+            spare_shards=spare_shards,
             replicas=1,
             appendfsync=features.appendfsync if sync or random.random() < 0.4 else "",
             node_timeout_ms=random.choice((50, 500, 1000, 1000, 1000, 1000)),
             moving_keys=random.choice((2, 4, 4, 9)),
         )
-        names = [name for _ in range(_ROUNDS) for name in _choose_round(random)]
-    else:
-        names = _choose_chain(random)
+    if random.random() < 0.3:
+        features = replace(features, unequal_timeouts=True, node_timeout_ms=random.choice((1000, 2000)))
+    names = _choose_rounds(random, features) if features.is_focused else _choose_chain(random, features)
     clients = ["append_and_read"] * (1 if features.is_focused else 3) + ["append_and_wait_for_copies", "change_indexes"]
     clients += ["bump_restarted_primaries"] * (random.random() < 0.6)
     return Plan(seed, features, _create_steps(random, clients), _create_steps(random, names), is_overlapping=True)
@@ -228,6 +253,39 @@ def generate_fixture_plan(seed: int, *, native: bool = True) -> Plan:
     return Plan(seed, features, (), _create_steps(random, _choose(random, FIXTURE_METHODS, 12)), is_on_fixture=True)
 
 
+def _choose_rounds(random: Random, features: Features) -> list[str]:
+    """Return the steps of a focused plan."""
+    names: list[str] = []
+    has_empty_shards = features.spare_shards > 0
+    for _ in range(_ROUNDS):
+        opening = _choose_opening(random, features, has_empty_shards=has_empty_shards)
+        if opening in ("grow", "shrink"):
+            has_empty_shards = opening == "shrink"
+        names += _choose_special_round(random, opening) if opening else _choose_round(random)
+    return names
+
+
+def _choose_opening(random: Random, features: Features, *, has_empty_shards: bool) -> str:
+    """Return a key of `ROUND_OPENINGS` that suits the cluster, or "" for an ordinary round."""
+    weights = {"": 6}
+    if has_empty_shards:
+        weights |= {"grow": 6, "renew": 1}
+    elif features.shards + features.spare_shards >= 5:
+        weights["shrink"] = 4
+    if features.unequal_timeouts:
+        weights["strand"] = 3
+    if features.replica_migration:
+        weights["orphan"] = 2
+    return _choose(random, weights, 1)[0]
+
+
+def _choose_special_round(random: Random, opening: str) -> list[str]:
+    """Return the steps of `opening`, and sometimes an operation and a crash that disturb them."""
+    names = [*ROUND_OPENINGS[opening], *_choose(random, INTERRUPTED_OPERATIONS, random.choice((0, 0, 1)))]
+    names += _choose(random, _CRASHES, random.choice((0, 0, 1)))
+    return [*names, "check_progress", "wait_for_recovery"]
+
+
 def _choose_round(random: Random) -> list[str]:
     """Return steps in which a node misses some operations, or learns of them late, and then a node fails."""
     names = _choose(random, _DELAYS, random.choice((0, 1, 1))) + _choose(random, _DISCONNECTIONS, random.choice((0, 1)))
@@ -237,11 +295,15 @@ def _choose_round(random: Random) -> list[str]:
     return names + ["check_progress"] * (random.random() < 0.6) + ["wait_for_recovery"]
 
 
-def _choose_chain(random: Random) -> list[str]:
+def _choose_chain(random: Random, features: Features) -> list[str]:
     """Return steps whose faults pile up anywhere in the cluster, with only an occasional recovery."""
     # A plan with few kinds of steps repeats them, and so reaches the combinations that a mix of all kinds rarely does.
     share = random.choice((0.25, 0.5, 1))
     operations, faults = (_choose_kinds(random, weights, share) for weights in (INTERRUPTED_OPERATIONS, OVERLAPPING_FAULTS))
+    if features.replica_migration:
+        faults["orphan_primary"] = 2
+    if features.spare_shards:
+        operations |= {"add_shards": 3, "remove_shard": 2}
     names: list[str] = []
     for _ in range(random.randint(4, 12)):
         for weights, count in ((operations, random.choice((0, 1, 1, 2))), (faults, random.choice((1, 1, 2)))):

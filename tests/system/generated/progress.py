@@ -22,7 +22,7 @@ from tests.support.simulated.platform import SimulatedPlatform
 from tests.system.generated.connection import ErrorReply
 from tests.system.generated.interrupted_operations import SPARE_KEY
 from tests.system.generated.overlapping_faults import OverlappingFaults
-from tests.system.generated.promises import History
+from tests.system.generated.promises import FaultRecord, History
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
 from tests.system.generated.world import World
 
@@ -36,8 +36,10 @@ _MAX_REDIRECTS = 3
 class ProgressChecker:
     """Checks one cluster on the simulated platform."""
 
-    def __init__(self, world: World, platform: SimulatedPlatform, faults: OverlappingFaults, history: History) -> None:
-        self._world, self._platform, self._faults, self._history = world, platform, faults, history
+    def __init__(
+        self, world: World, platform: SimulatedPlatform, faults: OverlappingFaults, history: History, record: FaultRecord
+    ) -> None:
+        self._world, self._platform, self._faults, self._history, self._record = world, platform, faults, history, record
         self._get_view = platform.get_cluster_view
 
     # While faults last ------------------------------------------------------------------------------------------------
@@ -77,7 +79,7 @@ class ProgressChecker:
 
     def _write_until_served(self, key: str, unserved: list[str]) -> None:
         """Append to `key` for as long as it is in `unserved`, and remove it from there when that succeeds."""
-        client = RecordedClient(self._world, self._history, Random(f"{key} {self._world.now_s}"))
+        client = RecordedClient(self._world, self._history, self._record, Random(f"{key} {self._world.now_s}"))
         while key in unserved:
             if not client.attempt(Action.APPEND, key):
                 self._world.actors.sleep(0.3)
@@ -103,12 +105,17 @@ class ProgressChecker:
 
     def _has_connected_core(self, views: dict[Host, ClusterMachine]) -> bool:
         """Return whether a majority of the primaries and an eligible node of every shard reach each other."""
-        shards = {frozenset(self._faults.list_shard(host)) for host in self._world.hosts}
+        needed = {each.id for view in views.values() for each in view.members.values() if each.is_owner_or_voter}
+        shards = {frozenset(self._faults.list_shard(host)) for host in self._world.hosts if host.node_id in needed}
         choices = [[host for host in shard if host in views and self._is_eligible(host, views)] for shard in shards]
-        return any(
-            sum(views[host].myself.is_voter for host in core) >= quorum(len(shards)) and self._are_connected(core)
-            for core in itertools.product(*choices)
+        return bool(shards) and any(
+            self._is_majority(core, views) and self._are_connected(core) for core in itertools.product(*choices)
         )
+
+    def _is_majority(self, hosts: Collection[Host], views: dict[Host, ClusterMachine]) -> bool:
+        """Return whether the voters among `hosts` are a majority in the view of each. Views differ as shards come and go."""
+        voters = [host.node_id for host in hosts if views[host].myself.is_voter]
+        return all(len(voters) >= quorum(views[host].voter_count) for host in hosts)
 
     def _are_connected(self, hosts: Collection[Host]) -> bool:
         return all(self._platform.network.can_connect(one.ip, other.ip) for one, other in itertools.permutations(hosts, 2))
@@ -116,9 +123,9 @@ class ProgressChecker:
     def _is_eligible(self, host: Host, views: dict[Host, ClusterMachine]) -> bool:
         """Return whether `host` has its shard's data, and is either its primary or may replace that."""
         view = views[host]
-        if view.myself.is_voter:
+        if view.myself.is_owner_or_voter:
             shard = [self._get_view(other).myself for other in self._faults.list_shard(host)]
-            is_replaced = any(other.is_voter and other.config_epoch > view.myself.config_epoch for other in shard)
+            is_replaced = any(other.is_owner_or_voter and other.config_epoch > view.myself.config_epoch for other in shard)
             return not (is_replaced or view.recovery.lacks_data or view.sync.stage is SyncStage.FENCED)
         is_known = all(host.node_id in other.members for other in views.values())
         return is_known and view.myself.primary is not None and not elections.find_data_obstacle(view, view.gossip.ticked_ms)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
@@ -62,11 +63,27 @@ class SlowDisk:
 
 
 @dataclass
+class Departure:
+    """The move of `host` out of `shard`, into another."""
+
+    host: str
+    shard: int
+    at_s: float
+
+
+@dataclass
 class FaultRecord:
     """The faults of the cluster. An event is a time and the name of a host."""
 
     shards: dict[str, int] = field(default_factory=dict)
-    """The number of each host's shard."""
+    """The number of each host's present shard."""
+    departures: list[Departure] = field(default_factory=list)
+    empty_shards: list[tuple[float, Collection[int]]] = field(default_factory=list)
+    """The shards without slots, from each time on at which they changed."""
+    splitting_growths_s: list[float] = field(default_factory=list)
+    """When a partitioned primary began to give slots to so many empty shards that its side could become a majority."""
+    closed_to_writers: list[str] = field(default_factory=list)
+    """The hosts that the clients' writes do not reach at present."""
     began_s: float = 0.0
     """When the faults began. All earlier writes were on all disks by then."""
     halts: list[tuple[float, str]] = field(default_factory=list)
@@ -81,6 +98,24 @@ class FaultRecord:
 
     def find_next_recovery_s(self, after_s: float) -> float:
         return min((at_s for at_s in self.recoveries_s if at_s >= after_s), default=math.inf)
+
+    @contextmanager
+    def keep_writers_from(self, host: str) -> Iterator[None]:
+        self.closed_to_writers.append(host)
+        yield
+        self.closed_to_writers.remove(host)
+
+    def find_shard(self, host: str, at_s: float) -> int:
+        """Return the shard that `host` was in at the time `at_s`."""
+        return next((each.shard for each in self.departures if each.host == host and at_s < each.at_s), self.shards[host])
+
+    def list_lasting_owners(self, since_s: float) -> set[int]:
+        """Return the shards that owned slots all the time from `since_s` until the next recovery."""
+        owners, until_s = {self.find_shard(host, since_s) for host in self.shards}, self.find_next_recovery_s(since_s)
+        for (start_s, empty), (end_s, _) in itertools.pairwise([*self.empty_shards, (math.inf, ())]):
+            if start_s <= until_s and since_s < end_s:
+                owners.difference_update(empty)
+        return owners
 
 
 @dataclass
@@ -99,11 +134,13 @@ class Promises:
         if self._was_key_migration_interrupted(operation) or self._may_lose_last_copy(operation.start_s):
             return True
         if violation.anomaly is Anomaly.STALE:
-            return self._may_lack_writes_that_return(operation)
+            return self._may_lack_writes_that_return(operation) or self._may_have_two_primaries(operation)
         if violation.anomaly is not Anomaly.LOST or operation.value in self.history.values_on_all_nodes:
             return False
+        if self._may_have_two_primaries(operation):
+            return True
         shown = operation if operation.outcome is Outcome.OK else violation.evidence[1]
-        return self._may_lose_write(self.record.shards[operation.node], operation.start_s, shown.end_s)
+        return self._may_lose_write(self._find_shard(operation), operation.start_s, shown.end_s)
 
     def list_wrong_indexes(self, listed: Collection[str]) -> list[str]:
         """Return the indexes that are wrongly `listed` or missing. A change is lost only if every shard loses it."""
@@ -111,9 +148,24 @@ class Promises:
             name
             for name, (exists, *period_s) in self.history.indexes.items()
             if exists != (name in listed)
-            and not all(self._may_lose_write(shard, *period_s) for shard in self.record.shards.values())
+            and not self._may_all_owners_lose_write(*period_s)
             and not self._may_lose_last_copy(period_s[0])
         ]
+
+    def _may_all_owners_lose_write(self, start_s: float, end_s: float) -> bool:
+        owners = self.record.list_lasting_owners(start_s) or self.record.shards.values()
+        return all(self._may_lose_write(shard, start_s, end_s) for shard in owners)
+
+    def _find_shard(self, operation: Operation) -> int:
+        return self.record.find_shard(operation.node, operation.start_s)
+
+    def _may_have_two_primaries(self, operation: Operation) -> bool:
+        """Return whether an asynchronous cluster has grown a second majority, and then replaced `operation.node`."""
+        return not self.features.sync and any(
+            operation.start_s < self.record.find_next_recovery_s(growth_s)
+            and self._has_failed_over(self._find_shard(operation), growth_s, operation.end_s)
+            for growth_s in self.record.splitting_growths_s
+        )
 
     def may_wait_for_operator(self, primary: str) -> bool:
         """Return whether `primary` may have lost its place in the in-sync set, so that its shard can be left without one."""
@@ -148,8 +200,8 @@ class Promises:
 
     def _may_lack_writes_that_return(self, read: Operation) -> bool:
         """Return whether earlier faults explain every write that `read` lacks, and a later failover can bring some back."""
-        shards, history = self.record.shards, self.history
-        if not self._has_failed_over(shards[read.node], read.start_s, math.inf):
+        history = self.history
+        if not self._has_failed_over(self._find_shard(read), read.start_s, math.inf):
             return False
         operations = [each for each in history.operations if each.key == read.key]
         shown_s: dict[int, float] = {}
@@ -159,13 +211,14 @@ class Promises:
                     shown_s[value] = min(each.end_s, shown_s.get(value, math.inf))
         missing = shown_s.keys() - read.elements
         return not missing & history.values_on_all_nodes and all(
-            self._may_lose_write(shards[each.node], each.start_s, shown_s[each.value], before_s=read.end_s)
+            self._may_lose_write(self._find_shard(each), each.start_s, shown_s[each.value], before_s=read.end_s)
             for each in operations
             if each.value in missing
         )
 
     def _has_failed_over(self, shard: int, after_s: float, before_s: float) -> bool:
-        return any(after_s < at_s < before_s and self.record.shards[host] == shard for at_s, host in self.record.promotions)
+        record = self.record
+        return any(after_s < at_s < before_s and record.find_shard(host, at_s) == shard for at_s, host in record.promotions)
 
     def _may_lose_write(self, shard: int, start_s: float, end_s: float, before_s: float = math.inf) -> bool:
         """Return whether a failover, or a power loss before the next fsync, can have taken a write of that period.
@@ -180,7 +233,7 @@ class Promises:
         return self.features.appendfsync != "always" and any(
             self._may_be_unsynced(host, end_s, halt_s)
             for (halt_s, halted), (loss_s, host) in itertools.product(record.halts, record.power_losses)
-            if halted == host and record.shards[host] == shard and start_s <= halt_s <= loss_s < before_s
+            if halted == host and record.find_shard(host, halt_s) == shard and start_s <= halt_s <= loss_s < before_s
         )
 
     def _may_be_unsynced(self, host: str, written_s: float, at_s: float) -> bool:

@@ -9,7 +9,7 @@ from hashslot.verify.history import NIL, Action, Operation, Outcome
 from hashslot.verify.workload import _NOT_EXECUTED
 from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import Connection, ConnectionLost, ErrorReply, Request
-from tests.system.generated.promises import History
+from tests.system.generated.promises import FaultRecord, History
 from tests.system.generated.world import World
 
 KEYS = tuple(f"list{number}" for number in range(9))
@@ -19,13 +19,15 @@ REPLY_TIMEOUT_S = 3.0
 class RecordedClient:
     """One client. The methods that run until the plan ends have the names that plans use."""
 
-    def __init__(self, world: World, history: History, random: Random) -> None:
-        self._world, self._history, self._random = world, history, random
+    def __init__(self, world: World, history: History, record: FaultRecord, random: Random) -> None:
+        self._world, self._history, self._record, self._random = world, history, record, random
         self._connections: dict[Host, Connection] = {}
         self._owners: dict[str, Host | None] = {}
 
     def _send(self, host: Host, *requests: Request) -> tuple[Outcome, Any]:
         """Send `requests` once, and return the outcome and the reply of the last."""
+        if host.name in self._record.closed_to_writers and requests[-1][0] != Action.READ_LIST.value:
+            return Outcome.UNKNOWN, None
         try:
             if host not in self._connections or self._connections[host].is_closed:
                 timeout_s = self._random.choice((0.3, REPLY_TIMEOUT_S))
@@ -38,12 +40,15 @@ class RecordedClient:
         self._world.counts["requests"] += 1
         return Outcome.OK, reply
 
-    def attempt(self, action: Action, key: str, *, waits_for_copies: bool = False) -> bool:
-        """Append to a list or read it, following up to two redirects. Return whether that was acknowledged."""
+    def attempt(self, action: Action, key: str, *, waits_for_copies: bool = False, host: Host | None = None) -> bool:
+        """Append to a list or read it, following up to two redirects. Return whether that was acknowledged.
+
+        The request goes to `host` first, if that is given.
+        """
         world, history, began_s = self._world, self._history, self._world.now_s
         value = next(history.numbers) if action is Action.APPEND else NIL
         request = (action.value, key, value) if value else (action.value, key, 0, -1)
-        owner = host = self._owners.pop(key, None) or self._random.choice(world.list_members() or world.hosts)
+        owner = host = host or self._owners.pop(key, None) or self._random.choice(world.list_members() or world.hosts)
         outcome, reply = self._send(host, request)
         for code in ("MOVED", "ASK"):
             if outcome is Outcome.REFUSED and reply.code == code:
@@ -61,10 +66,15 @@ class RecordedClient:
 
     def _wait_for_all_copies(self, host: Host) -> bool:
         """Return whether `host` and all its replicas have this client's last write, and have fsynced any AOF."""
-        replicas, is_connected = self._world.features.replicas, not self._connections[host].is_closed
-        if not self._world.features.appendfsync:
-            return is_connected and self._send(host, ("WAIT", replicas, 200))[1] == replicas
-        return is_connected and self._send(host, ("WAITAOF", 1, replicas, 200))[1] == [1, replicas]
+        if self._connections[host].is_closed:
+            return False
+        shards, departures = list(self._record.shards.values()), len(self._record.departures)
+        replicas = shards.count(self._record.shards[host.name]) - 1
+        if self._world.features.appendfsync:
+            is_confirmed = self._send(host, ("WAITAOF", 1, replicas, 200))[1] == [1, replicas]
+        else:
+            is_confirmed = self._send(host, ("WAIT", replicas, 200))[1] == replicas
+        return is_confirmed and len(self._record.departures) == departures
 
     def create_index(self, name: str) -> bool:
         """Try to create an index through any node, and return whether that was acknowledged."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from hashslot.cluster import catalog, epochs, roles
-from hashslot.cluster.failover import isolated_primary
+from hashslot.cluster.failover import isolated_primary, lease_lengths
 from hashslot.cluster.ownership import claims
+from hashslot.cluster.voters import voter_rounds
 from hashslot.gossip import detector
+from hashslot.gossip.machine import Gossip
 from hashslot.node.aof import writer
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
@@ -81,7 +83,24 @@ def _keep_primaries_that_their_replicas_reach() -> None:
     returning(isolated_primary, "should_replace", False).start()
 
 
+def _let_the_owners_vote() -> None:
+    returning(voter_rounds, "_choose_proposal", None).start()
+
+
+def _leave_records_with_former_voters() -> None:
+    returning(voter_rounds, "_gather_records", None).start()
+    returning(voter_rounds, "_take_over_records", None).start()
+
+
+def _ignore_the_timeouts_of_voters() -> None:
+    without(Gossip, "_record_answer", "header.timeout_ms or self.timeout_ms", "self.timeout_ms").start()
+    returning(lease_lengths, "_list_working_voters", []).start()
+
+
 REMOVALS = {
+    "voter-list": _let_the_owners_vote,
+    "voter-list-records": _leave_records_with_former_voters,
+    "shorter-lease": _ignore_the_timeouts_of_voters,
     "restart-confirmation": _let_restarted_primaries_take_epochs,
     "replica-epoch-update": _leave_replicas_with_old_epochs,
     "open-slot-update": _leave_open_slots_with_former_primaries,

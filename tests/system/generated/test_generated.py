@@ -17,6 +17,7 @@ from tests.system.generated.plan import (
     OCCASIONAL_OPERATIONS,
     OVERLAPPING_FAULTS,
     PLANNED_OPERATIONS,
+    ROUND_OPENINGS,
     SEARCHERS,
     Features,
     Plan,
@@ -32,7 +33,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
-OVERLAPPING_SEEDS = (0, 3, 6, 52, 121)
+OVERLAPPING_SEEDS = (0, 23, 24, 80, 132)
 FIXTURE_SEEDS = (359,)
 
 _WITHOUT_TEMPLATE = {
@@ -45,6 +46,11 @@ _WITHOUT_TEMPLATE = {
 }
 """The write commands that a function generates, by that function."""
 _NOT_IN_CLUSTERS = ("MOVE k 1", "SWAPDB 0 1")
+_OVERLAPPING_FEATURES = (
+    "node_timeout_ms", "moving_keys", "is_focused", "spare_shards", "unequal_timeouts", "replica_migration",
+    "partial_coverage",
+)  # fmt: skip
+"""These vary only in overlapping plans."""
 
 
 @pytest.mark.timeout(900)
@@ -131,14 +137,17 @@ def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]
-    assert constant == ["processes", "upgrade_from", "node_timeout_ms", "moving_keys", "is_focused"], (
-        "three vary with overlaps"
-    )
+    assert constant == ["processes", "upgrade_from", *_OVERLAPPING_FEATURES]
 
 
-def test_fixed_seeds_include_every_overlapping_fault() -> None:
-    steps = {step.name for seed in OVERLAPPING_SEEDS for step in generate_overlapping_plan(seed).operations}
-    assert steps == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS, "check_progress", "wait_for_recovery"}
+def test_fixed_seeds_include_every_overlapping_fault_and_feature() -> None:
+    plans = [generate_overlapping_plan(seed) for seed in OVERLAPPING_SEEDS]
+    steps = {step.name for plan in plans for step in plan.operations}
+    openings = {name for names in ROUND_OPENINGS.values() for name in names}
+    assert steps == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS, *openings, "check_progress", "wait_for_recovery"}
+    for name in (*_OVERLAPPING_FEATURES, "sync"):
+        assert len({getattr(plan.features, name) for plan in plans}) > 1, name
+    assert any(plan.features.shards == 5 for plan in plans)
 
 
 def test_reduction_keeps_only_what_the_failure_needs() -> None:

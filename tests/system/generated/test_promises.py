@@ -9,7 +9,16 @@ import pytest
 from hashslot.verify.checker import check_history
 from hashslot.verify.history import Action, Operation, Outcome
 from tests.system.generated.plan import Features
-from tests.system.generated.promises import FaultRecord, History, KeyMigration, Outage, Promises, SlowDisk, end_at_last_reads
+from tests.system.generated.promises import (
+    Departure,
+    FaultRecord,
+    History,
+    KeyMigration,
+    Outage,
+    Promises,
+    SlowDisk,
+    end_at_last_reads,
+)
 
 ALWAYS, EVERYSEC = Features(appendfsync="always"), Features(appendfsync="everysec")
 SYNC = Features(appendfsync="always", sync=True)
@@ -29,6 +38,12 @@ def lose_power(at_s: float, *hosts: str) -> dict[str, Any]:
     ("features", "faults", "is_allowed"),
     [
         (ALWAYS, FAILOVER, True),
+        (ALWAYS, FAILOVER | {"departures": [Departure("a-replica", 1, 12)]}, True),
+        (ALWAYS, FAILOVER | {"departures": [Departure("a-replica", 1, 20)]}, False),
+        (ALWAYS, FAILOVER | {"departures": [Departure("a", 1, 20)]}, False),
+        (ALWAYS, {"promotions": [(9, "a-replica")], "splitting_growths_s": [8]}, True),
+        (ALWAYS, {"promotions": [(7, "a-replica")], "splitting_growths_s": [8]}, False),
+        (SYNC, {"promotions": [(9, "a-replica")], "splitting_growths_s": [8]}, False),
         (ALWAYS, {"promotions": [(9, "a"), (15, "b")]}, False),
         (ALWAYS, FAILOVER | {"recoveries_s": [14]}, False),
         (ALWAYS, FAILOVER | {"recoveries_s": [9, 16]}, True),
@@ -119,6 +134,38 @@ def test_change_of_an_index_may_be_lost_only_by_all_shards(hosts: str, wrong: li
     history = History(indexes={"created": (True, 10, 10.1), "dropped": (False, 10, 10.1)})
     promises = Promises(EVERYSEC, FaultRecord(SHARDS, **lose_power(11, *hosts)), history)
     assert promises.list_wrong_indexes(["dropped"]) == wrong
+
+
+@pytest.mark.parametrize(
+    ("empty_shards", "wrong"),
+    [([(0, {1})], []), ([(0, set()), (12, {1})], []), ([(0, {1}), (5, set())], ["created"]), ([(30, {1})], ["created"])],
+)
+def test_shard_without_slots_need_not_keep_a_change_of_an_index(empty_shards: list[Any], wrong: list[str]) -> None:
+    record = FaultRecord(SHARDS, empty_shards=empty_shards, recoveries_s=[20], **lose_power(11, "a"))
+    assert Promises(EVERYSEC, record, History(indexes={"created": (True, 10, 10.1)})).list_wrong_indexes([]) == wrong
+
+
+@pytest.mark.parametrize(
+    ("features", "faults", "is_allowed"),
+    [
+        (ALWAYS, {"splitting_growths_s": [8], "promotions": [(9, "a-replica")]}, True),
+        (SYNC, {"splitting_growths_s": [8], "promotions": [(9, "a-replica")]}, False),
+        (ALWAYS, {"promotions": [(9, "a-replica")]}, False),
+        (ALWAYS, {"splitting_growths_s": [8], "promotions": [(9, "b")]}, False),
+        (ALWAYS, {"splitting_growths_s": [8], "promotions": [(7, "a-replica")]}, False),
+        (ALWAYS, {"splitting_growths_s": [8], "promotions": [(9, "a-replica")], "recoveries_s": [9.5]}, False),
+    ],
+)
+def test_replaced_primary_may_answer_only_after_an_asynchronous_cluster_has_grown_during_a_partition(
+    features: Features, faults: dict[str, Any], is_allowed: bool
+) -> None:
+    operations = [
+        Operation(Action.APPEND, "k", Outcome.OK, 10, 10.1, 1, node="a-replica"),
+        Operation(Action.READ_LIST, "k", Outcome.OK, 11, 11.1, node="a"),
+        Operation(Action.READ_LIST, "k", Outcome.OK, 50, 51, elements=(1,)),
+    ]
+    promises = Promises(features, FaultRecord(SHARDS, **faults), History(operations))
+    assert promises.allows(*check_history(operations)) == is_allowed
 
 
 def test_history_without_a_final_read_is_checked_up_to_its_last_read() -> None:

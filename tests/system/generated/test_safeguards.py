@@ -13,7 +13,23 @@ from tests.system.generated.safeguards import REMOVALS
 _TWO_NODES = Features(native=NATIVE, shards=2, replicas=0, appendfsync="always")
 _EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
 _SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1, is_focused=True)
+_SYNCHRONOUS = replace(_SIX_NODES, sync=True)
 _CASES = {
+    "voter-list": (
+        0,
+        replace(_SYNCHRONOUS, spare_shards=2, partial_coverage=True),
+        "append_and_read",
+        "split_cluster add_shards check_progress",
+        "lost data",
+    ),
+    "voter-list-records": (3, replace(_SYNCHRONOUS, shards=5), "append_and_read", "shrink_behind_partition", "lost data"),
+    "shorter-lease": (
+        0,
+        replace(_SYNCHRONOUS, node_timeout_ms=2000, unequal_timeouts=True),
+        "append_and_read",
+        "strand_reader",
+        "stale data",
+    ),
     "restart-confirmation": (
         5,
         replace(_SIX_NODES, appendfsync=""),

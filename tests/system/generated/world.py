@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from random import Random
 
 from hashslot.cluster.settings import MIN_NODE_TIMEOUT_MS
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
@@ -63,6 +64,10 @@ class World:
         self.wall_ms = START_MS
         self._node_timeout_ms = features.node_timeout_ms or (5000 if features.processes else 2000)
         self.node_timeout_s = max(self._node_timeout_ms, MIN_NODE_TIMEOUT_MS) / 1000
+        """The longest timeout that a node can have."""
+        self.shortest_timeout_s = MIN_NODE_TIMEOUT_MS / 1000 if features.unequal_timeouts else self.node_timeout_s
+        self.timeouts_ms: dict[Host, int] = {}
+        """The timeout that a host starts with, if it is not that in `settings`."""
         self.settings = self._choose_settings()
         """The settings of each node that starts from now on."""
         self._directory, self._certificates = directory, certificates
@@ -95,6 +100,8 @@ class World:
             settings["notify-keyspace-events"] = "KA"
         if features.hostnames:
             settings |= {"cluster-dynamic-addresses": "yes", "cluster-preferred-endpoint-type": "hostname"}
+        if features.partial_coverage:
+            settings["cluster-require-full-coverage"] = "no"
         if features.acl:
             settings |= {"masteruser": "replicator", "masterauth": PASSWORD}
         return settings | (_SMALL_ENCODINGS if features.small_encodings else {})
@@ -114,6 +121,10 @@ class World:
         One with several keys can get TRYAGAIN for as long as its slot migrates key by key.
         """
         return self.now_s > max(sent_s, self.key_migrated_s.get(slot, 0)) + PATIENCE_S
+
+    def choose_timeout_ms(self, random: Random) -> int:
+        """Return one of the node timeouts of a cluster in which they are unequal."""
+        return max(self._node_timeout_ms // random.choice((1, 2, 4, 8)), MIN_NODE_TIMEOUT_MS)
 
     def note(self, text: str) -> None:
         """Record an event for the report of a failure."""
@@ -145,6 +156,8 @@ class World:
         if host is self.oracle:
             return [*options, "--port", str(host.port), "--save", "", "--notify-keyspace-events", "KA"]
         options += [word for name, value in self.settings.items() for word in (f"--{name}", *value.split())]
+        if host in self.timeouts_ms:
+            options += ["--cluster-node-timeout", str(self.timeouts_ms[host])]
         if self.features.tls:
             options += ["--port", "0", *self._certificates.build_server_options(host.port, cluster=True)]
         else:
