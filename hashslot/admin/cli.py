@@ -137,7 +137,8 @@ _MOVE_OPTIONS = combine_options(
         type=click.Choice(("auto", "atomic", "classic")),
         default="auto",
         show_default=True,
-        help="atomic: CLUSTER MIGRATESLOTS. classic: SETSLOT and MIGRATE, key by key. auto: atomic where supported.",
+        help="atomic: CLUSTER MIGRATESLOTS. classic: SETSLOT and MIGRATE, key by key. "
+        "auto: atomic where supported, and always in synchronous mode.",
     ),
     click.option(
         "--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command (classic only)."

@@ -59,26 +59,50 @@ class _AtomicMoveFailed(Exception):
     """An atomic move was refused or failed, and nothing has changed."""
 
 
-def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
-    """Return the protocol with which to migrate the slots of `move`: BY_SOURCE, BY_TARGET or CLASSIC.
-
-    The atomic protocols, BY_SOURCE (CLUSTER MIGRATESLOTS) and BY_TARGET (CLUSTER MIGRATION IMPORT), are preferred if
-    both nodes support one. CLASSIC (SETSLOT with MIGRATE) is the fallback, and is forced if `method` is "classic".
-
-    Raises: AdminError if `method` is "atomic" and the nodes share no atomic protocol.
-    """
-    if method == "classic":
-        return CLASSIC
+def find_atomic_protocol(cluster: RemoteCluster, move: Move) -> str | None:
+    """Return BY_SOURCE (CLUSTER MIGRATESLOTS) or BY_TARGET (CLUSTER MIGRATION IMPORT) if both nodes of `move` support it."""
     for protocol, subcommand in ((BY_SOURCE, "migrateslots"), (BY_TARGET, "migration")):
         if all(cluster.supports_subcommand(node, subcommand) for node in (move.source, move.target)):
             return protocol
-    if method == "atomic":
-        source, target = (cluster.observed.members[node] for node in (move.source, move.target))
-        raise AdminError(
-            f"{source.name} ({source.server}) and {target.name} ({target.server}) share no atomic migration protocol: "
-            "use --method classic"
-        )
-    return CLASSIC
+    return None
+
+
+def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
+    """Return the protocol with which to migrate the slots of `move`: BY_SOURCE, BY_TARGET or CLASSIC.
+
+    An atomic protocol is preferred. CLASSIC (SETSLOT with MIGRATE) is the fallback, and is forced if `method` is "classic".
+
+    Raises: AdminError if the nodes share no atomic protocol, and `method` is "atomic" or one of them is synchronous.
+    """
+    if method == "classic":
+        return CLASSIC
+    if (protocol := find_atomic_protocol(cluster, move)) is not None:
+        return protocol
+    if _may_fall_back(cluster, move, method):
+        return CLASSIC
+    source, target = (cluster.observed.members[node] for node in (move.source, move.target))
+    raise AdminError(
+        f"{source.name} ({source.server}) and {target.name} ({target.server}) share no atomic migration protocol: "
+        f"use --method classic{_describe_classic_risk(cluster, move)}"
+    )
+
+
+def _is_synchronous(cluster: RemoteCluster, move: Move) -> bool:
+    """Return whether the source or the target of `move` replicates synchronously."""
+    return any(cluster.observed.members[node].sync_state for node in (move.source, move.target))
+
+
+def _may_fall_back(cluster: RemoteCluster, move: Move, method: str) -> bool:
+    """Return whether `move` may be made key by key although the operator has not asked for that.
+
+    Not in synchronous mode, whose promise does not cover a MIGRATE that fails or a failover that interrupts the move.
+    """
+    return method == "auto" and not _is_synchronous(cluster, move)
+
+
+def _describe_classic_risk(cluster: RemoteCluster, move: Move) -> str:
+    """Return the clause that follows the advice to make `move` key by key, or "" if that gives up no promise."""
+    return ", which can lose synchronous writes if it is interrupted" if _is_synchronous(cluster, move) else ""
 
 
 class SlotMover:
@@ -107,14 +131,16 @@ class SlotMover:
     def run(self, moves: Sequence[Move]) -> None:
         """Migrate the slots of each of `moves`, in order, from its source node to its target node.
 
-        With `--method auto`, an atomic migration that fails is retried key by key with MIGRATE, unless its target is full.
+        With `--method auto`, an atomic migration that fails is retried key by key with MIGRATE, unless its target is full
+        or one of its nodes is synchronous.
 
         Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
         """
         for move in moves:
             self._stop_if_requested()
             protocol = choose_protocol(self._cluster, move, self._options.method)
-            if protocol == CLASSIC or (move.source, move.target) in self._atomic_failed_pairs:
+            has_failed = (move.source, move.target) in self._atomic_failed_pairs
+            if protocol == CLASSIC or (has_failed and _may_fall_back(self._cluster, move, self._options.method)):
                 self._move_key_by_key(move)
                 continue
             try:
@@ -122,10 +148,9 @@ class SlotMover:
             except _AtomicMoveFailed as error:
                 if "OOM" in str(error):
                     raise AdminError(f"{error}; no slots were moved by it. {MAKE_ROOM}") from None
-                if self._options.method == "atomic":
-                    raise AdminError(
-                        f"{error}; no slots were moved by it. Use `--method classic` to move key by key"
-                    ) from None
+                if not _may_fall_back(self._cluster, move, self._options.method):
+                    advice = f"Use `--method classic` to move key by key{_describe_classic_risk(self._cluster, move)}"
+                    raise AdminError(f"{error}; no slots were moved by it. {advice}") from None
                 self._progress.print_line(f"{error}; continuing with the classic method")
                 self._atomic_failed_pairs.add((move.source, move.target))
                 self._move_key_by_key(move)

@@ -221,8 +221,10 @@ class MigratingCluster(ClusteredServers):
     def _run_moves(self, remote: RemoteCluster, moves: Sequence[Move], method: str = "auto") -> None:
         """Run `moves` with the `method` of `hashslot cluster reshard`, and wait until all nodes know the new owners."""
         from hashslot.admin.interrupt import InterruptHandler
-        from hashslot.admin.slot_mover import MoveOptions, SlotMover
+        from hashslot.admin.slot_mover import MoveOptions, SlotMover, find_atomic_protocol
 
+        if not all(find_atomic_protocol(remote, move) for move in moves):
+            method = "classic"  # The test has chosen to emulate a version that has no other, even in synchronous mode.
         progress = _SilentProgress()
         SlotMover(remote, MoveOptions(method), progress, InterruptHandler(progress.print_line)).run(moves)
         self._wait_for_new_owners()

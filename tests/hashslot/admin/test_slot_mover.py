@@ -2,7 +2,38 @@
 
 from unittest.mock import Mock
 
+import pytest
+
 from hashslot.admin import slot_mover
+from hashslot.admin.connection import AdminError
+
+MOVE = Mock(source="source", target="target", ranges=[(1, 2)])
+
+
+def observe(*synchronous):
+    """Return an observed cluster of the two nodes of `MOVE`, of which those named are synchronous."""
+    states = {node: "active" if node in synchronous else "" for node in ("source", "target")}
+    return Mock(members={node: Mock(sync_state=state) for node, state in states.items()})
+
+
+@pytest.mark.parametrize("synchronous", ["source", "target"])
+def test_failed_atomic_move_of_a_synchronous_shard_is_not_retried_key_by_key(synchronous, monkeypatch):
+    failed = [[b"name", b"job", b"target_node", b"target", b"state", b"failed"]]
+    cluster = Mock(execute=Mock(side_effect=[[], None, failed, failed]), observed=observe(synchronous))
+    monkeypatch.setattr(slot_mover.SlotMover, "_move_key_by_key", move_key_by_key := Mock())
+    mover = slot_mover.SlotMover(cluster, slot_mover.MoveOptions(), Mock(), Mock(stop_requested=False))
+    with pytest.raises(AdminError, match=r"no slots were moved.*--method classic.*can lose synchronous writes"):
+        mover.run([MOVE])
+    move_key_by_key.assert_not_called()
+
+
+def test_synchronous_shard_without_an_atomic_protocol_moves_key_by_key_only_on_request():
+    cluster = Mock(supports_subcommand=lambda *_: False, observed=observe("source"))
+    with pytest.raises(AdminError, match=r"share no atomic migration protocol.*can lose synchronous writes"):
+        slot_mover.choose_protocol(cluster, MOVE, "auto")
+    assert slot_mover.choose_protocol(cluster, MOVE, "classic") == slot_mover.CLASSIC
+    cluster.observed = observe()
+    assert slot_mover.choose_protocol(cluster, MOVE, "auto") == slot_mover.CLASSIC
 
 
 def test_classic_move_starts_only_after_the_target_has_cleaned_up_the_failed_import(monkeypatch):
@@ -14,8 +45,9 @@ def test_classic_move_starts_only_after_the_target_has_cleaned_up_the_failed_imp
         return [[b"name", b"job", b"target_node", b"target", b"state", state]] if state else []
 
     monkeypatch.setattr(slot_mover.SlotMover, "_move_key_by_key", lambda *_: unread_at_start.append(len(states["target"])))
-    mover = slot_mover.SlotMover(Mock(execute=execute), slot_mover.MoveOptions(), Mock(), Mock(stop_requested=False))
-    mover.run([Mock(source="source", target="target", ranges=[(1, 2)])])
+    cluster = Mock(execute=execute, observed=observe())
+    mover = slot_mover.SlotMover(cluster, slot_mover.MoveOptions(), Mock(), Mock(stop_requested=False))
+    mover.run([MOVE])
     assert unread_at_start == [0]
 
 
