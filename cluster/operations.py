@@ -6,7 +6,7 @@ nothing. Slot arguments are parsed and validated beforehand by `cluster/slots.py
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from ipaddress import ip_address
 
 from hashslot.cluster import epochs, roles
@@ -15,7 +15,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Effect, Level
 from hashslot.cluster.failover import manual_failover
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.ownership import handovers, setslot
+from hashslot.cluster.ownership import claims, handovers, setslot
 from hashslot.cluster.ownership.numbers import Handovers, records_to_bits
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.resharding.migration import CANNOT_CLAIM_ERROR
@@ -25,6 +25,7 @@ from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, bits_to_slots, slots_
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip import handshake
+from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import Address, NodeId, ShardId, is_id, random_id
 from hashslot.gossip.members import FAIL, PFAIL, Member
 
@@ -296,6 +297,11 @@ class ClusterOperations:
         for slot in [*slotmap.migrating, *slotmap.importing]:
             slotmap.close_slot(slot)
         self._core.outbox.mark_changed(durable=False)
+        return self._finish_step(now_ms)
+
+    def apply_replicated_claim(self, claimant: NodeId, epoch: int, records: Sequence[Record], now_ms: int) -> list[Effect]:
+        """On a replica, apply a claim from the replication stream (`claims.on_replicated_claim`), and return the effects."""
+        claims.on_replicated_claim(self._core, claimant, epoch, records, now_ms)
         return self._finish_step(now_ms)
 
     # Atomic migrations ----------------------------------------------------------------------------------------------

@@ -128,7 +128,7 @@ class SlotMap:
         self.owner_count = 0
         """The number of nodes that own slots. This is the cluster size from which majorities are computed."""
         self.version = 0
-        """Incremented whenever an owner or an open slot changes, or this replica's primary first claims a slot."""
+        """Incremented whenever an owner or an open slot changes."""
 
     # Queries ----------------------------------------------------------------------------------------------------------
 

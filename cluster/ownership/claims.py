@@ -15,13 +15,18 @@ and moves that involve a node without handover numbers. Only claims by primaries
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.ownership import handovers, transfers
+from hashslot.cluster.ownership.numbers import records_to_bits
 from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
+from hashslot.gossip.handover_status import Record
+from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import BusLink, Member
 from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, BusHeader, Update
 
@@ -162,6 +167,27 @@ def _has_silent_replica(core: ClusterCore, now_ms: int) -> bool:
     return any(not replica.is_failed and replica.acked_ping_ms < since_ms for replica in core.myself.replicas)
 
 
+def on_replicated_claim(core: ClusterCore, claimant: NodeId, epoch: int, records: Sequence[Record], now_ms: int) -> None:
+    """On a replica, apply the claim to the slots of `records` that `claimant` has put into the replication stream.
+
+    The stream can be ahead of the bus or behind it, so the claim counts like an UPDATE: only under this node's numbers,
+    and only if its config `epoch` is not outdated.
+    """
+    handovers.apply_newer_records(core, records, now_ms)
+    primary = core.myself.primary
+    if primary is None or primary.id != claimant or not primary.is_primary:
+        return
+    if epoch < primary.config_epoch or not epochs.is_plausible(core, epoch):
+        return
+    claimed = records_to_bits(core.handovers.table.list_current(records))
+    if not claimed & ~core.slotmap.bits(claimant):
+        return
+    if primary.config_epoch < epoch:
+        core.raise_current_epoch(max(core.current_epoch, epoch))
+        _learn_epoch(core, primary, epoch, claimed)
+    apply_claim(core, primary, epoch, claimed, ALL_SLOTS, now_ms, is_complete=False)
+
+
 def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
     """Take the slots `bits`, for which this node and `sender` redirect to each other, as after a missed override."""
     if bits and core.myself.owns_slots and core.is_confirmed:
@@ -240,8 +266,6 @@ def _compare_with_held_slots(core: ClusterCore, claimant: Member, claimed: int, 
     confirmed = held & claimed & current
     newly_confirmed = confirmed & slotmap.unclaimed  # SETSLOT NODE or an UPDATE may have named the claimant first.
     handovers.record_override(core, confirmed if is_new_epoch else newly_confirmed, claimant)
-    if newly_confirmed and claimant is core.myself.primary:
-        slotmap.version += 1  # A replica remembers the loss only of slots that it has seen its primary claim.
     slotmap.mark_claimed(confirmed)
     omitted = held & ~claimed
     slotmap.mark_unclaimed(omitted if is_new_epoch else omitted & current)

@@ -407,6 +407,11 @@ def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], 
 # Applying records -----------------------------------------------------------------------------------------------------
 
 
+def apply_newer_records(core: ClusterCore, records: Iterable[Record], now_ms: int) -> None:
+    """Apply those parts of the committed `records` that are newer than this node's."""
+    _apply_records(core, _select_news(core, records, ALL_SLOTS), now_ms)
+
+
 def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> None:
     """Store `records`, which are newer than this node's, and give their slots to the primaries of their shards."""
     bits_by_shard: dict[str, int] = {}

@@ -74,6 +74,15 @@ class HandoverTable:
             if part.number < record.number
         ]
 
+    def list_current(self, records: Iterable[Record]) -> list[Record]:
+        """Return the parts of `records` that have the same number as this table."""
+        return [
+            Record(part.first, part.last, record.number, record.shard)
+            for record in records
+            for part in self.split(record.first, record.last)
+            if part.number == record.number
+        ]
+
     def choose_number(self, bits: int, *, is_grant: bool) -> int:
         """Return the number for a handover of the slots `bits`. It is odd for a grant, and even otherwise.
 

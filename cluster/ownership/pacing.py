@@ -70,9 +70,16 @@ def is_expected_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
 def _get_expected_bits(core: ClusterCore, new_owner: Member) -> int:
     """Return the bitmask of the slots for which this node is prepared to learn that they have gone to `new_owner`."""
     myself = core.myself
-    if myself.is_primary:
-        return slots_to_bits(core.slotmap.importing) if new_owner is myself else 0
-    return ALL_SLOTS if new_owner is myself.primary else core.handovers.pending_bits
+    if new_owner is not core.shard_primary(myself):
+        return core.handovers.pending_bits if myself.is_replica else 0
+    if myself.is_replica and not _stores_writes(core):
+        return ALL_SLOTS
+    return slots_to_bits(core.slotmap.importing)
+
+
+def _stores_writes(core: ClusterCore) -> bool:
+    """Return whether a restart may keep writes that are newer than nodes.conf, which is saved before each snapshot."""
+    return core.settings.has_aof or core.sync.is_in_use
 
 
 def record_expected_move(core: ClusterCore, bits: int, new_owner: Member, now_ms: int) -> None:
@@ -90,7 +97,7 @@ def may_save_mark_later(core: ClusterCore, *, is_migrating: bool) -> bool:
     A source's primary saves at once, because its mark leads clients to keys that the target still has.
     """
     myself = core.myself
-    if core.settings.has_aof or core.sync.is_in_use:
+    if _stores_writes(core):
         return False
     if myself.is_replica:
         return True

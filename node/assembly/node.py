@@ -237,7 +237,7 @@ class Node:
             on_following=lambda: disconnect_blocked_clients(core, self.blocking, self.reply_gate),
             on_keys_replaced=lambda: self.tracking.invalidate_all(),
             on_partial_resync=lambda: self.migrations.on_partial_resync(),
-            on_full_sync_started=lambda: self.migrations.propagate_active_imports(),
+            on_full_sync_started=lambda: self.migrations.on_full_sync_started(),
             on_full_sync_loaded=lambda: self.migrations.on_full_sync(),
             start_import=lambda client, job: self.migrations.start_import(client, job.name, None, job.ranges),
         )
@@ -378,6 +378,7 @@ class Node:
         """Retry the requests of paused clients, after a pause has ended."""
         if self.config.maxmemory:
             self.memory.check_limits()  # `maxmemory` is not enforced during a pause, and must be before the held writes run.
+        self.migrations.claims.propagate_gains()
         self.io.resume_clients()
 
     def _get_maintenance(self) -> MaintenanceState:
@@ -449,7 +450,7 @@ class Node:
             for subsystem in (self.pubsub, self.tracking):
                 subsystem.on_slots_lost(lambda slot: cluster.slot_owner(slot) is primary)
         self.slot_stats.reset_lost_slots(cluster.slotmap.bits(primary.id))
-        self.migrations.cleaner.on_slots_changed(cluster.slotmap.bits(primary.id))
+        self.migrations.cleaner.on_slots_changed()
         self.blocking.on_slots_changed()
         self.catalog_keeper.on_slots_changed()
         self.maint_notifications.poll()

@@ -80,10 +80,11 @@ class CustodyTracker:
             self._announced[target] = self._announced.get(target, 0) | bits
             self._set_disposable(self._cluster.custody.disposable | self._take_handed_over(bits & ~self._held_bits))
 
-    def on_promoted(self, lost_bits: int) -> None:
-        """Forget all handovers but those in `lost_bits`: as a replica, this node may have missed that a slot returned."""
-        if (disposable := self._cluster.custody.disposable) & ~lost_bits:
-            self._set_disposable(disposable & lost_bits)
+    def forget_handovers(self, bits: int) -> None:
+        """Have the keys of the slots `bits` saved before any deletion, because those slots may have returned unnoticed."""
+        disposable = self._cluster.custody.disposable
+        if disposable & bits:
+            self._set_disposable(disposable & ~bits)
             self._save_config()
 
     def on_keys_saved(self, bits: int, *, is_orphaned_data: bool = False) -> None:

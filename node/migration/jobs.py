@@ -26,7 +26,7 @@ from hashslot.cluster.resharding.migration import (
     Stage,
     SyncSlotsMessage,
 )
-from hashslot.cluster.slotmap import bits_to_slots, name_migration, ranges_to_bits
+from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, name_migration, ranges_to_bits
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId, random_id
@@ -43,6 +43,7 @@ from hashslot.node.migration.key_migration import list_commands_to_run, may_modi
 from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.migration.stream_claims import StreamClaims
 from hashslot.node.migration.value_chunks import PartialValues
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.protocol import resp
@@ -122,6 +123,7 @@ class SlotMigrations:
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = cleaner
+        self.claims = StreamClaims(core, replication, cleaner)
         self.unapplied_setslots: list[int] = []
         """The slot of each SETSLOT that this primary has propagated, and applies once its replicas have."""
         self.partial_values = PartialValues(lambda dropped: core.io.free_later(dropped), self._exempt_payload_bytes)
@@ -267,7 +269,6 @@ class SlotMigrations:
             self._attach_source_client(client, job)
             self.tasks.on_job_started(job)
         database.hidden.update(job.slots)
-        self.cleaner.forget_settled_slots()
         if not core.flags.mask & SlowPathFlags.LOADING:
             core.io.apply_effects(cluster.operations.record_import(job.grant, core.io.monotonic_ms()))
 
@@ -374,19 +375,20 @@ class SlotMigrations:
 
     def propagate_closed_slots(self, slots: Iterable[int]) -> None:
         """Send the replicas SETSLOT STABLE for `slots`, whose migration has ended with a change of owner."""
-        for slot in slots if self.may_propagate_setslot() else ():
+        self.claims.propagate_gains()  # The marks account for the keys until then.
+        for slot in slots:
             self._propagate_setslot(slot, b"STABLE")
 
     def may_propagate_setslot(self) -> bool:
         """Return whether this primary has replicas, and all of them support SETSLOT in their stream.
 
-        In synchronous mode a disconnected replica counts too. It may be elected with any part of the stream, and must
-        then have the marks that go with its keys.
+        A disconnected replica counts too. It may be elected with any part of the stream, and must then have the marks that
+        go with its keys.
         """
         cluster, connected = self._core.cluster, self._replication.primary_side.replicas.values()
         assert cluster is not None
-        is_awaited = self._replication.held_replies.is_synchronous and bool(cluster.myself.replicas)
-        may_return = is_awaited and all(member.is_hashslot for member in cluster.myself.replicas)
+        replicas = cluster.myself.replicas
+        may_return = bool(replicas) and all(member.is_hashslot for member in replicas)
         return (bool(connected) or may_return) and all(each.capabilities.setslot for each in connected)
 
     def _propagate_setslot(self, slot: int, *options: bytes) -> None:
@@ -397,16 +399,18 @@ class SlotMigrations:
             )
 
     def on_partial_resync(self) -> None:
-        """Make up for the SETSLOTs that the backlog lacks, because a primary propagates none while no replica is online.
+        """On a primary, announce the open slots again and close the replica's others, unless it must keep its offset.
 
-        A primary announces its open slots again and closes the replica's others, unless it must keep its offset. A replica
-        cannot rely on that, so it forgets the slots that its shard has lost: they may be returning.
+        The backlog lacks the SETSLOTs from a time when some replica may not have supported them.
         """
-        flags = self._core.flags
-        if flags.mask & SlowPathFlags.REPLICA:
-            self.cleaner.forget_losses()
-        elif self._core.cluster is not None and not flags.mask & SlowPathFlags.PAUSED:
+        if self._core.cluster is not None and not self._core.flags.mask & (SlowPathFlags.REPLICA | SlowPathFlags.PAUSED):
             self._propagate_open_slots()
+
+    def on_full_sync_started(self) -> None:
+        """On a primary, have the snapshot followed by the claims, marks and imports that account for its keys."""
+        if self._core.cluster is not None and not (self._replication.is_replica or self._replication.is_stream_frozen):
+            self.claims.propagate_moved_slots()
+        self.propagate_active_imports()
 
     def on_full_sync(self) -> None:
         """After a full sync, mark as failed the jobs with which this replica mirrored its primary's slot imports.
@@ -414,8 +418,9 @@ class SlotMigrations:
         Open slots are closed too. The primary announces again the imports that still run and the slots that are still open.
         """
         self.partial_values.clear()
-        self.cleaner.forget_losses()
         cluster = self._core.cluster
+        if cluster is not None:
+            self.cleaner.custody.forget_handovers(ALL_SLOTS)
         if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
             self._core.io.apply_effects(cluster.operations.close_open_slots(self._core.io.monotonic_ms()))
         self.end_mirrored_imports("Full resynchronization occurred")
@@ -473,6 +478,7 @@ class SlotMigrations:
         if cluster is None or self._core.flags.mask & SlowPathFlags.LOADING:
             return
         self._empty_returned_slots()
+        self.claims.propagate_gains()
         for job in list(self.jobs):
             if job.stage not in FINAL_STAGES:
                 self.step(job, cluster.operations.ownership_status(job, self._core.io.monotonic_ms()))
@@ -691,6 +697,7 @@ class SlotMigrations:
         core = self._core
         if core.flags.mask & SlowPathFlags.REPLICA:
             return
+        self.claims.propagate_gains(ignores_pause=True)  # The import accounts for the keys until then.
         state = b"success" if job.stage is Stage.SUCCESS else b"failed"
         message = [b"MESSAGE", job.message.encode()] if job.message else []
         head = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name.encode()]

@@ -8,12 +8,14 @@ Keys that the shard has not handed over itself (`custody.py`) are saved first (`
 propagated before the save has ended. So are the keys of a node that joins another shard because its own has lost all
 slots: its sync waits meanwhile. Only `clean_slots` deletes without asking, for TRIMSLOTS and imports that plainly failed.
 
-A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
-the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
-So a loss counts only if the primary has claimed the slot since the last sync or ignored SETSLOT, and only among hashslot
-nodes, where every later SETSLOT IMPORTING is propagated. After a promotion, what is left of other slots shows in DBSIZE
-and KEYS, and is served again if the slot returns key by key. An atomic import, a restart or TRIMSLOTS deletes it, and
-`hashslot cluster check --search-multiple-owners` reports it.
+**Invariant: nodes.conf accounts for every key that the shard needs. Before such a key enters a node's data, nodes.conf
+assigns its slot to the node's shard, or lists the slot as being imported.** A primary keeps that true for its replicas, by
+putting its marks, its imports and its new slots (`stream_claims.py`) into the replication stream.
+
+Any key in another shard's slot that is not being imported is therefore a *stray*, usually left by an interrupted deletion.
+It would be served again if its slot returned. So a node discards all strays whenever it begins to act as a primary: at
+startup, and when it is promoted. Only a promotion in a shard with other servers keeps them, because its stream can lack
+the marks and the claims.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from itertools import islice
 
 from hashslot.cluster.discarded_keys import DiscardCause
 from hashslot.cluster.failover import lease
-from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits, slots_to_bits
+from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotError, SlotRange, parse_ranges, slots_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.node.base.logs import log
@@ -75,14 +77,6 @@ class SlotCleaner:
         self._is_saving_orphaned_data = self._has_postponed_clients = False
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
         self._is_replica = core.cluster is not None and core.cluster.myself.is_replica
-        self._shard_bits = 0
-        """The bitmask of the shard's slots at the last call of `on_slots_changed`."""
-        self._forgotten_ms: int | None = None
-        """When this replica may last have missed a SETSLOT, until its primary has answered a later ping."""
-        self._watched_bits = 0
-        """The shard's slots that its primary has claimed since then. A replica remembers the loss of no others."""
-        self._left_to_primary: set[int] = set()
-        """On a replica, the lost slots whose keys its primary has yet to delete."""
 
     def __bool__(self) -> bool:
         """Return whether any slot still has keys to delete."""
@@ -172,26 +166,28 @@ class SlotCleaner:
         return is_busy
 
     def on_data_loaded(self) -> None:
-        """After loading at startup, discard a primary's keys in slots that other nodes own, which Valkey deletes.
-
-        Keeps the keys of slots that it is importing, of which it may have the only copy. A replica gets such deletions from
-        its primary.
-        """
-        cluster, database = self._core.cluster, self._core.databases[0]
+        """After loading at startup, discard a primary's strays, which Valkey deletes. A replica keeps them."""
+        cluster = self._core.cluster
         claimed, self._claimed_while_loading = self._claimed_while_loading, set()
         self._save_orphaned_data()
-        if cluster is None or cluster.myself.is_replica or not len(database):
+        if cluster is None or cluster.myself.is_replica:
             return
-        incoming = {*cluster.slotmap.importing, *database.hidden}
-        foreign = [
-            slot
-            for slot, keys in enumerate(database.slots)
-            if keys and slot not in incoming and cluster.slot_owner(slot) not in (None, cluster.myself)
-        ]
-        if foreign:
-            log.warning("Deleting loaded keys in %d slots that are owned by other nodes.", len(foreign))
-            self.discard_slots(claimed.intersection(foreign), DiscardCause.CLAIM)
-            self.discard_slots(foreign, DiscardCause.STARTUP)
+        if strays := self._find_stray_slots():
+            log.warning("Deleting loaded keys in %d slots that are owned by other nodes.", len(strays))
+            self.discard_slots(claimed.intersection(strays), DiscardCause.CLAIM)
+            self.discard_slots(strays, DiscardCause.STARTUP)
+
+    def _find_stray_slots(self) -> list[int]:
+        """Return the slots that have keys, although another shard owns them and this one is not importing them."""
+        cluster, database = self._core.cluster, self._core.databases[0]
+        assert cluster is not None
+        if not len(database):
+            return []
+        slotmap = cluster.slotmap
+        others = [node for node in slotmap.owners() if cluster.get_shard_name(cluster.members[node]) != cluster.shard_name]
+        accounted_for = {*slotmap.importing, *database.hidden}  # An atomic import hides its slots.
+        foreign = bits_to_slots(slotmap.bits_of_all(others))
+        return [slot for slot in foreign if database.slots[slot] and slot not in accounted_for]
 
     def announce_handover(self, target: NodeId | None, ranges: Sequence[SlotRange]) -> None:
         """Record that this primary is about to grant `ranges` to `target`, or with None that this has failed.
@@ -217,60 +213,29 @@ class SlotCleaner:
             return
         self._custody.on_handover_announced(None if args[0] == _NO_TARGET else NodeId(args[0].decode("latin-1")), bits)
 
-    def on_slots_changed(self, shard_bits: int) -> None:
-        """Note the slots that a replica's shard has lost, or empty them after a promotion. It now owns `shard_bits`."""
+    def on_slots_changed(self) -> None:
+        """Account for a change of the slots' owners or of this node's role. After a promotion, discard the strays."""
         cluster = self._core.cluster
         assert cluster is not None
         self.custody.update()
         self._save_orphaned_data()
-        lost_bits, self._shard_bits = self._watched_bits & ~shard_bits, shard_bits
-        self._watched_bits &= shard_bits
-        self._watch_claimed_slots()
-        if cluster.myself.is_replica:
-            self._left_to_primary.update(bits_to_slots(lost_bits))
-        self.forget_settled_slots()
         was_replica, self._is_replica = self._is_replica, cluster.myself.is_replica
         if was_replica and not self._is_replica:
-            self.custody.on_promoted(slots_to_bits((*self._left_to_primary, *self._slots)))
-        if cluster.myself.is_primary and self._left_to_primary:
-            slots, self._left_to_primary = sorted(self._left_to_primary), set()
-            others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
-            peers = [each for each in cluster.members.values() if each.id not in others and each is not cluster.myself]
-            is_loading = self._core.flags.mask & _LOADING  # Loading ends with a cleanup of its own.
-            if not is_loading and all(peer.is_hashslot for peer in peers):
-                foreign = [slot for slot in slots if cluster.slotmap.owner_of(slot) in others]
-                self.discard_slots(foreign, DiscardCause.PROMOTION)
+            self._on_promoted()
 
-    def forget_losses(self) -> None:
-        """Forget the slots that this replica's shard has lost, even those of which it has yet to learn."""
-        self._left_to_primary.clear()
-        self._watched_bits, self._forgotten_ms = 0, self._core.io.monotonic_ms()
+    def _on_promoted(self) -> None:
+        """Discard the strays of this new primary, unless its stream may have lacked marks or claims."""
+        cluster = self._core.cluster
+        assert cluster is not None
+        shard = [member for member in cluster.members.values() if cluster.get_shard_name(member) == cluster.shard_name]
+        if any(member.lacks_numbers for member in shard):
+            self.custody.forget_handovers(ALL_SLOTS & ~self.slot_bitmap)
+        elif not self._core.flags.mask & _LOADING:  # Loading ends with a cleanup of its own.
+            self.discard_slots(self._find_stray_slots(), DiscardCause.PROMOTION)
 
     def tick(self) -> None:
-        """Update what a replica knows of its primary's slots, and start a save that had to wait for a load."""
-        if self._forgotten_ms is not None:
-            self._watch_claimed_slots()
-        self.forget_settled_slots()
+        """Start a save that had to wait for a load."""
         self._save_orphaned_data()
-
-    def _watch_claimed_slots(self) -> None:
-        """Add the slots of the shard's primary to `_watched_bits`, unless its claim is older than `_forgotten_ms`."""
-        cluster = self._core.cluster
-        if cluster is None:
-            return
-        primary = cluster.shard_primary(cluster.myself)
-        if self._forgotten_ms is None or primary.acked_ping_ms > self._forgotten_ms:
-            self._watched_bits |= cluster.slotmap.claimed_bits(primary.id)
-            self._forgotten_ms = None
-
-    def forget_settled_slots(self) -> None:
-        """Forget the lost slots that this replica's primary has emptied, is importing, or owns again."""
-        core = self._core
-        if not self._left_to_primary or core.cluster is None or core.flags.mask & _LOADING:
-            return
-        database = core.databases[0]
-        foreign = self._left_to_primary.difference(database.hidden, core.cluster.slotmap.importing)
-        self._left_to_primary = {slot for slot in foreign if database.slots[slot] and not self._shard_bits >> slot & 1}
 
     # Saving -----------------------------------------------------------------------------------------------------------
 
@@ -331,7 +296,6 @@ class SlotCleaner:
         """
         slots = (*self._slots, *self._unconfirmed)
         self._core.databases[0].hidden.difference_update(slots)
-        self._left_to_primary.update(slots)
         self._unsaved -= self._unconfirmed
         for abandoned in (self._slots, self._unconfirmed, self._saved):
             abandoned.clear()

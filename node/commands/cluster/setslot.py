@@ -70,8 +70,6 @@ def setslot(ctx: Context, args: Args) -> Reply:
     timeout_ms = _parse_setslot_timeout(args, options_index)
     command, client_id = args[:options_index], ctx.client.id
     if procedure is Procedure.IGNORED:
-        if request.action is SlotAction.IMPORTING:  # The slot may be returning before this replica has seen it leave.
-            ctx.node.migrations.cleaner.forget_losses()
         return OK
     if request.action is SlotAction.IMPORTING or (request.action is SlotAction.NODE and request.node == cluster.myself.id):
         postpone_while_discarding(ctx, args, [slot])

@@ -10,6 +10,7 @@ from hashslot.cluster.failover import restarts
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
 from hashslot.node.migration.slot_cleaner import HANDOVER_OPTION
+from hashslot.node.migration.stream_claims import CLAIM_OPTION
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
@@ -176,7 +177,7 @@ def replconf(ctx: Context, args: Args) -> Reply:
     """Handle REPLCONF: record the handshake options that a replica sends before PSYNC, and reply OK.
 
     Two options get no reply. ACK records the offset that the calling replica has reached. GETACK makes this replica
-    send an ACK to its primary, and may announce a handover of slots (`SlotCleaner.announce_handover`).
+    send an ACK to its primary, and may bring news of the shard's slots.
     """
     if len(args) % 2 == 0:
         raise CommandError(SYNTAX)
@@ -196,12 +197,20 @@ def replconf(ctx: Context, args: Args) -> Reply:
             if (replica_side := ctx.node.replication.replica_side) is not None:
                 if value == b"FSYNC" and ctx.client is replica_side.client:
                     replica_side.fsync_for_primary()
-                if args[index + 2 : index + 3] == [HANDOVER_OPTION] and ctx.client is replica_side.client:
-                    ctx.node.migrations.cleaner.on_handover_announced(args[index + 3 :])
+                if ctx.client is replica_side.client:
+                    _apply_slot_news(ctx, args[index + 2 :])
                 replica_side.send_ack()
             return NO_REPLY
         _apply_replconf_option(ctx, option, value)
     return OK
+
+
+def _apply_slot_news(ctx: Context, args: Args) -> None:
+    """Handle the arguments that follow GETACK from this node's primary: a handover or a gain of slots."""
+    if args[:1] == [HANDOVER_OPTION]:
+        ctx.node.migrations.cleaner.on_handover_announced(args[1:])
+    elif args[:1] == [CLAIM_OPTION]:
+        ctx.node.migrations.claims.apply_claim(args[1:])
 
 
 def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:

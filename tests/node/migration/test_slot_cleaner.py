@@ -7,6 +7,7 @@ import pytest
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.gossip.members import Member
+from hashslot.gossip.messages import MessageFlag
 from hashslot.node.migration import slot_cleaner
 from tests.support.fakes.machines import ME, B, D
 from tests.support.simulated.shards import PORTS, Shards
@@ -47,8 +48,7 @@ def test_promoted_replica_deletes_the_rest_of_a_migrated_slot(world: Shards, suc
     assert [count_keys(world, node_id) for node_id in (ME, D, B)] == [0, 0, KEYS]
 
 
-def test_promoted_replica_deletes_the_rest_of_a_slot_that_its_primary_claimed_after_the_record(monkeypatch) -> None:
-    """The source's announcement arrives first, and the primary's claim then changes no owner."""
+def test_promoted_replica_deletes_the_rest_of_a_slot_that_had_just_arrived(monkeypatch) -> None:
     slot = key_slot(b"c")
     world = Shards()
     world.advance(3000)
@@ -58,7 +58,6 @@ def test_promoted_replica_deletes_the_rest_of_a_slot_that_its_primary_claimed_af
     monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
     world.query(B, "CLUSTER", "SETSLOT", slot, "NODE", ME)
     world.until(lambda: replica.cluster.slotmap.owner_of(slot) == ME)
-    assert replica.cluster.slotmap.unclaimed >> slot & 1
     world.advance(20)
     world.query(ME, "SET", "c", 1)
     world.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", B)
@@ -118,7 +117,7 @@ def test_replica_that_was_disconnected_when_an_import_began_keeps_its_keys_when_
     take_over(world, D)
     world.advance(1000)
     assert world.query(D, "KEYS", "*") == [b"{b}new"]
-    assert world.nodes[D].node.cluster.slotmap.importing == ({} if is_paused else {SLOT: B})
+    assert world.nodes[D].node.cluster.slotmap.importing == {SLOT: B}
 
 
 def test_keys_left_on_a_restarted_replica_are_not_searched_or_revived_by_an_atomic_migration(
@@ -180,6 +179,8 @@ def test_replica_keeps_an_import_that_was_not_announced_because_of_a_redis_sibli
     for replica in world.nodes[ME].node.replication.primary_side.replicas.values():
         replica.capabilities.setslot = False  # One such replica stops SETSLOT for all.
     monkeypatch.setattr(Member, "is_hashslot", False)
+    world.nodes[ME].node.cluster.capabilities &= ~int(MessageFlag.NUMBERED)
+    world.until(lambda: world.nodes[D].node.cluster.members[ME].lacks_numbers)
     world.start(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
     world.until(lambda: world.nodes[ME].node.cluster.slotmap.importing)
     world.nodes[ME].run("ASKING")

@@ -195,8 +195,17 @@ class ProgressChecker:
             host, is_asking = world.find_host(name, int(port)), reply.code == "ASK"
         raise Finding("endless redirects", f"{key}: {path}")
 
+    def _check_strays(self) -> None:
+        """Require that no primary has a client's key in a slot of another shard. It would be served if the slot returned."""
+        for host in self._world.hosts:
+            view = self._get_view(host)
+            for key in KEYS if view.myself.is_primary else ():
+                slot = key_slot(key.encode())
+                if view.slot_owner(slot) is not view.myself and self._world.call(host, "CLUSTER", "COUNTKEYSINSLOT", slot):
+                    raise Finding("stray key", f"{host.name} has {key}, and does not own its slot")
+
     def check_rest(self) -> None:
-        """Require that no slot is open, and that no epoch grows and nothing is logged for several node timeouts."""
+        """Require that no slot is open or has strays, and that for several node timeouts no epoch grows and no node logs."""
         world, log = self._world, self._platform.read_log()
         world.actors.sleep(max(2 * world.node_timeout_s, 1))
         views = [self._get_view(host) for host in world.hosts]
@@ -205,6 +214,7 @@ class ProgressChecker:
             raise Finding("no rest", "A manual failover has not timed out.")
         if self.has_open_slots():
             raise Finding("open slot", "\n".join(repr(world.call(host, "CLUSTER", "NODES")) for host in world.hosts))
+        self._check_strays()
         epochs, start = [self._get_view(host).current_epoch for host in world.hosts], len(log)
         world.actors.sleep(3 * world.node_timeout_s)
         if epochs != [self._get_view(host).current_epoch for host in world.hosts] or log[start:]:

@@ -1,0 +1,95 @@
+"""Put a primary's new slots into its replication stream, ahead of the writes to them. No I/O.
+
+A replica gets keys from the stream, and the owners of slots from the cluster bus, which can be late. A replica that has
+keys of a slot that it still assigns to another shard would take them for strays (`slot_cleaner.py`). So a primary repeats
+in its stream what the bus says about each slot that it gains: the record, and its claim.
+
+The command is `REPLCONF GETACK * CLAIM node-id config-epoch records`. Other servers and older versions see a plain GETACK.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hashslot.cluster.ownership.numbers import records_to_bits
+from hashslot.gossip.fields import CodecError
+from hashslot.gossip.handover_status import HandoverStatus, Record, decode_handover_status, encode_handover_status
+from hashslot.gossip.ids import NodeId
+from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.protocol.registry import Args
+from hashslot.node.replication.state import Replication
+from hashslot.node.state.core import NodeCore
+from hashslot.node.text.numbers import parse_int
+
+CLAIM_OPTION = b"CLAIM"
+
+
+class StreamClaims:
+    """Sends the claims on a primary, and applies them on a replica."""
+
+    def __init__(self, core: NodeCore, replication: Replication, cleaner: SlotCleaner) -> None:
+        """Start from the slots that nodes.conf assigns to this node's shard."""
+        self._core, self._replication, self._cleaner = core, replication, cleaner
+        self._known_bits = self._get_shard_bits()
+        """The bitmask of the shard's slots at the last call of `propagate_gains` that could act."""
+        self._is_new_primary = True
+        """This node has not acted as a primary since it started or was promoted. It may know more than its stream says."""
+
+    def _get_shard_bits(self) -> int:
+        """Return the bitmask of the slots of this node's shard."""
+        cluster = self._core.cluster
+        return 0 if cluster is None else cluster.slotmap.bits(cluster.shard_primary(cluster.myself).id)
+
+    def propagate_gains(self, *, ignores_pause: bool = False) -> None:
+        """Propagate the claim to the slots that this primary has gained since the last call.
+
+        While the stream is frozen, and there are no writes either, that is left to a later call. A caller that is about to
+        add to the stream despite a failover's pause passes `ignores_pause`.
+        """
+        cluster, replication = self._core.cluster, self._replication
+        if cluster is None:
+            return
+        bits = self._get_shard_bits()
+        if cluster.myself.is_replica or replication.is_replica:
+            self._known_bits, self._is_new_primary = bits, True
+            return
+        if replication.is_unconfirmed or (replication.is_stream_frozen and not ignores_pause):
+            return
+        gained, self._known_bits = bits & ~self._known_bits, bits
+        if self._is_new_primary:
+            self._is_new_primary = False
+            self.propagate_moved_slots()
+        if gained:
+            self._propagate(cluster.handovers.table.select(gained))
+
+    def propagate_moved_slots(self) -> None:
+        """Propagate the claim to all of this primary's slots that have a handover number."""
+        assert self._core.cluster is not None
+        records = self._core.cluster.handovers.table.select(self._get_shard_bits())
+        self._propagate([record for record in records if record.number])
+
+    def _propagate(self, records: Sequence[Record]) -> None:
+        """Add this primary's claim to the slots of `records` to the stream, if a replica can use it."""
+        cluster, replication = self._core.cluster, self._replication
+        assert cluster is not None
+        myself = cluster.myself
+        if not records or not replication.is_feeding or all(replica.lacks_numbers for replica in myself.replicas):
+            return
+        status = HandoverStatus(records=tuple(record._replace(shard=cluster.shard_name) for record in records))
+        claim = [CLAIM_OPTION, myself.id.encode(), b"%d" % myself.config_epoch, encode_handover_status(status)]
+        replication.feed(0, [b"REPLCONF", b"GETACK", b"*", *claim])  # Ahead of a transaction that is still running.
+        replication.flush()
+
+    def apply_claim(self, args: Args) -> None:
+        """On a replica, apply and save the claim whose arguments follow CLAIM. A malformed one is ignored."""
+        cluster, io = self._core.cluster, self._core.io
+        if cluster is None or len(args) != 3 or (epoch := parse_int(args[1])) is None:
+            return
+        try:
+            records = decode_handover_status(args[2]).records
+        except CodecError:
+            return
+        claimant = NodeId(args[0].decode("latin-1"))
+        io.apply_effects(cluster.operations.apply_replicated_claim(claimant, epoch, records, io.monotonic_ms()))
+        # The claim may have lost to a higher epoch. The keys that follow it are still not the ones that were handed over.
+        self._cleaner.custody.forget_handovers(records_to_bits(cluster.handovers.table.list_current(records)))

@@ -1,0 +1,156 @@
+"""A node's nodes.conf accounts for all keys that its shard needs, so a new primary can discard the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.node.migration import slot_cleaner
+from hashslot.node.settings.process import ALL_PACKET_TYPES
+from tests.support.fakes.machines import ME, B, C, D
+from tests.support.simulated.shards import PORTS, Shards
+
+OWN_SLOT, FOREIGN_SLOT = key_slot(b"b"), key_slot(b"a")
+AOF = {"appendonly": "yes", "appendfsync": "always", "repl_diskless_sync_delay": "0"}
+
+
+def start_shards(**settings: str) -> Shards:
+    world = Shards(**AOF, **settings)
+    world.advance(5000)
+    return world
+
+
+def kill(world: Shards, *node_ids: NodeId) -> None:
+    for node_id in node_ids:
+        world.nodes[node_id].loop.close()
+
+
+def restart(world: Shards, node_id: NodeId) -> None:
+    world.nodes[node_id] = world.node(PORTS[node_id], **world.nodes[node_id].settings)
+
+
+def silence_bus(world: Shards, node_id: NodeId) -> None:
+    world.nodes[node_id].node.debug.drop_packet_filter = ALL_PACKET_TYPES
+
+
+def take_over(world: Shards, node_id: NodeId) -> None:
+    world.query(node_id, "CLUSTER", "FAILOVER", "TAKEOVER")
+    world.advance(100)
+
+
+def until_owner(world: Shards, viewer: NodeId, slot: int, owner: NodeId) -> None:
+    world.until(lambda: world.nodes[viewer].node.cluster.slotmap.owner_of(slot) == owner, 10_000)
+
+
+def move_atomically(world: Shards, slot: int, source: NodeId, target: NodeId) -> None:
+    world.query(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target)
+
+
+def move_key_by_key(world: Shards, slot: int, source: NodeId, target: NodeId) -> None:
+    world.query(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source)
+    world.query(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target)
+    world.query(target, "CLUSTER", "SETSLOT", slot, "NODE", target)
+
+
+def hand_over_unopened(world: Shards, slot: int, source: NodeId, target: NodeId) -> None:
+    world.query(source, "CLUSTER", "SETSLOT", slot, "NODE", target)
+
+
+def override(world: Shards, slot: int, source: NodeId, target: NodeId) -> None:
+    world.query(target, "CLUSTER", "SETSLOT", slot, "NODE", target)
+
+
+@pytest.mark.parametrize("sync", ["no", "yes"])
+@pytest.mark.parametrize("move", [move_atomically, move_key_by_key, hand_over_unopened, override])
+def test_replica_that_missed_a_move_on_the_bus_keeps_its_keys_through_a_promotion_and_a_restart(move, sync: str) -> None:
+    world = start_shards(sync_eligible=sync)
+    silence_bus(world, D)
+    move(world, FOREIGN_SLOT, C, ME)
+    until_owner(world, ME, FOREIGN_SLOT, ME)
+    assert world.pipeline(ME, "SET a 1", "WAIT 1 0") == [b"OK", 1]
+    kill(world, ME, C, B)
+    take_over(world, D)
+    restart(world, D)
+    world.advance(500)
+    for node_id in (B, C, ME):
+        restart(world, node_id)
+    world.advance(10_000)
+    assert world.query(D, "GET", "a") == b"1" and not world.query(D, "DISCARDED", "LIST")
+
+
+@pytest.mark.parametrize("move", [move_atomically, move_key_by_key, hand_over_unopened, override])
+def test_replica_saves_a_new_slot_before_its_aof_has_keys_that_no_mark_accounts_for(move) -> None:
+    world = start_shards()
+    move(world, FOREIGN_SLOT, C, ME)
+    until_owner(world, ME, FOREIGN_SLOT, ME)
+    assert world.pipeline(ME, "SET a 1", "WAITAOF 1 1 0") == [b"OK", [1, 1]]
+    kill(world, *world.nodes)
+    restart(world, D)
+    world.advance(500)
+    take_over(world, D)
+    assert world.query(D, "DBSIZE") == 1 and not world.query(D, "DISCARDED", "LIST")
+
+
+def test_replica_learns_of_earlier_moves_from_its_full_sync() -> None:
+    world = start_shards(enable_debug_command="yes")
+    kill(world, D)
+    hand_over_unopened(world, FOREIGN_SLOT, C, ME)
+    until_owner(world, ME, FOREIGN_SLOT, ME)
+    world.advance(500)
+    world.query(ME, "SET", "a", 1)
+    world.query(ME, "DEBUG", "CHANGE-REPL-ID")
+    restart(world, D)
+    silence_bus(world, D)
+    world.until(world.nodes[D].content, 10_000)
+    world.advance(100)
+    assert world.nodes[D].node.cluster.slotmap.owner_of(FOREIGN_SLOT) == ME
+
+
+def test_lagging_replica_does_not_take_back_a_slot_that_has_moved_on() -> None:
+    world = start_shards()
+    world.query(D, "CLIENT", "PAUSE", 1000)
+    hand_over_unopened(world, FOREIGN_SLOT, C, ME)
+    until_owner(world, ME, FOREIGN_SLOT, ME)
+    hand_over_unopened(world, FOREIGN_SLOT, ME, B)
+    until_owner(world, D, FOREIGN_SLOT, B)
+    replica = world.nodes[D].node
+    assert replica.replication.offset < world.nodes[ME].node.replication.offset
+    silence_bus(world, D)
+    world.advance(1100)
+    assert replica.replication.offset == world.nodes[ME].node.replication.offset
+    assert replica.cluster.slotmap.owner_of(FOREIGN_SLOT) == B
+
+
+@pytest.mark.parametrize("sync", ["no", "yes"])
+def test_deleted_keys_do_not_return_with_their_slot_to_a_replica_that_restarted_and_was_promoted(
+    sync: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = start_shards(sync_eligible=sync)
+    world.pipeline(ME, "MSET {b}1 old {b}2 old")
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
+    move_atomically(world, OWN_SLOT, ME, B)
+    until_owner(world, D, OWN_SLOT, B)
+    kill(world, ME, D)
+    monkeypatch.undo()
+    restart(world, D)
+    world.advance(500)
+    if sync == "no":  # Only a member of an in-sync set stands by itself after a restart.
+        take_over(world, D)
+    world.until(lambda: world.nodes[D].node.cluster.myself.is_primary, 20_000)
+    restart(world, ME)
+    world.advance(5000)
+    assert world.pipeline(B, "DEL {b}1 {b}2") == [2]
+    move_key_by_key(world, OWN_SLOT, B, D)
+    assert world.pipeline(D, "MGET {b}1 {b}2", "DISCARDED LIST") == [[None, None], []]
+
+
+@pytest.mark.parametrize(
+    "claim", [(ME, "x", b""), (ME, "1", b"\0\0\0\1x"), (ME, "-1", b"")], ids=["epoch", "records", "sign"]
+)
+def test_malformed_claim_in_the_stream_is_ignored(claim: tuple[str, str, bytes]) -> None:
+    world = start_shards()
+    replica = world.nodes[D]
+    before = replica.node.cluster.saved_state()
+    replica.run("REPLCONF", "GETACK", "*", "CLAIM", *claim, client=replica.node.replication.replica_side.client)
+    assert replica.node.cluster.saved_state() == before
