@@ -25,7 +25,7 @@ from hashslot.cluster.failover import (
 )
 from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
-from hashslot.cluster.ownership import claims, handovers, pacing
+from hashslot.cluster.ownership import claims, handovers, pacing, setslot
 from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
@@ -237,6 +237,7 @@ class ClusterMachine(ClusterCore):
         write_confirmation.request_confirmation(self, now_ms)
         pacing.save_if_due(self, now_ms)
         handovers.send_requests(self)
+        setslot.set_postponed_marks(self, now_ms)
         if self.sync.is_in_use:
             sync_epochs.tick(self, now_ms)
             voter_rounds.tick(self, now_ms)

@@ -293,9 +293,7 @@ class ClusterOperations:
 
     def close_open_slots(self, now_ms: int) -> list[Effect]:
         """Clear the migrating or importing state of every slot, on a replica that may have missed its primary's SETSLOTs."""
-        slotmap = self._core.slotmap
-        for slot in [*slotmap.migrating, *slotmap.importing]:
-            slotmap.close_slot(slot)
+        self._core.slotmap.close_all_slots()
         self._core.outbox.mark_changed(durable=False)
         return self._finish_step(now_ms)
 

@@ -90,6 +90,13 @@ def name_migration(random_name: str, number: int) -> str:
     return f"{random_name[:24]}{_NUMBER_MARK}{number:08x}" if number else random_name
 
 
+class PostponedMark(Struct, frozen=True):
+    """A migrating or importing mark of the shard's primary, whose `peer` this node does not know as a primary yet."""
+
+    peer: NodeId
+    is_migrating: bool
+
+
 class SlotNews(Struct):
     """The moves of slots that have yet to be announced or saved. See `ownership/pacing.py`."""
 
@@ -114,6 +121,8 @@ class SlotMap:
         """Slot that this node owns -> the node it is moving to. On a replica, this and `importing` mirror the primary's."""
         self.importing: dict[int, NodeId] = {}
         """Slot that this node does not own -> the node it is coming from."""
+        self.postponed_marks: dict[int, PostponedMark] = {}
+        """Slot -> the mark that it gets once this node knows the peer. Not saved: the primary repeats it at each sync."""
         self.grants: dict[str, SlotGrant] = {}
         """Migration name -> slots of this node that a target without handover numbers may claim."""
         self.imports: dict[str, SlotGrant] = {}
@@ -152,6 +161,10 @@ class SlotMap:
     def owned_or_importing_bits(self, myself: NodeId) -> int:
         """Return the bitmask of the slots that this node, `myself`, owns or is importing key by key."""
         return self.bits(myself) | slots_to_bits(self.importing)
+
+    def list_open_slots(self) -> list[int]:
+        """Return the slots that have a migrating or importing mark, even a postponed one."""
+        return [*self.migrating, *self.importing, *self.postponed_marks]
 
     def count(self, node: NodeId) -> int:
         """Return the number of slots that `node` owns."""
@@ -247,12 +260,14 @@ class SlotMap:
         """Clear the migrating or importing state of `slot`."""
         self.migrating.pop(slot, None)
         self.importing.pop(slot, None)
+        self.postponed_marks.pop(slot, None)
         self.version += 1
 
     def close_all_slots(self) -> None:
         """Clear all migrating and importing marks."""
         self.migrating.clear()
         self.importing.clear()
+        self.postponed_marks.clear()
         self.version += 1
 
     def close_slots_with(self, node: NodeId) -> None:

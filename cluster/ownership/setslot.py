@@ -10,7 +10,7 @@ from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, SlotsClosed
 from hashslot.cluster.ownership import handovers, pacing, transfers
-from hashslot.cluster.slotmap import has_slot
+from hashslot.cluster.slotmap import PostponedMark, has_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member
 
@@ -50,7 +50,8 @@ class Procedure(Enum):
     HANDOVER = "This node owns the slot, and hands it over."
     REQUEST = "This node is importing the slot, and asks its owner to hand it over."
     OVERRIDE = "This node takes the slot under a new config epoch, without asking. Its replicas follow that claim."
-    IGNORED = "This node has already learned that, or more, on the cluster bus."
+    IGNORED = "This replica or bystander learns that on the cluster bus, or has already learned more."
+    POSTPONED = "This replica sets the mark once it knows the node that the mark names."
 
 
 def require_confirmed(core: ClusterCore) -> None:
@@ -71,6 +72,9 @@ def choose_procedure(core: ClusterCore, request: SetSlotRequest, has_keys_in_slo
     Raises: ClusterError, with Redis's reply if it has one, if the request is refused.
     """
     check_role(core, from_primary=request.from_primary)
+    if request.from_primary and request.action is not SlotAction.STABLE and not _knows_shard_of(core, request.node):
+        # The primary has accepted the command, and the stream is ahead of the bus.
+        return Procedure.IGNORED if request.action is SlotAction.NODE else Procedure.POSTPONED
     if request.action is SlotAction.NODE:
         return _choose_for_new_owner(core, request, has_keys_in_slot, now_ms)
     if not request.from_primary:
@@ -78,6 +82,15 @@ def choose_procedure(core: ClusterCore, request: SetSlotRequest, has_keys_in_slo
     if request.action is SlotAction.STABLE:
         return Procedure.REPLICATED
     return _choose_for_mark(core, request)
+
+
+def _knows_shard_of(core: ClusterCore, node: str) -> bool:
+    """Return whether this node knows the member with the ID `node` as a primary, or knows its primary."""
+    member = core.members.get(NodeId(node))
+    if member is None:
+        return False
+    primary = core.shard_primary(member)
+    return not primary.is_replica and not primary.in_handshake
 
 
 def _choose_for_mark(core: ClusterCore, request: SetSlotRequest) -> Procedure:
@@ -204,6 +217,9 @@ def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: 
     procedure = choose_procedure(core, request, has_keys_in_slot, now_ms)
     if procedure is Procedure.IGNORED:
         return
+    if procedure is Procedure.POSTPONED:
+        _postpone_mark(core, request)
+        return
     if request.action is SlotAction.STABLE:
         _close_slot(core, request, has_keys_in_slot, now_ms)
         return
@@ -245,6 +261,27 @@ def _open_slot(core: ClusterCore, slot: int, peer: Member, now_ms: int, *, is_mi
         pacing.save_later(core, now_ms)
     else:
         core.outbox.mark_changed()
+
+
+def _postpone_mark(core: ClusterCore, request: SetSlotRequest) -> None:
+    """Replace the mark of the slot of `request` by one that waits until this node knows its peer."""
+    core.slotmap.close_slot(request.slot)
+    is_migrating = request.action is SlotAction.MIGRATING
+    core.slotmap.postponed_marks[request.slot] = PostponedMark(NodeId(request.node), is_migrating)
+    core.outbox.mark_changed(durable=False)
+
+
+def set_postponed_marks(core: ClusterCore, now_ms: int) -> None:
+    """Set the postponed marks whose peers have become known, or drop them if they no longer apply. Called on every tick."""
+    slotmap = core.slotmap
+    for slot, mark in list(slotmap.postponed_marks.items()):
+        if not _knows_shard_of(core, mark.peer):
+            continue
+        del slotmap.postponed_marks[slot]
+        action = SlotAction.MIGRATING if mark.is_migrating else SlotAction.IMPORTING
+        is_owner = core.slot_owner(slot) is core.myself
+        if core.myself.is_replica or is_owner == mark.is_migrating:  # A replica's slot map may be outdated.
+            apply_setslot(core, SetSlotRequest(slot, action, mark.peer, from_primary=True), False, now_ms)
 
 
 def _hand_over_slot(core: ClusterCore, slot: int, target: Member, now_ms: int) -> None:

@@ -421,7 +421,7 @@ class SlotMigrations:
         cluster = self._core.cluster
         if cluster is not None:
             self.cleaner.custody.forget_handovers(ALL_SLOTS)
-        if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
+        if cluster is not None and cluster.slotmap.list_open_slots():
             self._core.io.apply_effects(cluster.operations.close_open_slots(self._core.io.monotonic_ms()))
         self.end_mirrored_imports("Full resynchronization occurred")
 

@@ -185,7 +185,7 @@ class SlotCleaner:
             return []
         slotmap = cluster.slotmap
         others = [node for node in slotmap.owners() if cluster.get_shard_name(cluster.members[node]) != cluster.shard_name]
-        accounted_for = {*slotmap.importing, *database.hidden}  # An atomic import hides its slots.
+        accounted_for = {*slotmap.importing, *slotmap.postponed_marks, *database.hidden}  # An atomic import hides its slots.
         foreign = bits_to_slots(slotmap.bits_of_all(others))
         return [slot for slot in foreign if database.slots[slot] and slot not in accounted_for]
 

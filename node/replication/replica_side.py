@@ -202,7 +202,7 @@ class ReplicaSide:
             relaxed=config.rdb_version_check == "relaxed",
             primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
             shard_id=None if primary is None else primary.shard_id,
-            open_slots=0 if cluster is None else slots_to_bits((*cluster.slotmap.migrating, *cluster.slotmap.importing)),
+            open_slots=0 if cluster is None else slots_to_bits(cluster.slotmap.list_open_slots()),
             database_count=len(self._core.databases) if self._lacks_database else 0,
             has_data=any(map(len, self._core.databases)),
         )

@@ -399,9 +399,10 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     fields = _parse_named_fields(args[3:begin], (b"source", b"name"))
     if begin == len(args):
         raise CommandError(SYNTAX)
-    source = None
+    source = source_id = None
     if b"source" in fields:
-        source = cluster.members.get(NodeId(fields[b"source"].decode("utf-8", "surrogateescape")))
+        source_id = NodeId(fields[b"source"].decode("utf-8", "surrogateescape"))
+        source = cluster.members.get(source_id)  # A replica may not know it yet, and must save the import all the same.
         if source is None and not from_primary:
             raise CommandError("ERR Target node does not know the source node")
         if source is cluster.myself:
@@ -420,7 +421,7 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     if not from_primary:
         migrations.cleaner.discard_slots(_expand_ranges(ranges), DiscardCause.STRAY)
         postpone_while_discarding(ctx, args, _expand_ranges(ranges))
-    migrations.start_import(ctx.client, fields[b"name"].decode(), None if source is None else source.id, ranges)
+    migrations.start_import(ctx.client, fields[b"name"].decode(), source_id, ranges)
     if not from_primary:
         ctx.client.send(b"+OK\r\n")
     ctx.propagate(*args)
