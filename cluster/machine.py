@@ -237,6 +237,7 @@ class ClusterMachine(ClusterCore):
         write_confirmation.request_confirmation(self, now_ms)
         pacing.save_if_due(self, now_ms)
         handovers.send_requests(self)
+        handovers.take_owed_epoch(self, now_ms)
         setslot.set_postponed_marks(self, now_ms)
         if self.sync.is_in_use:
             sync_epochs.tick(self, now_ms)

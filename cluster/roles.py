@@ -230,6 +230,7 @@ def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
     assert core.myself.is_primary or not core.myself.slot_count, "a replica owns no slots"
     core.recovery, core.challenge, core.succession = RestartRecovery(RecoveryStage.DONE), Challenge(), Succession()
     core.is_confirmed, core.handovers.wanted, core.handovers.disputed = True, 0, 0
+    core.handovers.owes_epoch = False
     core.handovers.cancelling.clear()
     core.voters.leaves_for = None
     sync_epochs.on_role_changed(core, changes_shard=changes_shard)

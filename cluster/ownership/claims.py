@@ -11,6 +11,7 @@ and moves that involve a node without handover numbers. Only claims by primaries
   synchronous shard's in-sync set takes no owned slot. The owner outbids them, so that they stop claiming the slots.
 - A successor likewise outbids a predecessor that returns with a higher epoch, which the voters had not heard of.
 - An UPDATE names a slot only under an epoch in which its owner has claimed it. All other slots are `unclaimed`.
+- An UPDATE without a new epoch counts, but only if its subject cannot be asked.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
 from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.members import BusLink, Member
+from hashslot.gossip.members import FAIL, PFAIL, BusLink, Member
 from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, BusHeader, Update
 
 
@@ -122,7 +123,10 @@ def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, 
     if member.config_epoch < epoch:
         _learn_epoch(core, member, epoch, claimed)
     current = _find_current_bits(core, sender, member, link)
-    if member.is_primary:
+    if _is_known_first_hand(member, epoch):
+        if claimed & current & ~core.slotmap.claimed_bits(member.id):
+            verification.request_verification(core.gossip, member, now_ms)
+    elif member.is_primary:
         apply_claim(core, member, epoch, claimed, current, now_ms, is_complete=False)
     if disputed := claimed & ~current & core.slotmap.bits(core.shard_primary(core.myself).id):
         _settle_dispute(core, sender, member, epoch, disputed, now_ms)
@@ -135,6 +139,18 @@ def _may_concern_previous_shard(core: ClusterCore, sender: Member, subject: Memb
     """
     has_other_numbers = not sender.lacks_numbers and (link.peer_digest or 0) != core.handovers.digest
     return has_other_numbers and subject.is_replica and epoch <= subject.joined_epoch
+
+
+def _is_known_first_hand(member: Member, epoch: int) -> bool:
+    """Return whether this node has had the claim of `member` in `epoch` from that primary itself, and can ask it again.
+
+    DELSLOTS and ADDSLOTS change a claim without a new epoch, so an UPDATE in that epoch may repeat an older one. Redis
+    ignores every such UPDATE. This node believes it only if `member` does not answer.
+    """
+    header = member.verified_header
+    if header is None or header.primary is not None or header.config_epoch != epoch:
+        return False
+    return member.link is not None and member.link.opened and not member.flags & (PFAIL | FAIL)
 
 
 def _learn_epoch(core: ClusterCore, member: Member, epoch: int, claimed: int) -> None:
@@ -174,16 +190,17 @@ def on_replicated_claim(core: ClusterCore, claimant: NodeId, epoch: int, records
     and only if its config `epoch` is not outdated.
     """
     handovers.apply_newer_records(core, records, now_ms)
-    primary = core.myself.primary
-    if primary is None or primary.id != claimant or not primary.is_primary:
+    if not epochs.is_plausible(core, epoch):
         return
-    if epoch < primary.config_epoch or not epochs.is_plausible(core, epoch):
+    if core.current_epoch < epoch:  # If this node is promoted, its epoch must be the higher one.
+        core.raise_current_epoch(epoch)
+    primary = core.myself.primary
+    if primary is None or primary.id != claimant or not primary.is_primary or epoch < primary.config_epoch:
         return
     claimed = records_to_bits(core.handovers.table.list_current(records))
     if not claimed & ~core.slotmap.bits(claimant):
         return
     if primary.config_epoch < epoch:
-        core.raise_current_epoch(max(core.current_epoch, epoch))
         _learn_epoch(core, primary, epoch, claimed)
     apply_claim(core, primary, epoch, claimed, ALL_SLOTS, now_ms, is_complete=False)
 

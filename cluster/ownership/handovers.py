@@ -445,12 +445,24 @@ def _give_to_shard(core: ClusterCore, bits: int, shard: str, now_ms: int, *, has
 
 
 def _on_slots_received(core: ClusterCore, bits: int, now_ms: int) -> None:
-    """Announce the slots `bits` that this primary has received. Nodes without numbers believe only a higher config epoch."""
+    """Announce the slots `bits` that this primary has received, under the highest config epoch."""
     core.handovers.wanted &= ~bits
     core.slotmap.news.is_unannounced = True
     core.outbox.log(Level.VERBOSE, f"Received {bits.bit_count()} slot(s) by a handover")
-    if any(member.lacks_numbers for member in core.members.values()) and epochs.may_bump(core, now_ms):
-        epochs.bump_config_epoch_if_needed(core)
+    core.handovers.owes_epoch = True
+    take_owed_epoch(core, now_ms)
+
+
+def take_owed_epoch(core: ClusterCore, now_ms: int) -> None:
+    """After receiving slots, take the highest config epoch as Redis does, as soon as this primary may.
+
+    The handover does not need that epoch. But nodes without numbers believe only a higher one, and clients such as
+    Valkey GLIDE scan a node again only if its epoch has changed.
+    """
+    if core.handovers.owes_epoch and epochs.may_bump(core, now_ms):
+        core.handovers.owes_epoch = False
+        if epochs.bump_config_epoch_if_needed(core):
+            core.slotmap.news.is_unannounced = True
 
 
 def record_override(core: ClusterCore, bits: int, owner: Member) -> None:

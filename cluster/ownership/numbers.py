@@ -123,6 +123,8 @@ class Handovers(Struct):
     """The bitmask of the slots that SETSLOT NODE has made this primary ask their owners for."""
     cancelling: dict[str, SlotGrant] = field(default_factory=dict)
     """Migration name -> an atomic import that this node asks the owner of its slots to rule out."""
+    owes_epoch: bool = False
+    """This primary has received slots, and has yet to take the config epoch that shows that."""
     disputed: int = 0
     """On a replica: the bitmask of its shard's slots that a node without numbers still assigns to another shard."""
 

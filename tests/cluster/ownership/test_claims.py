@@ -39,10 +39,10 @@ def test_source_with_an_older_number_does_not_get_the_slot_back_in_any_epoch(way
     fake = FakeCluster()
     fake.spread(Record(OTHERS, OTHERS, 2, C))
     fake[E].learn(RECEIVED).answer()
-    fake[B].epoch = 50
+    fake[B].epoch, own_epoch = 50, fake.cluster.myself.config_epoch
     effects = fake[C].send_update(B, 50, SLOTS[B]) if way == "update" else fake[B].answer(with_records=way == "claim")
     assert fake.owner(THEIRS) == ME and not effects_of_type(effects, SlotsLost)
-    assert fake.cluster.myself.config_epoch == 1, "the number needs no defence"
+    assert fake.cluster.myself.config_epoch == own_epoch, "the number needs no defence"
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -139,6 +139,37 @@ def test_update_is_applied_even_if_the_owners_epoch_was_seen_in_another_message(
     fake[B].send_update(C, 3, SLOTS[C])
     fake[C].send_update(B, 9, [MINE, *SLOTS[B]])
     assert fake.owner(MINE) == B
+
+
+def take_slot_that_c_has_given_up(fake: FakeCluster) -> None:
+    fake[C].claim(3, gives=[OTHERS])
+    fake.cluster.operations.del_slots([OTHERS], fake.now_ms)
+    fake.cluster.operations.add_slots([OTHERS], fake.now_ms)
+
+
+@BOTH_KINDS
+def test_outdated_update_does_not_return_a_slot_that_its_owner_has_given_up(redis):
+    fake = FakeCluster(redis=redis)
+    take_slot_that_c_has_given_up(fake)
+    fake[B].send_update(C, 3, SLOTS[C])
+    assert fake.owner(OTHERS) == ME
+    fake.run(1000)
+    assert fake.owner(OTHERS) == ME
+
+
+def test_update_without_a_new_epoch_makes_this_node_ask_the_owner():
+    fake = FakeCluster()
+    effects = fake[B].send_update(C, 3, [MINE, *SLOTS[C]])
+    assert fake.cluster.members[C].link.id in [effect.link for effect in effects_of_type(effects, SendMessage)]
+    fake[C].claim(3, gets=[MINE])
+    assert fake.owner(MINE) == C
+
+
+def test_update_without_a_new_epoch_is_believed_if_the_owner_does_not_answer():
+    fake = FakeCluster()
+    fake.run(2 * fake.cluster.settings.node_timeout_ms, silent=[C])
+    fake[B].send_update(C, 3, [MINE, *SLOTS[C]])
+    assert fake.owner(MINE) == C
 
 
 @BOTH_KINDS
@@ -277,8 +308,20 @@ def test_replica_that_has_missed_its_primarys_epoch_is_sent_an_update(redis):
 
 
 @pytest.mark.parametrize("redis", [(), (C,)], ids=["numbered", "redis"])
-def test_target_takes_a_new_epoch_only_for_a_redis_bystander(redis):
-    assert (after_handover(redis=redis).cluster.myself.config_epoch > 3) == bool(redis)
+def test_target_takes_a_new_epoch_unless_it_has_the_highest(redis):
+    fake = after_handover(redis=redis)
+    assert (epoch := fake.cluster.myself.config_epoch) > 3
+    fake[B].learn(Record(THEIRS + 1, THEIRS + 1, 2, ME)).answer()
+    assert fake.owner(THEIRS + 1) == ME and fake.cluster.myself.config_epoch == epoch
+
+
+def test_target_that_may_have_been_replaced_takes_its_epoch_later():
+    fake = FakeCluster()
+    fake.restart()
+    fake[B].learn(RECEIVED).answer()
+    assert fake.owner(THEIRS) == ME and fake.cluster.myself.config_epoch == 1
+    fake.run(3000)
+    assert fake.cluster.myself.config_epoch > 3
 
 
 def test_target_outbids_a_redis_bystander_that_still_names_the_source():

@@ -445,7 +445,7 @@ def test_voter_sends_its_records_before_its_vote():
 def test_record_from_any_node_gives_the_target_its_slot(sender):
     fake = FakeCluster()
     assert fake[sender].learn(Record(THEIRS, THEIRS, 2, ME)).answer()[0] == Persist()
-    assert fake.cluster.served_slots[THEIRS] and fake.cluster.myself.config_epoch == 1
+    assert fake.cluster.served_slots[THEIRS] and fake.cluster.myself.config_epoch > 3
 
 
 def test_record_gives_the_slot_to_the_current_primary_of_its_shard():

@@ -142,7 +142,7 @@ def test_importing_node_asks_the_owner_and_takes_the_slot_only_with_its_record()
     assert (list_requests(fake, B), list_requests(fake, C)) == ((Record(THEIRS, THEIRS, 0, ME),), ())
     effects = fake[B].learn(Record(THEIRS, THEIRS, 2, ME)).answer()
     assert SlotsClosed((THEIRS,)) in effects
-    assert fake.cluster.served_slots[THEIRS] and fake.cluster.myself.config_epoch == 1
+    assert fake.cluster.served_slots[THEIRS] and fake.cluster.myself.config_epoch > 3
     assert not setslot.get_awaited_bits(fake.cluster) and end_wait(fake, THEIRS, ME) == ""
 
 

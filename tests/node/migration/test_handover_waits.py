@@ -58,7 +58,7 @@ def describe(world, number, owner, state=b"committed", slots=(SLOT, SLOT)):
 
 @both_modes
 @pytest.mark.parametrize("order", [(B, ME, C), (ME, B, C), (C, B, ME)], ids=["target", "source", "third node"])
-def test_slot_moves_without_a_new_epoch_whichever_node_is_first(order, is_synchronous, caplog):
+def test_slot_moves_under_a_new_epoch_whichever_node_is_first(order, is_synchronous, caplog):
     world = start_shards(is_synchronous)
     world.query(ME, "SET", "b", 1)
     epoch = get_cluster(world, B).myself.config_epoch
@@ -67,7 +67,7 @@ def test_slot_moves_without_a_new_epoch_whichever_node_is_first(order, is_synchr
     assert [world.pipeline(node_id, setslot("NODE", B)) for node_id in order] == [[OK]] * 3
     world.advance(500)
     assert list_owners(world) == {B} and world.query(B, "GET", "b") == b"1"
-    assert get_cluster(world, B).myself.config_epoch == epoch and "Discarding" not in caplog.text
+    assert get_cluster(world, B).myself.config_epoch > epoch and "Discarding" not in caplog.text
     for node_id, member in world.nodes.items():
         assert world.pipeline(node_id, "CLUSTER HANDOVERS") == [[describe(world, 2, B)]]
         assert not member.node.cluster.slotmap.migrating and not member.node.cluster.slotmap.importing

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
@@ -11,6 +13,7 @@ import pytest
 import redis
 from redis.asyncio.cluster import RedisCluster
 
+from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.six_nodes import BIG, RUN, SixNodes
 from tests.support.tools import require_library
@@ -215,6 +218,40 @@ async def scan_with_glide(glide: Any, client: Any, pattern: str) -> set[bytes]:
         cursor, names = await client.scan(cursor, match=pattern, count=100)
         found.update(names)
     return found
+
+
+@pytest.mark.parametrize("method", ["atomic", "classic"])
+def test_glide_scan_returns_the_keys_of_slots_that_move_to_the_node_that_it_is_scanning(method: str, tmp_path) -> None:
+    """GLIDE scans a node again if its epoch has changed. Otherwise it takes all of that node's slots as scanned."""
+    glide = require_library("glide", "valkey-glide")
+    names = {b"k%d" % number for number in range(4000)}
+
+    async def scan(nodes: ProcessCluster) -> set[bytes]:
+        configuration = glide.GlideClusterClientConfiguration(
+            [glide.NodeAddress(*nodes.addresses[0])], request_timeout=10_000
+        )
+        async with contextlib.AsyncExitStack() as stack:
+            client = await glide.GlideClusterClient.create(configuration)
+            stack.push_async_callback(client.close)
+            await client.mset(dict.fromkeys(names, "1"))
+            cursor, found = glide.ClusterScanCursor(), set()
+            while len(found) < 500:  # The scan of the first node is then past the slots that move.
+                cursor, more_names = await client.scan(cursor, count=100)
+                found.update(more_names)
+            reshard = ["reshard", nodes.nodes[0].address, "--ranges", "100-199", "--to", nodes.ids[0], "--yes"]
+            subprocess.run([sys.executable, "-m", "hashslot", "cluster", *reshard, "--method", method], check=True)
+            while not cursor.is_finished():
+                cursor, more_names = await client.scan(cursor, count=100)
+                found.update(more_names)
+            return found
+
+    with ProcessCluster(tmp_path, ["hashslot"] * 2, primaries=2, formed_by=None) as nodes:
+        for key, ranges in enumerate([(0, 99, 8192, 16383), (100, 8191)]):
+            nodes.execute(key, "CLUSTER", "SET-CONFIG-EPOCH", key + 1)
+            nodes.execute(key, "CLUSTER", "ADDSLOTSRANGE", *ranges)
+        nodes.meet([(0, 1)])
+        nodes.until_healthy()
+        assert not names - asyncio.run(scan(nodes))
 
 
 def test_glide_reads_from_replicas(six_nodes: SixNodes) -> None:

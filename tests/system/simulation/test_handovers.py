@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.ownership import setslot
+from hashslot.cluster.ownership import handovers, setslot
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.resharding.migration import JobAction, Stage
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import MessageType
 from hashslot.simulation.world import BUS_PORT, PORT
+from tests.support.disabling import returning
 from tests.support.fakes.setslot import begin_setslot, run_setslot
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.shards import TIMEOUT_MS, Shard, own_slot
@@ -18,6 +19,8 @@ from tests.system.simulation.shards import TIMEOUT_MS, Shard, own_slot
 SLOT = SLOTS[0]
 IMPORTING, MIGRATING, NODE, STABLE = SlotAction.IMPORTING, SlotAction.MIGRATING, SlotAction.NODE, SlotAction.STABLE
 both_modes = pytest.mark.parametrize("is_synchronous", [False, True])
+target_keeps_its_epoch = returning(handovers, "take_owed_epoch", None)
+"""For scenarios that the target's new epoch would hide. They arise while it may not take one."""
 
 
 def move_keys(source, target):
@@ -78,6 +81,7 @@ def raise_epoch(host):
 
 
 @both_modes
+@target_keeps_its_epoch
 def test_late_claim_of_the_source_does_not_take_the_slot_back(is_synchronous):
     """A ping from before the handover, in a higher epoch than the target's, arrives after the record."""
     shard = Shard(sync_eligible=is_synchronous)
@@ -91,6 +95,7 @@ def test_late_claim_of_the_source_does_not_take_the_slot_back(is_synchronous):
     assert_settles_on(shard, target)
 
 
+@target_keeps_its_epoch
 def test_target_remembers_its_number_after_a_restart():
     shard = Shard(sync_eligible=False)
     source, target, other = shard.primary, *shard.voters
@@ -108,6 +113,7 @@ def test_target_remembers_its_number_after_a_restart():
 
 
 @both_modes
+@target_keeps_its_epoch
 def test_target_that_restarts_before_it_has_saved_the_record_keeps_its_keys_and_gets_the_slot_again(is_synchronous):
     shard = Shard(sync_eligible=is_synchronous)
     source, target = shard.primary, shard.voters[0]
@@ -120,6 +126,7 @@ def test_target_that_restarts_before_it_has_saved_the_record_keeps_its_keys_and_
     assert_settles_on(shard, target, *shard.list_replicas()[1])
 
 
+@target_keeps_its_epoch
 def test_update_from_a_node_that_has_lost_its_numbers_in_a_restart_moves_no_slot():
     shard = Shard(sync_eligible=False)
     source, target, other = shard.primary, *shard.voters
@@ -132,6 +139,7 @@ def test_update_from_a_node_that_has_lost_its_numbers_in_a_restart_moves_no_slot
     other.kill()
     other.saved = stale_state
     shard.isolate(target, other)
+    shard.world.run(2 * TIMEOUT_MS)  # Until it suspects the source, the target would ask that node itself.
     other.start()
     shard.world.run(1000)
     assert_settles_on(shard, target)
@@ -565,6 +573,7 @@ def test_slot_that_its_owner_has_deleted_is_not_adopted():
 
 
 @pytest.mark.parametrize("knows_target", [False, True], ids=["unknown", "known by gossip"])
+@target_keeps_its_epoch
 def test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached(knows_target):
     shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
     world, source, replica = shard.world, shard.primary, shard.replica

@@ -147,6 +147,9 @@ DISABLED = {
     "test_bystander_without_numbers_neither_undoes_a_handover_nor_stays_wrong": [
         returning(claims, "_find_current_bits", ALL_SLOTS)
     ],
+    "test_outdated_update_does_not_return_a_slot_that_its_owner_has_given_up": [
+        returning(claims, "_is_known_first_hand", False)
+    ],
     "test_target_remembers_its_number_after_a_restart": [
         without(ClusterMachine, "_restore", "self.handovers.store(record)", "pass")
     ],

@@ -165,7 +165,7 @@ def test_slot_moves_with_the_setslot_sequence_of_redis_cli() -> None:
     before = target.cluster.myself.config_epoch
     for node in (target, source):
         run_setslot(node, 1, SlotAction.NODE, target)
-    assert target.cluster.myself.config_epoch == before, "a handover needs no epoch"
+    assert target.cluster.myself.config_epoch > before, "as in Redis"
     world.run_until(lambda: {owner_names(world, node, 1) for node in nodes} == {"n1"}, 1000)
     world.run_until(world.has_converged, 3000)
     assert target.cluster.served_slots[1] and not source.cluster.slotmap.migrating and not target.cluster.slotmap.importing
