@@ -271,6 +271,8 @@ def test_emptied_shard_stays_while_the_others_need_its_vote() -> None:
     move_slots(leaving, shard.primary)
     shard.world.run(3 * TIMEOUT_MS)
     assert leaving.cluster.myself.is_voter and shard.write(shard.primary)
+    failed.start()  # Ahead of its replica, which could otherwise be elected.
+    shard.world.run(TIMEOUT_MS // 4)
     shard.world.revive_nodes(shard.world.hosts)
     shard.world.run_until(lambda: leaving.following[0] == shard.primary.id, LONG_MS)
 
