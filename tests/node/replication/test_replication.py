@@ -360,6 +360,23 @@ def test_old_primary_with_diverged_writes_needs_a_full_sync() -> None:
     assert replica.node.stats.sync_full == 1
 
 
+def test_old_primary_with_diverged_writes_needs_a_full_sync_although_the_backlog_has_its_offset() -> None:
+    world = World()
+    primary, replica = pair(world)
+    follow(replica, 7000)
+    world.settle()
+    replica.run("REPLICAOF", "NO", "ONE")
+    primary.run("SET", "lost", "write")
+    for number in range(5):
+        replica.run("SET", f"new{number}", "write")
+    world.settle()
+    assert primary.node.replication.offset < replica.node.replication.offset
+    follow(primary, 7001)
+    world.settle()
+    assert primary.content() == replica.content()
+    assert (replica.node.stats.sync_full, replica.node.stats.sync_partial_ok) == (1, 0)
+
+
 def test_only_the_primary_expires_keys() -> None:
     world = World()
     primary, replica = pair(world)
