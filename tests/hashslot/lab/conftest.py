@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.tools import skip_or_fail
+
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
@@ -16,7 +18,7 @@ def browser() -> Iterator[Any]:
 
     program = shutil.which("chromium") or shutil.which("google-chrome")
     if program is None:
-        pytest.skip("chromium is missing: apt-get install chromium")
+        skip_or_fail("chromium is missing: apt-get install chromium")
     with sync_playwright() as tool:
         running = tool.chromium.launch(executable_path=program, args=["--disable-gpu", "--disable-background-networking"])
         yield running

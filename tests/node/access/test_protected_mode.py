@@ -11,7 +11,7 @@ import redis
 from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
 from tests.support.processes.polling import until
 from tests.support.processes.servers import program
-from tests.support.tools import ROOT
+from tests.support.tools import ROOT, skip_or_fail
 
 PORT = 7000
 SETTINGS = (
@@ -53,7 +53,7 @@ def collect_replies(kind: str, hosts: NamespaceHosts, directory: Path) -> list[b
 @pytest.mark.real
 def test_protected_mode(tmp_path: Path) -> None:
     if reason := missing_requirement():
-        pytest.skip(reason)
+        skip_or_fail(reason)
     with NamespaceHosts(2) as hosts:
         theirs, ours = collect_replies("redis8", hosts, tmp_path), collect_replies("hashslot", hosts, tmp_path)
     assert ours == theirs

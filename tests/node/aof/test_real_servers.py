@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.processes.servers import ServerProcess, start
+from tests.support.tools import skip_or_fail
 
 pytestmark = pytest.mark.real
 
@@ -67,7 +68,7 @@ def test_aof_round_trips_through_a_real_server(kind: str, tmp_path: Path) -> Non
 def test_redis_check_aof_accepts_our_files(tmp_path: Path) -> None:
     program = shutil.which("redis-check-aof")
     if program is None:
-        pytest.skip("redis-check-aof is missing: apt-get install redis-tools")
+        skip_or_fail("redis-check-aof is missing: apt-get install redis-tools")
     with start("hashslot", tmp_path, *OPTIONS, in_place=True) as server:
         write_sample_data(server.client, "a")
         rewrite_and_wait(server)

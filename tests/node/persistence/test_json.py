@@ -22,6 +22,7 @@ from hashslot.node.types.documents.json import DOCUMENT_DEPTH_MAX, Json, is_equa
 from tests.support.generators.json_values import VALUES
 from tests.support.generators.rdb_samples import seal
 from tests.support.processes.servers import start
+from tests.support.tools import skip_or_fail
 
 
 def module_payload(name: str, version: int, *items: bytes) -> bytes:
@@ -128,7 +129,7 @@ def test_real_server_parses_the_module_name_and_framing(tmp_path: Path) -> None:
         real.until(lambda: "'ReJSON-RL'" in real.log_text(), "named in the log")
     checker = shutil.which("redis-check-rdb")
     if checker is None:
-        pytest.skip("redis-check-rdb is missing: apt-get install redis-server")
+        skip_or_fail("redis-check-rdb is missing: apt-get install redis-server")
     body = b"REDIS0010\xfe\x00" + payload[:1] + b"\x01k" + payload[1:-10] + b"\xff"
     file = tmp_path / "json.rdb"
     file.write_bytes(body + crc64(body).to_bytes(8, "little"))

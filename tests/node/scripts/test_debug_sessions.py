@@ -20,6 +20,7 @@ from tests.support.certificates import create_certificates
 from tests.support.oracle.replies import RawConnection, ReplyTree
 from tests.support.processes.ports import free_port
 from tests.support.processes.servers import ServerProcess, start
+from tests.support.tools import skip_or_fail
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="scripts are debugged in a fork")
 
@@ -160,7 +161,7 @@ def test_session_works_over_a_unix_socket(tmp_path: Path) -> None:
 def test_redis_cli_ldb_can_debug_a_script(node: ServerProcess, tmp_path: Path) -> None:
     program = shutil.which("redis-cli")
     if program is None:
-        pytest.skip("redis-cli is missing: apt-get install redis-tools")
+        skip_or_fail("redis-cli is missing: apt-get install redis-tools")
     file = tmp_path / "script.lua"
     file.write_bytes(SCRIPT)
     with start("redis", tmp_path) as real:

@@ -10,6 +10,7 @@ import pytest
 
 from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config import list_ineffective_settings
+from tests.support.tools import skip_or_fail
 
 FIRST = """
 daemonize no
@@ -111,7 +112,7 @@ def test_file_rewritten_by_redis_loads(tmp_path: Path) -> None:
     """CONFIG REWRITE adds lines that people do not write, such as the default user with its password hash."""
     program = shutil.which("redis-server")
     if program is None:
-        pytest.skip("redis-server is missing")
+        skip_or_fail("redis-server is missing")
     path = tmp_path / "redis.conf"
     path.write_text("port 0\nrequirepass secret\nsave ''\n")
     command = [program, str(path), "--unixsocket", str(tmp_path / "s"), "--daemonize", "no", "--dir", str(tmp_path)]

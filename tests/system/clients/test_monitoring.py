@@ -18,6 +18,7 @@ from hashslot.node.base import logs
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
 from tests.support.processes.servers import ServerProcess, start
+from tests.support.tools import skip_or_fail
 
 pytestmark = pytest.mark.real
 
@@ -95,7 +96,7 @@ def exporter(server: ServerProcess) -> Iterator[str]:
     """Run redis_exporter against `server`, and yield its metrics page."""
     program = shutil.which("prometheus-redis-exporter")
     if program is None:
-        pytest.skip("redis_exporter is missing: apt-get install prometheus-redis-exporter")
+        skip_or_fail("redis_exporter is missing: apt-get install prometheus-redis-exporter")
     port = free_port()
     options = ["-redis.addr", f"redis://127.0.0.1:{server.port}", "-web.listen-address", f"127.0.0.1:{port}"]
     options += ["-include-system-metrics", "-export-client-list", "-check-keys", "k*"]
