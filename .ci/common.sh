@@ -102,11 +102,13 @@ install_project() {
 # Run the pytest command line $1. Tests of real processes depend on the machine's load, so if the failures are in at most
 # three files, those are retried once. A test that passes only on the retry is reported as flaky and must be fixed.
 run_tests() {
-  local own failed files
+  local own failed files status=0
   own=$(mktemp -d "$scratch/XXX") # Short, because the paths of Unix sockets are limited.
   echo "$1"
-  bash -c "$1 -o cache_dir=$own/cache --basetemp=$own/t" && return
-  [ -f "$own/cache/v/cache/lastfailed" ] || exit 1 # pytest itself has crashed.
+  bash -c "$1 -o cache_dir=$own/cache --basetemp=$own/t" || status=$?
+  [ "$status" != 0 ] || return 0
+  # With any status but 1, pytest has stopped early, and a retry would leave out the tests that it has not reached.
+  [ "$status" = 1 ] && [ -f "$own/cache/v/cache/lastfailed" ] || exit 1
   failed=$(python3 -c 'import json, sys; print(*json.load(sys.stdin), sep="\n")' <"$own/cache/v/cache/lastfailed")
   mapfile -t files < <(sed 's/::.*//' <<<"$failed" | sort -u)
   [ -n "$failed" ] && [ "${#files[@]}" -le 3 ] || exit 1

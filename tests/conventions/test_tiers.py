@@ -1,6 +1,7 @@
 """Every test belongs to a tier, CI runs every tier, and the documentation and the workflows know every group."""
 
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -83,3 +84,29 @@ def test_unknown_group_is_refused_before_anything_runs(args):
     result = run_ci(*args)
     assert (result.returncode, result.stdout) == (2, "")
     assert "There is no group" in result.stderr and "interop" in result.stderr
+
+
+@pytest.mark.parametrize(("pytest_status", "expected"), [(1, 0), (2, 1), (3, 1)])
+def test_failed_files_are_retried_only_if_pytest_has_reached_every_test(tmp_path, pytest_status, expected):
+    retry = tmp_path / ".venv/bin/python"
+    retry.parent.mkdir(parents=True)
+    retry.symlink_to(shutil.which("true"))
+    (tmp_path / "pyproject.toml").touch()
+    (tmp_path / "first_run").write_text(f"""
+        cache=${{2#cache_dir=}}/v/cache
+        mkdir -p "$cache" && echo '{{"test_a.py::test_a": true}}' >"$cache/lastfailed"
+        exit {pytest_status}
+    """)
+    script = 'source "$0"; flaky_report=flaky; run_tests "bash first_run"'
+    command = ["bash", "-euo", "pipefail", "-c", script, ROOT / ".ci/common.sh"]
+    assert subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).returncode == expected
+    assert (tmp_path / "flaky").exists() == (expected == 0)
+
+
+@pytest.mark.parametrize(
+    ("module", "installation"), [("nodejs", "install_node_clients"), ("servers", "install_real_servers")]
+)
+def test_script_installs_the_tools_that_its_tests_import(module, installation):
+    paths = [path for path in FILES_WITH_TESTS if f"processes.{module} import" in (ROOT / path).read_text(encoding="utf-8")]
+    tiers = {find_tier(path.as_posix()) for path in paths} - {"quick"}
+    assert tiers and [tier for tier in tiers if installation not in SCRIPTS[tier]] == []
