@@ -6,7 +6,7 @@ export PIP_CONSTRAINT="$PWD/.ci/constraints.txt" PIP_DISABLE_PIP_VERSION_CHECK=1
 export DEBIAN_FRONTEND=noninteractive
 # CI must be repeatable, so generated tests use a fixed seed. Other runs print a random seed and generate twice as many cases.
 export HASHSLOT_ORACLE_SEED=20261121 HASHSLOT_ORACLE_EXAMPLES=20 HASHSLOT_FUZZ_SEED=20261121
-export PYTEST_ADDOPTS="--hypothesis-seed=20261121 --durations=10 ${PYTEST_ADDOPTS-}"
+export PYTEST_ADDOPTS="--hypothesis-seed=20261121 --durations=10"
 # Fail if the native engine cannot be compiled, instead of falling back to the Python engine.
 export HASHSLOT_NATIVE=1
 # If this is set, every node that a test starts recompiles its modules, which doubles its startup time.

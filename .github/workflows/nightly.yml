@@ -20,7 +20,10 @@ jobs:
         with:
           persist-credentials: false
       - id: list
-        run: echo "groups=$(.ci/run --list | jq -Rnc '["short", (inputs | split(" ")[0])]')" >>"$GITHUB_OUTPUT"
+        shell: bash  # With pipefail.
+        run: |
+          groups=$(.ci/run --list | jq -Rnc '["short", (inputs | split(" ")[0])]')
+          echo "groups=$groups" >>"$GITHUB_OUTPUT"
 
   group:
     name: ${{ matrix.group }}

@@ -78,6 +78,8 @@ def main() -> int:
                 if not options.no_reduce and not options.plan:
                     plan, result = reduce_plan(plan, result, runner.play)
                 print(*result.log * options.log, report_failure(plan, result), sep="\n", flush=True)
+    if not totals["seeds"]:
+        sys.exit("No plan was played. Give --seeds or --minutes a value above 0.")
     print(", ".join(f"{name}: {count:,}" for name, count in sorted(totals.items())))
     return bool(totals["failed"])
 
