@@ -27,6 +27,7 @@ SPARE_KEY = "spare"
 """A key that no client uses. An operator may take its slot by force."""
 BAN_S = 3
 _REJOIN_S = 300
+_ALL_PACKETS, _NO_PACKETS = -2, -1
 
 
 class InterruptedOperations:
@@ -233,6 +234,53 @@ class InterruptedOperations:
         """Move the slot of a key, or slot 0, whose owner changes the indexes."""
         slot = 0 if random.random() < 0.15 else key_slot(self._choose_key(random).encode())
         return bool(move := self._choose_move(slot, random)) and self._move_atomically(slot, *move)
+
+    def _wait_for_promotion(self, replica: Host) -> None:
+        get_view = self._platform.get_cluster_view
+        self._world.actors.poll(lambda: get_view(replica).myself.is_primary, 6 * self._world.node_timeout_s + 2)
+
+    def fail_over_after_export(self, random: Random) -> bool:
+        """Replace a source by a replica that has the record of an atomic migration, but not the deletion of its keys."""
+        world, faults, get_view = self._world, self._faults, self._platform.get_cluster_view
+        slot = key_slot(self._choose_key(random).encode())
+        if not (move := self._choose_move(slot, random)):
+            return False
+        source, target = move
+        if not (replicas := [host for host in faults.list_shard(source) if host is not source]):
+            return False
+        replica = random.choice(replicas)
+        with faults.end_by_itself(), faults.separate([source], [replica]):
+            self._move_atomically(slot, source, target)
+            world.actors.poll(lambda: get_view(replica).slotmap.owner_of(slot) == target.node_id, 3)
+            with faults.separate([source]):
+                self._wait_for_promotion(replica)
+        return True
+
+    def fail_over_after_import(self, random: Random) -> bool:
+        """Replace a target by a replica that has the keys of an atomic migration, but has not heard of it on the bus.
+
+        The voters that elect the replica have not heard of it either, so this takes five shards.
+        """
+        world, faults, get_view = self._world, self._faults, self._platform.get_cluster_view
+        slot = key_slot(self._choose_key(random).encode())
+        if not (move := self._choose_move(slot, random)):
+            return False
+        source, target = move
+        if not (replicas := [host for host in faults.list_shard(target) if host is not target]):
+            return False
+        replica, informed = random.choice(replicas), [*faults.list_shard(source), target]
+        uninformed = [host for host in world.hosts if host not in informed and host is not replica]
+        with faults.end_by_itself(), faults.separate(informed, uninformed):
+            self.send(replica, "DEBUG", "DROP-CLUSTER-PACKET-FILTER", _ALL_PACKETS)
+            self._move_atomically(slot, source, target)
+            world.actors.poll(lambda: get_view(target).served_slots[slot], world.node_timeout_s / 2)
+            world.actors.sleep(random.choice((0.01, 0.05)))
+            with faults.separate(informed, [replica]):
+                world.actors.poll(
+                    lambda: self.send(replica, "DEBUG", "DROP-CLUSTER-PACKET-FILTER", _NO_PACKETS), _REJOIN_S, 1
+                )
+                self._wait_for_promotion(replica)
+        return True
 
     def _move_key_by_key(self, key: str, source: Host, target: Host, random: Random, commands: int = 5) -> bool:
         """Move the slot of `key`, and return whether it has moved.

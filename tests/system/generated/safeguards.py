@@ -14,6 +14,8 @@ from hashslot.node.aof import writer
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.base.files import Durability
+from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.migration.stream_claims import StreamClaims
 from hashslot.node.net import bus
 from hashslot.node.persistence import storage
 from hashslot.node.queries import catalog_exchange
@@ -97,6 +99,14 @@ def _ignore_the_timeouts_of_voters() -> None:
     returning(lease_lengths, "_list_working_voters", []).start()
 
 
+def _keep_strays_at_promotion() -> None:
+    returning(SlotCleaner, "_on_promoted", None).start()
+
+
+def _leave_new_slots_out_of_the_stream() -> None:
+    returning(StreamClaims, "_propagate", None).start()
+
+
 REMOVALS = {
     "voter-list": _let_the_owners_vote,
     "voter-list-records": _leave_records_with_former_voters,
@@ -105,6 +115,8 @@ REMOVALS = {
     "replica-epoch-update": _leave_replicas_with_old_epochs,
     "open-slot-update": _leave_open_slots_with_former_primaries,
     "isolated-primary-failover": _keep_primaries_that_their_replicas_reach,
+    "promotion-cleanup": _keep_strays_at_promotion,
+    "stream-claims": _leave_new_slots_out_of_the_stream,
     "aof-fsync": _skip_aof_fsync,
     "import-fsync": _skip_fsync_of_imports,
     "nodes-conf-fsync": _rename_unsynced_nodes_conf,

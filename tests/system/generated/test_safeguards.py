@@ -52,6 +52,8 @@ _CASES = {
         "partition_from_other_shards check_progress",
         "no progress",
     ),
+    "promotion-cleanup": (0, _SIX_NODES, "append_and_read", "fail_over_after_export", "stray key"),
+    "stream-claims": (0, replace(_SYNCHRONOUS, shards=5), "append_and_read", "fail_over_after_import", "lost data"),
     "aof-fsync": (0, _TWO_NODES, "append_and_read", "power_off_all_hosts", "lost data"),
     "import-fsync": (3, _EVERYSEC, "append_and_read", "start_atomic_migration power_off_all_hosts", "lost data"),
     "nodes-conf-fsync": (0, _TWO_NODES, "append_and_read", "open_and_close_spare_slot power_off_all_hosts", "lost node"),
