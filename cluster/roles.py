@@ -242,8 +242,14 @@ def _was_promoted_in_shard(successor: Member, former: Member) -> bool:
 
 
 def _has_replaced(successor: Member, former: Member) -> bool:
-    """Return whether `successor` has been promoted in the shard of `former`, and has the higher config epoch."""
-    return _was_promoted_in_shard(successor, former) and successor.config_epoch > former.config_epoch
+    """Return whether `successor` has been promoted in the shard of `former`, and has the higher config epoch.
+
+    A node that was first met after its promotion is recognized by its slots.
+    """
+    owns_slots_in_shard = successor.owns_slots and successor.shard_id == former.shard_id
+    return (
+        _was_promoted_in_shard(successor, former) or owns_slots_in_shard
+    ) and successor.config_epoch > former.config_epoch
 
 
 def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: int) -> None:
