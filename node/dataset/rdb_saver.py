@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from hashslot.node.base.files import fsync_directory
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
@@ -148,6 +149,21 @@ class RdbSaver:
         self._last_attempt_ms = self._core.now_ms
         log.log(NOTICE, "Background saving started")
         self._core.io.scheduler.start(lambda: self._run_slice(save))
+
+    def replace_outdated_file(self) -> None:
+        """Delete the RDB file, which belongs to a history that this node has left, and begin to save a new one.
+
+        A running save is from that history too, and starts again.
+        """
+        has_file = self.path.is_file()
+        try:
+            if has_file:
+                self.path.unlink()
+                fsync_directory(self.path.parent)
+        except OSError as error:
+            log.warning("Cannot delete the outdated RDB file %s: %s", self.path, error.strerror)
+        if has_file or self.in_progress:
+            self.start_background_save()
 
     def abort_background_save(self) -> None:
         """Abort the running background save, if any. The existing RDB file is kept."""

@@ -541,8 +541,12 @@ class Replication:
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
         self.held_replies.drop_all()
+        is_rewound = replid != self.id and self.offset > 0 and offset <= self.offset
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
         self.rdb_saver.allow_saving(True)
+        if is_rewound and self._core.cluster is not None and not self._core.config.appendonly:
+            # After a restart, the old file's offset would make this node seem to be ahead of those that have the data.
+            self.rdb_saver.replace_outdated_file()
         self.primary_side.reset_required_levels()
         self.second_id, self.second_offset = NO_ID, -1
         self.backlog = Backlog(self._core.config.repl_backlog_size, offset)

@@ -1,4 +1,4 @@
-"""Real nodes that restart with an outdated AOF wait for the node with the newer data."""
+"""Real nodes that restart with an outdated file wait for the node with the newer data."""
 
 import contextlib
 from pathlib import Path
@@ -8,6 +8,7 @@ import redis
 
 from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.messages import LauncherCommand, LaunchOptions
+from tests.support.processes.cluster import ProcessCluster, tag_of
 from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
@@ -46,3 +47,31 @@ def test_writes_survive_when_the_node_with_older_data_restarts_first(stale, owne
         launcher.execute(LauncherCommand("start", owner))
         assert until(lambda: clients[owner].get(KEY), "served by the owner again") == b"new"
         until(lambda: clients[stale].readonly() and clients[stale].get(KEY) == b"new", "copied to the stale node")
+
+
+def test_snapshot_from_a_longer_history_does_not_outrank_the_replica_after_a_restart(tmp_path):
+    """A node saves at a high offset, joins a shard with a low one, and restarts as its primary."""
+    mover, primary, key = 3, 1, tag_of(1)
+    with ProcessCluster(tmp_path, formed_by="files", timeout_ms=1000) as nodes:
+        until(lambda: nodes.execute(0, "SET", tag_of(0), "x" * 100_000), "written")
+        nodes.nodes[mover].until_caught_up(nodes.nodes[0])
+        nodes.execute(mover, "SAVE")
+        nodes.execute(mover, "CLUSTER", "REPLICATE", nodes.ids[primary])
+        until(lambda: nodes.info(primary)["connected_slaves"] == 2, "attached")
+        nodes.nodes[mover].until_in_sync()
+        until(
+            lambda: nodes.info(mover)["role"] == "master" or not nodes.execute(mover, "CLUSTER", "FAILOVER"),
+            "promoted",
+            30,
+            interval_s=1,
+        )
+        until(lambda: nodes.execute(mover, "SET", key, "kept"), "written")
+        for replica in (primary, primary + 3):
+            until(lambda replica=replica: nodes.execute(replica, "DBSIZE") == 1, "replicated")
+        nodes.restart(mover)
+
+        def read():
+            with redis.RedisCluster(*nodes.addresses[0]) as client:
+                return [client.get(key)]
+
+        assert until(read, "served", 30) == [b"kept"]
