@@ -241,15 +241,18 @@ def _was_promoted_in_shard(successor: Member, former: Member) -> bool:
     return successor.is_primary and successor.was_promoted and successor.shard_id == former.shard_id
 
 
-def _has_replaced(successor: Member, former: Member) -> bool:
-    """Return whether `successor` has been promoted in the shard of `former`, and has the higher config epoch.
+def _has_replaced(core: ClusterCore, successor: Member, former: Member) -> bool:
+    """Return whether the primary `successor` leads the shard instead of `former`, which owns no slots.
 
-    A node that was first met after its promotion is recognized by its slots.
+    The higher config epoch decides. This node may have missed the promotion, or forgotten it in a restart. It then gives
+    up no import for a node without slots, and follows none that may have kept the shard's ID after CLUSTER RESET.
     """
-    owns_slots_in_shard = successor.owns_slots and successor.shard_id == former.shard_id
-    return (
-        _was_promoted_in_shard(successor, former) or owns_slots_in_shard
-    ) and successor.config_epoch > former.config_epoch
+    if successor.shard_id != former.shard_id or successor.config_epoch <= former.config_epoch:
+        return False
+    if successor.was_promoted or successor.owns_slots:
+        return True
+    is_importing = bool(core.slotmap.importing or core.slotmap.imports)
+    return not is_importing and not successor.lacks_numbers
 
 
 def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: int) -> None:
@@ -267,5 +270,5 @@ def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: in
         core.succession.predecessor = None  # Only once, in case it has the same belief about this node.
         epochs.bump_config_epoch(core, f"{sender.display_name} has been replaced by this node")
         core.gossip.broadcast_pong(now_ms)
-    elif _has_replaced(sender, head) or (core.sync.stage is SyncStage.FENCED and is_serving):
+    elif _has_replaced(core, sender, head) or (core.sync.stage is SyncStage.FENCED and is_serving):
         replicate(core, sender)

@@ -100,3 +100,20 @@ def test_primary_without_slots_is_replaced_only_on_request_and_returns_as_a_repl
     shard.world.network.heal()
     shard.world.run(4 * TIMEOUT_MS)
     assert head.following[0] == sibling.following[0] == successor.id
+
+
+@MODES
+def test_shard_without_slots_keeps_one_primary_although_its_nodes_have_forgotten_the_failover(is_synchronous: bool) -> None:
+    shard, head, successor, sibling = build_empty_shard(is_synchronous)
+    shard.isolate(head)
+    shard.world.run(2 * TIMEOUT_MS)
+    shard.fail_over(successor, FailoverMode.TAKEOVER if is_synchronous else FailoverMode.FORCE)
+    shard.world.run_until(lambda: sibling.following[0] == successor.id, TIMEOUT_MS)
+    while head.cluster.myself.config_epoch <= successor.cluster.myself.config_epoch:
+        epochs.bump_config_epoch(head.cluster, "unheard")
+    head.apply_effects(head.cluster.operations.save_config(head.now_ms))
+    successor.kill()
+    successor.start()
+    shard.world.network.heal()
+    shard.world.run(4 * TIMEOUT_MS)
+    assert head.cluster.myself.is_primary and successor.following[0] == sibling.following[0] == head.id
