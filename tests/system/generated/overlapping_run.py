@@ -20,8 +20,8 @@ from tests.system.generated.plan import Plan, Step
 from tests.system.generated.progress import ProgressChecker
 from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
+from tests.system.generated.round_clients import RoundClients
 from tests.system.generated.shard_changes import ShardChanges
-from tests.system.generated.stranded_reader import StrandedReader
 from tests.system.generated.world import World
 
 _LONG_OPERATIONS = ("move_slot_back_and_forth", "bump_epoch")
@@ -38,7 +38,7 @@ class OverlappingRun:
         self._faults = OverlappingFaults(world, world.platform, self._record)
         self._operations = InterruptedOperations(world, world.platform, self._record, self._faults)
         self._shard_changes = ShardChanges(world, world.platform, self._record, self._faults, self._operations)
-        self._stranded_reader = StrandedReader(world, world.platform, self._faults, self._history, self._record)
+        self._round_clients = RoundClients(world, world.platform, self._faults, self._history, self._record)
         self._client = RecordedClient(world, self._history, self._record, Random(plan.seed))
         self._checker = ProgressChecker(world, world.platform, self._faults, self._history, self._record)
         self._steps: list[greenlet] = []
@@ -115,7 +115,7 @@ class OverlappingRun:
         elif step.name == "wait_for_recovery":
             return self._end_round(random)
         else:
-            kinds = self._operations, self._shard_changes, self._faults, self._stranded_reader
+            kinds = self._operations, self._shard_changes, self._faults, self._round_clients
             kind = next(each for each in kinds if hasattr(each, step.name))
             act, is_operation = getattr(kind, step.name), kind in (self._operations, self._shard_changes)
             self._steps.append(actor := world.actors.spawn(lambda: world.counts.update({step.name: int(act(random))})))

@@ -130,8 +130,8 @@ INTERRUPTED_OPERATIONS = {
     "cancel_atomic_migration": 2, "add_shards": 1, "remove_shard": 1, "change_timeouts": 1,
 }  # fmt: skip
 ROUND_OPENINGS = {
-    "grow": ("split_cluster", "add_shards"),
-    "shrink": ("shrink_behind_partition",),
+    "grow": ("write_to_all_keys", "split_cluster", "add_shards"),
+    "shrink": ("write_to_all_keys", "shrink_behind_partition"),
     "renew": ("forget_empty_shard",),
     "strand": ("strand_reader",),
     "orphan": ("orphan_primary",),

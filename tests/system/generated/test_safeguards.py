@@ -19,10 +19,16 @@ _CASES = {
         0,
         replace(_SYNCHRONOUS, spare_shards=2, partial_coverage=True),
         "append_and_read",
-        "split_cluster add_shards check_progress",
+        "write_to_all_keys split_cluster add_shards check_progress",
         "lost data",
     ),
-    "voter-list-records": (3, replace(_SYNCHRONOUS, shards=5), "append_and_read", "shrink_behind_partition", "lost data"),
+    "voter-list-records": (
+        3,
+        replace(_SYNCHRONOUS, shards=5),
+        "append_and_read",
+        "write_to_all_keys shrink_behind_partition",
+        "lost data",
+    ),
     "shorter-lease": (
         0,
         replace(_SYNCHRONOUS, node_timeout_ms=2000, unequal_timeouts=True),

@@ -1,4 +1,4 @@
-"""A fault of an overlapping plan that brings its own clients, because writes would keep a stale read from being answered."""
+"""The steps of an overlapping plan that bring their own clients, because the usual ones would miss the decisive moment."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ from hashslot.cluster.slots import key_slot
 from hashslot.verify.history import Action
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.platform import SimulatedPlatform
+from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.overlapping_faults import OverlappingFaults
 from tests.system.generated.promises import FaultRecord, History
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
 from tests.system.generated.world import World
 
 
-class StrandedReader:
-    """The step, by the name that plans use."""
+class RoundClients:
+    """The steps, by the names that plans use."""
 
     def __init__(
         self, world: World, platform: SimulatedPlatform, faults: OverlappingFaults, history: History, record: FaultRecord
@@ -23,8 +24,25 @@ class StrandedReader:
         self._world, self._faults, self._get_view = world, faults, platform.get_cluster_view
         self._history, self._record = history, record
 
+    def write_to_all_keys(self, random: Random) -> bool:
+        """Append to each key for a few node timeouts. Each has its own client, which no other shard can keep waiting."""
+        actors = self._world.actors
+        writers = [actors.spawn(self._keep_writing, key, Random(random.random())) for key in KEYS]
+        actors.join(writers, PATIENCE_S)
+        return True
+
+    def _keep_writing(self, key: str, random: Random) -> None:
+        world, client = self._world, RecordedClient(self._world, self._history, self._record, random)
+        end_s = world.now_s + 2.5 * world.node_timeout_s
+        while world.now_s < end_s:
+            client.attempt(Action.APPEND, key)
+            world.actors.sleep(world.node_timeout_s / 5)
+
     def strand_reader(self, random: Random) -> bool:
-        """Partition the primary with the longest timeout. Keep reading from it, while writing to its successor."""
+        """Partition the primary with the longest timeout. Keep reading from it, while writing to its successor.
+
+        The primary gets no writes meanwhile, because reads would wait behind them.
+        """
         world, faults = self._world, self._faults
         pairs = [(host, key) for host in faults.list_owners() for key in KEYS if self._serves(host, key)]
         if not pairs:
