@@ -637,7 +637,7 @@ class ClusterMachine(ClusterCore):
         self.slotmap.close_slots_with(member.id)
         self.votes.pop(member.id, None)
         if not member.in_handshake:
-            voter_list.abandon_forgotten_shards(self, member)
+            voter_list.abandon_forgotten_shard(self, member)
         if len(self.members) == 2 and not member.in_handshake:  # The numbers would mean nothing in another cluster.
             self.handovers = Handovers()
 

@@ -243,7 +243,7 @@ class ClusterOperations:
             raise ClusterError("ERR A replica cannot own slots. Send this command to a primary.")
         self._assign(bits := slots_to_bits(slots), core.myself)
         handovers.record_override(core, bits, core.myself)
-        voter_list.abandon_dispossessed_shards(core)
+        voter_list.abandon_silent_shards(core, now_ms)
         return self._finish_step(now_ms)
 
     def del_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:

@@ -11,6 +11,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, SlotsClosed
 from hashslot.cluster.ownership import handovers, pacing, transfers
 from hashslot.cluster.slotmap import PostponedMark, has_slot
+from hashslot.cluster.voters import voter_list
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member
 
@@ -232,7 +233,7 @@ def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: 
     elif procedure is Procedure.HANDOVER:
         _hand_over_slot(core, slot, member, now_ms)
     elif member is core.myself:
-        _take_slot(core, slot, has_keys_in_slot)
+        _take_slot(core, slot, has_keys_in_slot, now_ms)
     elif member is not core.slot_owner(slot):
         _assign_to_other(core, slot, member, now_ms)
 
@@ -315,11 +316,12 @@ def end_wait(core: ClusterCore, request: SetSlotRequest, *, is_last: bool = True
     )
 
 
-def _take_slot(core: ClusterCore, slot: int, has_keys_in_slot: bool) -> None:
+def _take_slot(core: ClusterCore, slot: int, has_keys_in_slot: bool, now_ms: int) -> None:
     """Make this primary the owner of `slot` under the highest config epoch, or end the migration of its own empty slot."""
     if core.slot_owner(slot) is not core.myself:
         transfers.transfer_slots(core, 1 << slot, core.myself)
         handovers.record_override(core, 1 << slot, core.myself)
+        voter_list.abandon_silent_shards(core, now_ms)
         if epochs.bump_config_epoch_if_needed(core):
             core.outbox.log(Level.NOTICE, f"configEpoch updated after importing slot {slot}")
         core.slotmap.news.is_unannounced = True

@@ -27,7 +27,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths
 from hashslot.cluster.synchronous import sync_queries
-from hashslot.cluster.synchronous.sync_state import is_synchronous_epoch, next_sync_epoch
+from hashslot.cluster.synchronous.sync_state import is_synchronous_epoch, next_sync_epoch, was_taken_by
 from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import Member
@@ -197,24 +197,47 @@ def is_spreading(core: ClusterCore) -> bool:
 # Overrides ------------------------------------------------------------------------------------------------------------
 
 
-def abandon_forgotten_shards(core: ClusterCore, forgotten: Member) -> None:
-    """Record that an operator has given up the listed shards that have no known node besides the `forgotten` one."""
+def abandon_forgotten_shard(core: ClusterCore, forgotten: Member) -> None:
+    """Record that an operator has given up the listed shard of the `forgotten` node, if that has no other known node.
+
+    Other shards without a known node are not given up, because this node may have yet to meet them.
+    """
     known = {core.get_shard_name(member) for member in core.members.values() if member is not forgotten}
-    core.voters.abandoned.update(set(core.voters.current.shards) - known)
+    for shard in set(core.voters.current.shards) - known:
+        was_last_primary = was_taken_by(core.sync.get_record(shard).accepted, forgotten.id)  # It may have been reset since.
+        if shard == core.get_shard_name(forgotten) or was_last_primary:
+            core.voters.abandoned[shard] = core.gossip.ticked_ms
 
 
-def abandon_dispossessed_shards(core: ClusterCore) -> None:
-    """Record that an operator, who has just assigned slots, has given up the listed shards that are down and own none."""
-    core.voters.abandoned.update(set(core.voters.current.shards) - _list_owning_shards(core) - list_working_shards(core))
+def abandon_silent_shards(core: ClusterCore, now_ms: int) -> None:
+    """Record that an operator, who has just assigned slots to this node, gives up the listed shards that stay silent.
+
+    They may not be suspected yet, and this node may have yet to learn that other nodes have taken their remaining slots.
+    """
+    core.voters.abandoned.update(dict.fromkeys(set(core.voters.current.shards) - {core.shard_name}, now_ms))
 
 
 def unlist_abandoned_shards(core: ClusterCore, now_ms: int) -> None:
-    """Remove the shards that an operator has given up from the list, if no majority is left to agree on that."""
-    state = core.voters
-    state.abandoned -= list_working_shards(core)
-    remaining = tuple(shard for shard in state.current.shards if shard not in state.abandoned)
-    if remaining != state.current.shards and core.myself.owns_slots and not has_working_majority(core, state.current.shards):
-        _override(core, remaining, now_ms)
+    """Unlist the abandoned shards that are down and own no slots, if no majority is left to agree on that."""
+    state, listed = core.voters, core.voters.current.shards
+    for member in core.gossip.members.others():
+        shard = core.get_shard_name(member)
+        if member.is_primary and shard in state.abandoned and member.acked_ping_ms > state.abandoned[shard]:
+            del state.abandoned[shard]
+    state.abandoned = {shard: since_ms for shard, since_ms in state.abandoned.items() if shard in listed}
+    if not core.myself.owns_slots or has_working_majority(core, listed) or _has_other_node_a_majority(core):
+        return
+    if gone := state.abandoned.keys() - list_working_shards(core) - _list_owning_shards(core):
+        _override(core, tuple(shard for shard in listed if shard not in gone), now_ms)
+
+
+def _has_other_node_a_majority(core: ClusterCore) -> bool:
+    """Return whether a working node that has this node's list reports the cluster state ok.
+
+    This node then lacks a majority only in its own view, as just after a partition, and the list can change by agreement.
+    """
+    informed = [each for each in core.gossip.members.others() if get_status(each) and not may_lack_list(core, each)]
+    return any(not each.is_down and each.verified_header and each.verified_header.cluster_ok for each in informed)
 
 
 def force(core: ClusterCore, now_ms: int) -> bool:

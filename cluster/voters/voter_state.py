@@ -27,8 +27,9 @@ class VoterState(Struct):
     """The statuses that agree with the current phase."""
     due_ms: int = 0
     """When this voter opens a round for the change that it sees. 0 if it sees none."""
-    abandoned: set[str] = field(default_factory=set)
-    """The listed shards that an operator has given up, by forgetting their nodes or by taking their slots."""
+    abandoned: dict[str, int] = field(default_factory=dict)
+    """When an operator gave up each of these listed shards, by forgetting its nodes or by assigning slots without a
+    handover. A shard is taken off when its primary answers a later ping."""
     leaves_for: NodeId | None = None
     """The primary that this node will replicate once its own shard, which has lost its last slot, is unlisted."""
     is_stale: bool = True

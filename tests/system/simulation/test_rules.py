@@ -259,6 +259,10 @@ DISABLED = {
         without(sync_epochs, "_wait_for_former_primary", "core.voters.taken_ms", "False")
     ],
     "test_emptied_shard_votes_until_it_is_unlisted": [returning(transfers, "_must_keep_voting", False)],
+    "test_forgetting_a_spare_node_gives_up_no_shard_that_has_not_been_met": [returning(voter_list, "was_taken_by", True)],
+    "test_shard_whose_known_nodes_are_forgotten_stays_listed_while_another_node_has_a_majority": [
+        returning(voter_list, "_has_other_node_a_majority", False)
+    ],
     "test_used_node_does_not_impose_the_list_of_another_cluster": [returning(voter_list, "_is_defunct", False)],
 }
 """By the name of a rule's test, the patches that disable the rule."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from unittest.mock import patch
 
 import pytest
@@ -11,6 +12,7 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.slots import SlotRange, expand_ranges
 from hashslot.cluster.synchronous import sync_epochs
 from hashslot.cluster.synchronous.sync_state import RoundPhase, next_sync_epoch
@@ -223,6 +225,69 @@ def test_used_node_does_not_impose_the_list_of_another_cluster(shard: Shard) -> 
     assert all(get_listed(host) == listed for host in shard.world.hosts) and shard.write(shard.primary)
 
 
+def miss_changes(shard: Shard, away: FaultRunNode, make_changes: Callable[[], None]) -> None:
+    """Stop `away` during `make_changes`, and let it suspect all other nodes before it hears of the changes."""
+    away.durable = True
+    away.kill()
+    shard.world.run(2 * TIMEOUT_MS)
+    make_changes()
+    shard.isolate(away)
+    away.start()
+    shard.world.run(2 * TIMEOUT_MS)
+    shard.world.network.heal()
+    shard.world.run(3 * TIMEOUT_MS)
+
+
+def forget_nodes(host: FaultRunNode, *forgotten: FaultRunNode) -> None:
+    for each in forgotten:
+        host.apply_effects(host.cluster.operations.forget(each.id, host.now_ms))
+    host.world.run(TIMEOUT_MS)
+
+
+def test_forgetting_a_spare_node_gives_up_no_shard_that_has_not_been_met() -> None:
+    shard = Shard(require_full_coverage=False, allow_replica_migration=False)
+    world, away, (spare,) = shard.world, shard.voters[0], add_primaries(shard, 1)
+    generation = away.cluster.voters.current.generation
+    for host in (spare, find_replica(shard, away)):
+        host.kill()
+
+    def grow_and_forget() -> None:
+        new = world.start_new_nodes(2)
+        world.meet([shard.primary, *new])
+        world.run(4 * TIMEOUT_MS)
+        for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
+            move_slots(shard.primary, target, ranges)
+        world.run_until(lambda: len(get_listed(shard.primary)) == 5, LONG_MS)
+        forget_nodes(shard.primary, spare)
+
+    with patch.object(voter_list, "_has_other_node_a_majority", return_value=False):
+        miss_changes(shard, away, grow_and_forget)
+    assert away.cluster.voters.current.generation == generation and len(get_listed(away)) == 5
+
+
+def test_shard_whose_known_nodes_are_forgotten_stays_listed_while_another_node_has_a_majority() -> None:
+    """All nodes of a shard are replaced, so a voter that has missed that sees the shard disappear."""
+    shard = Shard(shards=5, require_full_coverage=False, allow_replica_migration=False)
+    world, (away, other, *_) = shard.world, shard.voters
+    before = away.cluster.voters.current
+    find_replica(shard, away).kill()
+
+    def replace_nodes() -> None:
+        (new,) = world.start_new_nodes(1)
+        world.meet([shard.primary, new])
+        world.run(4 * TIMEOUT_MS)
+        shard.replica.kill()
+        new.apply_effects(new.cluster.operations.replicate(shard.primary.id, False, new.now_ms))
+        world.run(4 * TIMEOUT_MS)
+        shard.fail_over(new)
+        world.run_until(lambda: new.cluster.myself.is_primary and new.cluster.ok, LONG_MS)
+        shard.primary.kill()
+        forget_nodes(other, shard.primary, shard.replica)
+
+    miss_changes(shard, away, replace_nodes)
+    assert away.cluster.voters.current == before
+
+
 # Progress -------------------------------------------------------------------------------------------------------------
 
 
@@ -300,6 +365,34 @@ def test_operator_recovers_from_the_loss_of_most_shards(remedy: str) -> None:
         shard.fail_over(host, FailoverMode.TAKEOVER)
     shard.world.run(3 * TIMEOUT_MS)
     assert shard.write(host) and get_listed(host) == get_listed(shard.replica) == name_shards(host)
+
+
+@pytest.mark.parametrize("wait_ms", [0, 3 * TIMEOUT_MS], ids=["unsuspected", "suspected"])
+@pytest.mark.parametrize("command", ["addslots", "setslot"])
+def test_survivors_recover_after_they_have_shared_the_slots_of_lost_shards(command: str, wait_ms: int) -> None:
+    """No survivor takes the last slot of a shard in its own view, because it has yet to hear of the other's slots."""
+    shard = Shard(shards=5, require_full_coverage=False)
+    world, survivors, lost = shard.world, [shard.primary, shard.voters[0]], shard.voters[1:]
+    kept = [take_last_slots(host, 2) for host in lost]
+    for host, ranges in zip(lost, kept, strict=True):
+        first = host.cluster.slotmap.ranges_of(host.id)[0][0]
+        move_slots(host, shard.primary, [(first, ranges[-1][0][0] - 1)])
+    world.run(TIMEOUT_MS)
+    for host in lost:
+        find_replica(shard, host).kill()
+        host.kill()
+    world.run(wait_ms)
+    for index, host in enumerate(survivors):
+        operations, slots = host.cluster.operations, [ranges[index][0][0] for ranges in kept]
+        world.overridden.update(slots)
+        if command == "addslots":
+            host.apply_effects(operations.del_slots(slots, host.now_ms))
+            host.apply_effects(operations.add_slots(slots, host.now_ms))
+            host.apply_effects(operations.bump_epoch(host.now_ms)[2])
+        for slot in slots if command == "setslot" else ():
+            host.apply_effects(operations.set_slot(SetSlotRequest(slot, SlotAction.NODE, host.id), False, host.now_ms))
+    world.run(5 * TIMEOUT_MS)
+    assert all(get_listed(host) == name_shards(*survivors) for host in survivors) and shard.write(shard.primary)
 
 
 def test_owners_vote_while_a_node_knows_no_list(shard: Shard) -> None:
