@@ -46,6 +46,11 @@ def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
     return False
 
 
+def _is_meeting_voters(core: ClusterCore) -> bool:
+    """Return whether this node lacks a majority only because it is new, and has the list of voters before it knows them."""
+    return not core.myself.is_owner_or_voter and not any(voter.is_down for voter in core.list_voters())
+
+
 def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     """Recompute `cluster_state` (`core.ok`), and emit `StateChanged` if it has changed.
 
@@ -60,7 +65,7 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     ok = is_covered or not core.settings.require_full_coverage
     if sum(not voter.is_down for voter in core.list_voters()) < quorum(core.voter_count):
         ok = False
-        if core.voter_count:
+        if core.voter_count and not _is_meeting_voters(core):
             core.last_minority_ms = now_ms
     if is_primary and lease.is_lost(core, now_ms):
         ok = False

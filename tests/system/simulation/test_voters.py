@@ -140,9 +140,10 @@ def test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer() -> Non
     first, second = sorted(new, key=lambda host: host.cluster.shard_name, reverse=True)
     slots = take_last_slots(others[0], 2)
     number = proposer.cluster.voters.current.number
-    move_slots(others[0], first, slots[0])
-    while proposer.cluster.voters.current.number == number:
-        world.run(1)
+    with patch.object(voter_list, "may_lack_list", return_value=False):  # The list could arrive in the same millisecond.
+        move_slots(others[0], first, slots[0])
+        while proposer.cluster.voters.current.number == number:
+            world.run(1)
     shard.isolate(proposer)
     assert all(host.cluster.voters.current.number == number for host in others)
     with patch.object(voter_rounds, "TURN_MS", TIMEOUT_MS // 2):
@@ -324,6 +325,17 @@ def test_growing_and_shrinking_never_take_the_cluster_down(shard: Shard) -> None
         move_slots(source, shard.primary)
     shard.world.run_until(shard.world.has_listed_the_owners, TIMEOUT_MS)
     assert not any("Cluster state changed: fail" in line for host in shard.world.hosts for line in host.logs)
+
+
+def test_new_primary_serves_as_soon_as_it_has_met_the_listed_shards(shard: Shard) -> None:
+    world, (new,) = shard.world, shard.world.start_new_nodes(1)
+    world.network.partition({new.name}, {host.name for host in shard.others})
+    world.meet([shard.primary, new])
+    world.run_until(lambda: bool(get_listed(new)), LONG_MS)
+    world.run(200)
+    world.network.heal()
+    world.run_until(lambda: len(new.cluster.list_voters()) == 3 and new.cluster.slotmap.owner_count == 3, LONG_MS)
+    assert world.run_until(lambda: new.cluster.ok, LONG_MS) < TIMEOUT_MS // 4
 
 
 def test_emptied_shard_stays_while_the_others_need_its_vote() -> None:
