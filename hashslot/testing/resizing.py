@@ -102,6 +102,7 @@ class ResizableCluster(MigratingCluster):
         self._is_resized = True
         with self._administer(next(node for node in self.nodes if node not in leaving)) as remote:
             self._run_moves(remote, plan_evacuation(remote.observed.slots, NodeId(leaving[0].id)))
+            self._wait_until(self._do_only_owners_vote, "the emptied shard still votes")
             self._kill(leaving, save=False)
             for node in leaving:
                 self._send_to_launcher(LauncherCommand("remove", node.number))
@@ -111,6 +112,11 @@ class ResizableCluster(MigratingCluster):
         self._wait_for_agreement()
         self._wait_for_replicas()
         self.checkpoint()
+
+    def _do_only_owners_vote(self) -> bool:
+        """Return whether no node lists more voters than there are shards with slots. Always true in the default mode."""
+        counts = (int(self._fetch_info(node, "replication").get("sync_voters", 0)) for node in self.nodes)
+        return all(count <= self._shard_count for count in counts)
 
     def _list_settled_shards(self, action: str) -> list[list[NodeHandle]]:
         """Return the nodes of each shard, primary first.

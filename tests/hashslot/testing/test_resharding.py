@@ -159,6 +159,15 @@ def test_shards_come_and_go_with_their_keys_and_reset_undoes_both(cluster):
     assert (read_layout(cluster), cluster.ports) == (initial, ports) and not is_listening(primary.port)
 
 
+def test_slow_synchronous_shard_is_stopped_only_once_it_no_longer_votes():
+    with Cluster(nodes=2, sync=True) as cluster:
+        for node in cluster.nodes:
+            cluster.slow(node, 0.05)
+        cluster.remove_shard(0)
+        with cluster.get_client() as client:
+            assert client.set("a", 1)
+
+
 def test_ask_can_name_a_primary_without_slots(cluster):
     with cluster.get_client() as client:
         client.set("a", 1)
