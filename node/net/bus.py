@@ -416,6 +416,8 @@ class ClusterBus:
     def _update_node(self) -> None:
         """Bring the node up to date with the state machine. After a routine step, only write confirmation can differ."""
         node, cluster = self._node, self._cluster
+        if node.replication.is_replica and cluster.myself.is_primary:
+            return  # A promotion is applying the rest of the stream, and updates the node when that has ended.
         if cluster.step_count != self._applied_step and self.delegation is not None:
             self.delegation.review()
         state = cluster.confirmation

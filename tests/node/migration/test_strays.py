@@ -154,3 +154,28 @@ def test_malformed_claim_in_the_stream_is_ignored(claim: tuple[str, str, bytes])
     before = replica.node.cluster.saved_state()
     replica.run("REPLCONF", "GETACK", "*", "CLAIM", *claim, client=replica.node.replication.replica_side.client)
     assert replica.node.cluster.saved_state() == before
+
+
+def export_without_deleting(world: Shards, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Move `OWN_SLOT` from ME to B, which deletes its keys. ME and D keep their copies until `monkeypatch` is undone."""
+    world.pipeline(ME, "MSET {b}1 old {b}2 old")
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
+    move_atomically(world, OWN_SLOT, ME, B)
+    until_owner(world, D, OWN_SLOT, B)
+    world.advance(100)
+    assert world.pipeline(B, "DEL {b}1 {b}2") == [2]
+
+
+def test_replica_discards_its_strays_although_its_promotion_applies_a_claim(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = start_shards()
+    export_without_deleting(world, monkeypatch)
+    world.query(D, "CLIENT", "PAUSE", 5000, "WRITE")
+    hand_over_unopened(world, FOREIGN_SLOT, C, ME)
+    world.advance(300)
+    assert world.nodes[D].node.replication.offset < world.nodes[ME].node.replication.offset
+    kill(world, ME)
+    monkeypatch.undo()
+    take_over(world, D)
+    world.advance(6000)
+    move_key_by_key(world, OWN_SLOT, B, D)
+    assert world.query(D, "MGET", "{b}1", "{b}2") == [None, None]
