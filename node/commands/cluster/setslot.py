@@ -71,7 +71,7 @@ def setslot(ctx: Context, args: Args) -> Reply:
     command, client_id = args[:options_index], ctx.client.id
     if procedure is Procedure.IGNORED:
         return OK
-    if request.action is SlotAction.IMPORTING or (request.action is SlotAction.NODE and request.node == cluster.myself.id):
+    if _brings_slot_here(ctx, request):
         postpone_while_discarding(ctx, args, [slot])
     if procedure in (Procedure.HANDOVER, Procedure.REQUEST) and request.may_wait:
         _apply(ctx, request, is_batched=True)
@@ -80,6 +80,12 @@ def setslot(ctx: Context, args: Args) -> Reply:
     if (target := rules.find_target_to_close_first(cluster, request)) is not None:
         return _close_target_first(ctx, request, target, timeout_ms, lambda: _run(ctx, request, command, timeout_ms))
     return _run(ctx, request, command, timeout_ms)
+
+
+def _brings_slot_here(ctx: Context, request: SetSlotRequest) -> bool:
+    """Return whether `request` makes this node import or own its slot."""
+    names_myself = request.action is SlotAction.NODE and request.node == require_cluster(ctx).myself.id
+    return names_myself or request.action is SlotAction.IMPORTING
 
 
 def _run(ctx: Context, request: SetSlotRequest, command: Args, timeout_ms: int) -> Reply:
@@ -94,6 +100,8 @@ def _run(ctx: Context, request: SetSlotRequest, command: Args, timeout_ms: int) 
         is_wanted = rules.is_hint_propagated(require_cluster(ctx)) and not node.replication.is_stream_frozen
     is_propagated = is_wanted and not request.from_primary and node.migrations.may_propagate_setslot()
     if is_propagated:
+        if _brings_slot_here(ctx, request):  # A replica that is promoted with this mark would keep the slot's old keys.
+            node.migrations.cleaner.finish_slots([request.slot])
         node.propagator.propagate_within_shard(node.databases[0], command)
     if procedure is Procedure.HINT or not request.may_wait:
         _apply(ctx, request, is_batched=False)

@@ -179,3 +179,17 @@ def test_replica_discards_its_strays_although_its_promotion_applies_a_claim(monk
     world.advance(6000)
     move_key_by_key(world, OWN_SLOT, B, D)
     assert world.query(D, "MGET", "{b}1", "{b}2") == [None, None]
+
+
+@pytest.mark.parametrize("sync", ["no", "yes"])
+def test_old_keys_leave_a_replica_before_it_gets_the_importing_mark(sync: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = start_shards(sync_eligible=sync)
+    export_without_deleting(world, monkeypatch)
+    world.send(ME, f"CLUSTER SETSLOT {OWN_SLOT} IMPORTING {B}")
+    world.scheduler.run_until(lambda: OWN_SLOT in world.nodes[D].node.cluster.slotmap.importing)
+    kill(world, ME)
+    monkeypatch.undo()
+    world.until(lambda: world.nodes[D].node.cluster.myself.is_primary, 20_000)
+    world.advance(3000)
+    move_key_by_key(world, OWN_SLOT, B, D)
+    assert world.pipeline(D, "MGET {b}1 {b}2") == [[None, None]]
