@@ -269,7 +269,7 @@ def _postpone_mark(core: ClusterCore, request: SetSlotRequest) -> None:
     core.slotmap.close_slot(request.slot)
     is_migrating = request.action is SlotAction.MIGRATING
     core.slotmap.postponed_marks[request.slot] = PostponedMark(NodeId(request.node), is_migrating)
-    core.outbox.mark_changed(durable=False)
+    core.outbox.mark_changed()  # The mark is not saved, but nodes.conf must no longer call the slot's keys disposable.
 
 
 def set_postponed_marks(core: ClusterCore, now_ms: int) -> None:

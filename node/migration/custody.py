@@ -16,7 +16,7 @@ from hashslot.cluster.discarded_keys import DiscardCause, KeyCustody
 from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.ownership.numbers import records_to_bits
-from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits
+from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits, slots_to_bits
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.node.keyspace.database import Database
@@ -104,6 +104,7 @@ class CustodyTracker:
         if self.has_orphaned_data:
             return 0
         bits = slotmap.owned_or_importing_bits(cluster.shard_primary(cluster.myself).id)
+        bits |= slots_to_bits(slot for slot, mark in slotmap.postponed_marks.items() if not mark.is_migrating)
         for atomic_import in slotmap.imports.values():
             bits |= atomic_import.bits
         return bits

@@ -86,3 +86,22 @@ def test_replica_saves_an_atomic_import_from_an_unknown_source(world: Shards) ->
     world.advance(200)
     world.nodes[D] = world.node(PORTS[D], **world.nodes[D].settings)
     assert [each.peer for each in world.nodes[D].node.cluster.slotmap.imports.values()] == [C]
+
+
+def test_keys_under_a_postponed_mark_are_not_taken_for_those_that_the_shard_has_handed_over() -> None:
+    world = Shards(appendonly="yes", appendfsync="always", repl_diskless_sync_delay="0")
+    world.advance(5000)
+    world.query(ME, "CLUSTER", "SETSLOT", OWN, "NODE", B)
+    world.advance(1000)
+    replica = world.nodes[D].node
+    replica.debug.drop_packet_filter = ALL_PACKET_TYPES
+    replica.cluster.gossip.remove_member(replica.cluster.members[C])
+    world.query(B, "CLUSTER", "SETSLOT", OWN, "NODE", C)
+    world.advance(500)
+    world.query(ME, "CLUSTER", "SETSLOT", OWN, "IMPORTING", C)
+    assert world.pipeline(ME, "ASKING", "SET b 1", "WAITAOF 1 1 0") == [b"OK", b"OK", [1, 1]]
+    world.nodes[ME].loop.close()
+    world.query(D, "CLUSTER", "FAILOVER", "TAKEOVER")
+    world.nodes[D] = world.node(PORTS[D], **world.nodes[D].settings)
+    world.advance(10_000)
+    assert world.query(D, "DBSIZE") or world.query(D, "DISCARDED", "LIST")
