@@ -119,6 +119,12 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, durability: 
         fsync_directory(path.parent)
 
 
+def remove_durably(path: Path) -> None:
+    """Delete the file at `path`, so that it does not return after a power loss. Raises: OSError if that fails."""
+    path.unlink()
+    fsync_directory(path.parent)
+
+
 def remove_unneeded_file(path: Path) -> None:
     """Delete the file at `path` if it exists. A failure is only logged, so that cleaning up cannot interrupt a recovery."""
     try:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from hashslot.node.base.files import fsync_directory
+from hashslot.node.base.files import remove_durably
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
@@ -155,14 +155,14 @@ class RdbSaver:
 
         A running save is from that history too, and starts again.
         """
-        has_file = self.path.is_file()
+        has_file, was_saving = self.path.is_file(), self.in_progress
+        self.abort_background_save()  # Its thread could otherwise put a file in the place of the deleted one.
         try:
             if has_file:
-                self.path.unlink()
-                fsync_directory(self.path.parent)
+                remove_durably(self.path)
         except OSError as error:
             log.warning("Cannot delete the outdated RDB file %s: %s", self.path, error.strerror)
-        if has_file or self.in_progress:
+        if has_file or was_saving:
             self.start_background_save()
 
     def abort_background_save(self) -> None:
