@@ -108,14 +108,20 @@ def _find_sync_refusal(core: ClusterCore, mode: FailoverMode) -> str:
 def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     """Pause writes on this primary because `replica` has requested a manual failover (an MFSTART message).
 
-    Does nothing if `replica` does not replicate this node, cannot join its in-sync set, or while a slot migration is being
-    finalized. Once writes are paused, `announce_pause_if_drained` sends the replica the offset that it must reach.
+    Does nothing if `replica` does not replicate this node or cannot join its in-sync set, while a slot migration is being
+    finalized, or while this node waits for its predecessor. Once writes are paused, `announce_pause_if_drained` sends the
+    replica the offset that it must reach.
     """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
     if core.slotmap.grants:  # A successor would claim slots that a target without handover numbers is taking.
         core.outbox.log(
             Level.WARNING, f"Manual failover to {replica.display_name} refused: a slot migration is being finalized."
+        )
+        return
+    if core.succession.former_primary is not None:  # A successor would wait only until this node has stepped down.
+        core.outbox.log(
+            Level.WARNING, f"Manual failover to {replica.display_name} refused: this node's predecessor may still serve."
         )
         return
     if core.sync.stage is SyncStage.ACTIVE and (replica.sync is None or not replica.sync.is_eligible):

@@ -32,7 +32,7 @@ from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.gossip.sync_status import NO_BALLOT, VoterList, VoterStatus
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, VoterList, VoterStatus
 
 # What this node sends -------------------------------------------------------------------------------------------------
 
@@ -76,7 +76,7 @@ def should_take(core: ClusterCore, offered: VoterList, sender_shard: str) -> boo
     owners = _list_owning_shards(core)
     if sender_shard not in owners or _is_defunct(offered, owners):
         return False
-    return offered.generation > current.generation or _is_defunct(current, owners)
+    return offered.generation > current.generation or (offered != NO_VOTER_LIST and _is_defunct(current, owners))
 
 
 def _is_defunct(voters: VoterList, owners: Collection[str]) -> bool:
@@ -108,9 +108,10 @@ def start_generation(core: ClusterCore, shards: tuple[str, ...], now_ms: int) ->
 
 
 def create_generation(core: ClusterCore, shards: tuple[str, ...]) -> VoterList:
-    """Return a list of `shards` in a generation above this node's, which no other node creates."""
-    current = core.voters.current
-    return VoterList(next_sync_epoch(current.generation, core.myself.id, is_synchronous=False), current.number + 1, shards)
+    """Return a list of `shards` in a generation above those that this node knows, which no other node creates."""
+    current, proposal = core.voters.current, core.voters.ballot.proposal
+    generation = next_sync_epoch(max(current.generation, proposal.generation), core.myself.id, is_synchronous=False)
+    return VoterList(generation, current.number + 1, shards)
 
 
 def forget(core: ClusterCore) -> None:
@@ -176,7 +177,7 @@ def has_working_majority(core: ClusterCore, shards: Collection[str]) -> bool:
 def must_stay(core: ClusterCore, shard: str) -> bool:
     """Return whether `shard` is listed, or may be in a list that this node has yet to learn."""
     state = core.voters
-    return shard in state.current.shards or shard in state.ballot.proposal.shards
+    return shard in state.current.shards or (bool(state.owners) and shard in state.ballot.proposal.shards)
 
 
 def is_awaiting_removal(core: ClusterCore, member: Member) -> bool:

@@ -211,7 +211,7 @@ def _has_agreement(core: ClusterCore) -> bool:
 def _choose_proposal(core: ClusterCore) -> VoterList | None:
     """Return the list that should follow the current one, or None if it should stay."""
     state, current = core.voters, core.voters.current
-    if state.ballot.accepted:
+    if _must_repeat_proposal(core):
         return state.ballot.proposal
     if current.shards == state.owners or not _is_view_shared(core):
         return None
@@ -220,6 +220,15 @@ def _choose_proposal(core: ClusterCore) -> VoterList | None:
         return voter_list.create_generation(core, state.owners) if is_complete else None
     shards = _choose_next_shards(core)
     return None if shards is None else VoterList(current.generation, current.number + 1, tuple(sorted(shards)))
+
+
+def _must_repeat_proposal(core: ClusterCore) -> bool:
+    """Return whether this node knows of a proposal that may be in force.
+
+    A first list whose shards are no longer the owners may lack a majority. A later generation replaces it instead.
+    """
+    state = core.voters
+    return bool(state.ballot.accepted) and (bool(state.current.shards) or state.ballot.proposal.shards == state.owners)
 
 
 def _is_view_shared(core: ClusterCore) -> bool:

@@ -16,6 +16,7 @@ from hashslot.cluster.failover import (
     elections,
     lease,
     lease_lengths,
+    manual_failover,
     replica_migration,
     restarts,
     voting,
@@ -249,7 +250,7 @@ DISABLED = {
     ],
     "test_node_that_takes_a_list_takes_the_records_with_it": [returning(voter_rounds, "_take_over_records", None)],
     "test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer": [
-        without(voter_rounds, "_choose_proposal", "if state.ballot.accepted:", "if False:")
+        returning(voter_rounds, "_must_repeat_proposal", False)
     ],
     "test_answer_from_a_node_that_has_promised_a_higher_ballot_does_not_count": [
         without(voter_rounds, "_raise_ballot", "max(own.promised, other.promised)", "other.promised or own.promised")
@@ -257,6 +258,9 @@ DISABLED = {
     "test_answer_under_a_newer_list_renews_no_lease": [without(lease, "_renews_lease", "voter.acked_list_number", "0")],
     "test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecessor": [
         without(sync_epochs, "_wait_for_former_primary", "core.voters.taken_ms", "False")
+    ],
+    "test_primary_that_waits_for_the_lease_of_its_predecessor_does_not_hand_over": [
+        without(manual_failover, "on_mfstart", "if core.succession.former_primary is not None:", "if False:")
     ],
     "test_emptied_shard_votes_until_it_is_unlisted": [returning(transfers, "_must_keep_voting", False)],
     "test_forgetting_a_spare_node_gives_up_no_shard_that_has_not_been_met": [returning(voter_list, "was_taken_by", True)],

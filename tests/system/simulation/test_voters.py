@@ -199,6 +199,19 @@ def test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecesso
     assert world.run_until(lambda: winner.cluster.ok, LONG_MS) >= 3 * TIMEOUT_MS - 100
 
 
+def test_primary_that_waits_for_the_lease_of_its_predecessor_does_not_hand_over() -> None:
+    shard = Shard(replicas=2)
+    world, first, (second,) = shard.world, shard.replica, shard.siblings
+    world.run(2 * TIMEOUT_MS)  # Until then, every winner waits because of the new list.
+    shard.isolate(shard.primary)
+    shard.fail_over(first, FailoverMode.FORCE)
+    world.run_until(lambda: second.following[0] == first.id and second.cluster.replication_link.connected, TIMEOUT_MS)
+    world.run(200)
+    shard.fail_over(second)
+    world.run_until(lambda: any(host.cluster.served_slots[SLOTS[0]] for host in (first, second)), LONG_MS)
+    assert lease.has_expired(shard.primary.cluster, shard.primary.now_ms)
+
+
 def test_emptied_shard_votes_until_it_is_unlisted() -> None:
     shard = Shard(shards=2)
     world, (leaving,) = shard.world, shard.voters
@@ -428,6 +441,23 @@ def test_owners_vote_while_no_shard_is_synchronous(shard: Shard) -> None:
     assert shard.write(shard.primary)
     shard.configure(sync_eligible=True)
     shard.world.run_until(shard.world.has_listed_the_owners, 2 * TIMEOUT_MS)
+
+
+def test_unfinished_first_list_of_departed_shards_is_replaced(shard: Shard) -> None:
+    shard.configure(sync_eligible=False)
+    shard.world.run(2 * TIMEOUT_MS)
+    state, number = shard.primary.cluster.voters, next_sync_epoch(0, shard.primary.id, is_synchronous=False)
+    departed = tuple(sorted([shard.primary.cluster.shard_name, *(random_id(shard.world.random) for _ in range(2))]))
+    state.ballot = Ballot(number, number, voter_list.create_generation(shard.primary.cluster, departed))
+    assert not voter_list.must_stay(shard.primary.cluster, departed[0])
+    shard.configure(sync_eligible=True)
+    shard.world.run_until(shard.world.has_listed_the_owners, 2 * TIMEOUT_MS)
+
+
+def test_node_without_a_list_does_not_replace_one_whose_shards_have_just_been_emptied(shard: Shard) -> None:
+    cluster = shard.primary.cluster
+    cluster.voters.current = replace(cluster.voters.current, shards=(random_id(shard.world.random),))
+    assert not voter_list.should_take(cluster, VoterList(), cluster.shard_name)
 
 
 def test_unchanged_list_is_not_sent_again(shard: Shard) -> None:
