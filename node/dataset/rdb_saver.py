@@ -1,4 +1,4 @@
-"""Save a node's data to its RDB file, without forking: SAVE, BGSAVE and save points. Performs I/O.
+"""Save a node's data to its RDB file, without forking: SAVE, BGSAVE and save points.
 
 A background save is an incremental snapshot (`snapshot.py`) that runs between requests and writes each key as it was
 when the save began. The file's replication position (`repl-id`, `repl-offset`) is from the same moment, so a node that

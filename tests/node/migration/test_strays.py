@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.migration import slot_cleaner
+from hashslot.node.migration.stream_claims import StreamClaims
 from hashslot.node.settings.process import ALL_PACKET_TYPES
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import PORTS, Shards
@@ -193,3 +195,18 @@ def test_old_keys_leave_a_replica_before_it_gets_the_importing_mark(sync: str, m
     world.advance(3000)
     move_key_by_key(world, OWN_SLOT, B, D)
     assert world.pipeline(D, "MGET {b}1 {b}2") == [[None, None]]
+
+
+def test_successor_of_a_version_without_claims_keeps_a_slot_whose_move_it_has_missed(monkeypatch) -> None:
+    world = start_shards()
+    silence_bus(world, D)
+    monkeypatch.setattr(StreamClaims, "_propagate", lambda *_: None)
+    former = world.nodes[D].node.cluster.members[ME]
+    former.verified_header = replace(former.verified_header, timeout_ms=0)
+    hand_over_unopened(world, FOREIGN_SLOT, C, ME)
+    until_owner(world, ME, FOREIGN_SLOT, ME)
+    assert world.pipeline(ME, "SET a 1", "WAIT 1 0") == [b"OK", 1]
+    kill(world, ME)
+    take_over(world, D)
+    world.advance(500)
+    assert world.query(D, "KEYS", "*") == [b"a"]
