@@ -112,6 +112,9 @@ class ShardChanges:
             bool(bits) and not bits & self._operations.get_open_bits() and self._operations.move_bits(bits, source, target)
         )
 
+    def _owns_key(self, host: Host) -> bool:
+        return any(self._get_own_bits(host) >> slot & 1 for slot in _KEY_SLOTS)
+
     def remove_shard(self, random: Random) -> bool:
         if len(owners := self._faults.list_owners()) < 2:
             return False
@@ -126,16 +129,22 @@ class ShardChanges:
         if len(owners) < 3 or not pair or pair[1] not in owners:
             return False
         replica, primary = pair
+        if not self._owns_key(primary):  # It would have no writes to lose.
+            primary = random.choice([host for host in owners if self._owns_key(host)] or [primary])
+            replica = next((host for host in faults.list_shard(primary) if host is not primary), replica)
         others = random.sample([host for host in owners if host is not primary], len(owners) - 1)
         witnesses, remaining = others[: quorum(len(owners)) - 1], others[quorum(len(owners)) - 1 :]
         unaware = [host for owner in remaining for host in faults.list_shard(owner)]
         departed = [host for owner in witnesses for host in faults.list_shard(owner)]
-        with faults.end_by_itself(), faults.separate([primary], unaware):
+        # The replica must not reach its primary between the two partitions, or it would get the retransmitted writes.
+        with faults.end_by_itself(), faults.separate([primary], [replica, *unaware]):
             with faults.separate([replica]):
                 world.actors.sleep(random.uniform(0.8, 2) * world.node_timeout_s)
                 for index, source in enumerate(witnesses):
                     self._empty_shard(source, remaining[index % len(remaining)])
-                world.actors.sleep(random.choice((0.1, 1, 2, 2)))
+                view = self._get_view(remaining[0])
+                world.actors.poll(lambda: view.voter_count <= len(remaining) + 1, random.choice((0.1, 3, 3, 3)))
+                world.actors.sleep(0.1)
             with faults.end_by_itself(), faults.separate([primary, *departed]):
                 world.actors.sleep(random.uniform(2, 4) * world.node_timeout_s)
         return True

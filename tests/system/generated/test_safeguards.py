@@ -23,7 +23,7 @@ _CASES = {
         "lost data",
     ),
     "voter-list-records": (
-        3,
+        0,
         replace(_SYNCHRONOUS, shards=5),
         "append_and_read",
         "write_to_all_keys shrink_behind_partition",
