@@ -44,13 +44,12 @@ def honour(core: ClusterCore, lease_ms: int, now_ms: int) -> None:
 
 
 def on_timeout_changed(core: ClusterCore, previous_ms: int, now_ms: int) -> None:
-    """Honour the `previous_ms` node timeout, shorten this node's own lease to the new one, and announce that."""
+    """Honour the `previous_ms` node timeout, and shorten this node's own lease to the new one."""
     honour(core, previous_ms, now_ms)
     for member in core.gossip.members.others():
         member.lease_ms = min(member.lease_ms, core.settings.node_timeout_ms)
     if core.sync.is_in_use:
         core.outbox.mark_changed()
-    core.gossip.broadcast_pong(now_ms)
 
 
 def end_longer_leases(core: ClusterCore, now_ms: int) -> None:
