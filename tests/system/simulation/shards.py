@@ -41,6 +41,8 @@ class Shard:
         world.run_until(world.are_all_replicas_in_sync if world.settings["sync_eligible"] else world.has_converged, 10_000)
         if self.has_voter_list and world.settings["sync_eligible"] and world.settings.get("target_sync_replicas") != 0:
             world.run_until(world.has_listed_the_owners, 10_000)
+            for host in world.hosts:
+                host.cluster.voters.taken_ms = 0  # As in an older cluster, whose winners do not wait because of the list.
         world.run(0 if world.settings["sync_eligible"] else 500)
         self.primary = world.owner_of(SLOTS[0])
         self.replica, *self.siblings = [host for host in world.hosts if host.following[0] == self.primary.id]

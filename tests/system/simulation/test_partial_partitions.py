@@ -9,6 +9,7 @@ from hashslot.cluster.failover import isolated_primary
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.synchronous import sync_epochs
 from hashslot.gossip.sync_status import SyncStage
+from hashslot.simulation.network import NetworkFaults
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
 BOTH_MODES = pytest.mark.parametrize("sync", [False, True], ids=["default", "sync"])
@@ -79,6 +80,7 @@ def test_synchronous_primary_that_restarts_with_its_data_behind_a_partition_keep
 
 def stall_successor(shard):
     """Fail over, and leave the winner only one other shard. It keeps its lease, but no majority can confirm it."""
+    shard.world.set_network_faults(NetworkFaults(delay_ms=(1, 3)))  # Without a delay, it could inherit its standing at once.
     shard.fail_over(shard.replica)
     while not shard.replica.cluster.myself.is_voter:
         shard.world.run(1)

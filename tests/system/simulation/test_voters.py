@@ -202,7 +202,6 @@ def test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecesso
 def test_primary_that_waits_for_the_lease_of_its_predecessor_does_not_hand_over() -> None:
     shard = Shard(replicas=2)
     world, first, (second,) = shard.world, shard.replica, shard.siblings
-    world.run(2 * TIMEOUT_MS)  # Until then, every winner waits because of the new list.
     shard.isolate(shard.primary)
     shard.fail_over(first, FailoverMode.FORCE)
     world.run_until(lambda: second.following[0] == first.id and second.cluster.replication_link.connected, TIMEOUT_MS)
