@@ -139,9 +139,9 @@ RULES: dict[str, BrokenRule] = {
     "advertise slots that a node no longer claims": BrokenRule(
         _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)),
         ("reshard", "pause"),
-        "agreement|owners|second shard",
+        "agreement|owners|second shard|says that .* owns slot",
         "5x1",
-        first_seed=307,
+        first_seed=335,
     ),
 }
 
