@@ -5,6 +5,7 @@ It imports nothing from `tests`, so a copy runs on a machine with only hashslot 
 `.ci/run windows arm64` runs it under Wine and qemu.
 """
 
+import itertools
 import json
 import os
 import signal
@@ -13,7 +14,7 @@ import struct
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 import redis
@@ -265,10 +266,15 @@ def test_replica_is_elected_in_place_of_a_killed_primary_and_has_its_keys():
     wait_until(lambda: not any(map(is_listening, ports)))
 
 
+_PORTS = itertools.count(10_000 + os.getpid() % 100 * 20)
+"""Below the ports that systems give to outgoing connections, one of which could take a port while its node is starting."""
+
+
 def find_free_port():
-    """Return a port that nothing listens on now."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """Return a port that nothing listens on now, and that this function has not returned before."""
+    for port in _PORTS:
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
 
 
 @contextmanager
