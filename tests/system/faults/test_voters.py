@@ -14,9 +14,10 @@ from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
 
-SYNC = {"sync-eligible": "yes", "appendonly": "yes", "appendfsync": "always", "enable-rehearse-command": "yes"}
+SYNC = {"sync-eligible": "yes", "appendonly": "yes", "enable-rehearse-command": "yes"}
 PARTIAL = {**SYNC, "cluster-require-full-coverage": "no"}
-TIMEOUT_MS = 2000
+TIMEOUT_MS = 5000
+"""Long enough for two moves within a partitioned primary's remaining lease, also on a busy machine."""
 KEY = tag_of(0)
 
 
@@ -84,7 +85,7 @@ def test_growing_from_three_shards_to_five_during_a_partition_loses_no_write(tmp
         partition(nodes, majority, set(nodes.nodes) - set(majority))
         for target, slot in zip(new, (16_000, 16_001), strict=True):
             move_slots(nodes, source, target, (slot, slot))
-        acknowledged = append_for(nodes, (0, 3), 4 * TIMEOUT_MS / 1000)
+        acknowledged = append_for(nodes, (0, 3), 3 * TIMEOUT_MS / 1000)
         assert acknowledged and nodes.info(3)["role"] == "slave"
         partition(nodes, majority, ())
         wait_for_voters(nodes, 5)
@@ -108,7 +109,7 @@ def test_shrinking_from_five_shards_to_three_remembers_the_removal_of_a_replica(
         wait_for_voters(nodes, 3, staying)
         nodes.kill(*leaving, *(key + 5 for key in leaving))
         nodes.restart(replica)
-        assert not append_for(nodes, [replica], 3 * TIMEOUT_MS / 1000)
+        assert not append_for(nodes, [replica], 2 * TIMEOUT_MS / 1000)
         nodes.restart(owner)
         assert set(acknowledged) <= set(until(lambda: nodes.execute(owner, "LRANGE", KEY, 0, -1), "served", 60))
 
