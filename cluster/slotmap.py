@@ -4,7 +4,7 @@ Redirects look up the owner of a slot, and every ping sends or compares the slot
 twice: as a list indexed by slot, and as one large integer ("bits") per owner. Bit n stands for slot n, as in the bus's
 bitmap read little-endian, so claims to thousands of slots are compared and moved in a few operations.
 
-The map also says why a slot is assigned to its owner, which decides what this node may tell others about it:
+The map also says why a slot is assigned to its owner, which decides what this node may send to others about it:
 
 - *claimed*: the owner has advertised the slot under its present config epoch. Only these slots are named in an UPDATE.
 - *unclaimed*: a handover record or a failover implies the owner, or the owner has stopped advertising the slot.

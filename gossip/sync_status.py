@@ -60,7 +60,7 @@ NO_VOTER_LIST = VoterList()
 
 
 class Ballot(Struct, frozen=True, array_like=True):
-    """What one node has saved about the rounds for the next list of voters. Invariant: `accepted` <= `promised`."""
+    """One node's saved state in the rounds for the next list of voters. Invariant: `accepted` <= `promised`."""
 
     promised: _Number = 0
     """It agrees with no round that has a lower ballot number."""

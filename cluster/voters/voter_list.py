@@ -34,7 +34,7 @@ from hashslot.gossip.members import Member
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, VoterList, VoterStatus
 
-# What this node sends -------------------------------------------------------------------------------------------------
+# The status of this node ----------------------------------------------------------------------------------------------
 
 
 def build_status(core: ClusterCore, *, with_shards: bool) -> VoterStatus:

@@ -205,7 +205,7 @@ def _has_agreement(core: ClusterCore) -> bool:
     return set(agreeing).issuperset(state.owners)
 
 
-# What to propose ------------------------------------------------------------------------------------------------------
+# The next proposal ----------------------------------------------------------------------------------------------------
 
 
 def _choose_proposal(core: ClusterCore) -> VoterList | None:

@@ -15,7 +15,7 @@ class VoterState(Struct):
     current: VoterList = NO_VOTER_LIST
     """Invariant: this node has every sync record that a majority saved under the lists before the previous one."""
     ballot: Ballot = NO_BALLOT
-    """What this node knows of the rounds for the next list. Invariant: neither number decreases while `current` stays."""
+    """The state of the rounds for the next list. Invariant: neither number decreases while `current` stays."""
     taken_ms: int = 0
     """When this node took `current`. 0 once no lease that was renewed under an earlier list can outlast an election."""
     owners: tuple[str, ...] = ()
