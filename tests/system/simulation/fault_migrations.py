@@ -135,6 +135,8 @@ def resize(fault_run: FaultRun, random: Random) -> None:
             source.mover.start_export(target.mover, [(slot, slot)], random_id(random))
     elif spares and random.random() < 0.6:
         host = random.choice(spares)
+        if fault_run.is_last_copy(host):  # It may not have noticed yet that its primary has crashed.
+            return
         with suppress(ClusterError):
             effects = host.cluster.operations.leave_shard(host.now_ms)
             host.replica_of = None  # This promotion is not an election.
