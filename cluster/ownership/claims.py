@@ -28,7 +28,7 @@ from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
 from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.members import FAIL, PFAIL, BusLink, Member
+from hashslot.gossip.members import BusLink, Member
 from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, BusHeader, Update
 
 
@@ -150,7 +150,7 @@ def _is_known_first_hand(member: Member, epoch: int) -> bool:
     header = member.verified_header
     if header is None or header.primary is not None or header.config_epoch != epoch:
         return False
-    return member.link is not None and member.link.opened and not member.flags & (PFAIL | FAIL)
+    return member.link is not None and member.link.opened and not member.is_down
 
 
 def _learn_epoch(core: ClusterCore, member: Member, epoch: int, claimed: int) -> None:

@@ -30,7 +30,7 @@ def save_later(core: ClusterCore, now_ms: int) -> None:
 
 def _list_owners(core: ClusterCore, bits: int) -> list[Member]:
     """Return the nodes that own any of the slots `bits`."""
-    return [core.members[node] for node in core.slotmap.owners() if core.slotmap.bits(node) & bits]
+    return [owner for owner in core.list_owners() if core.slotmap.bits(owner.id) & bits]
 
 
 def _keeps_voters(core: ClusterCore, bits: int, new_owner: Member) -> bool:

@@ -80,7 +80,7 @@ def _is_newcomer(core: ClusterCore, member: Member) -> bool:
         return False
     if member.shard_id is None:
         return True
-    return all(core.members[node].shard_id != member.shard_id for node in core.slotmap.owners())
+    return all(owner.shard_id != member.shard_id for owner in core.list_owners())
 
 
 def _is_healthy_owner(core: ClusterCore, owner: Member) -> bool:
