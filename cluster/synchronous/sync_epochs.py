@@ -485,11 +485,23 @@ def force(core: ClusterCore) -> None:
 def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
     """Give up the sync epoch that this node held before it restarted, if the loaded data may lack writes of that epoch.
 
-    The node keeps the epoch only if the storage that nodes.conf names is among the `sources` of the data.
+    The node keeps the epoch if the storage that nodes.conf names is among the `sources` of the data, or if it had no keys.
     """
     sync = core.sync
-    if sync.held and set(sync.storage.split()).isdisjoint(sources):
+    has_lost_storage = set(sync.storage.split()).isdisjoint(sources)
+    if sync.held and has_lost_storage and not _has_led_empty_shard(core):
         sync.held = 0
         sync.must_announce = True
         core.outbox.mark_changed()
     sync.is_loaded = True
+
+
+def _has_led_empty_shard(core: ClusterCore) -> bool:
+    """Return whether this primary won the sync epoch that it holds, and its shard neither owns nor receives slots.
+
+    It then has all keys of that epoch even without its files. If it gave up the epoch, a slot that arrived before it had
+    won the next would fence it, with no member of the set left to take over.
+    """
+    is_winner = core.myself.is_primary and sync_state.was_taken_by(core.sync.held, core.myself.id)
+    has_owner = any(owner.shard_id == core.myself.shard_id for owner in core.list_owners())
+    return is_winner and not has_owner and not sync_queries.may_have_keys(core)

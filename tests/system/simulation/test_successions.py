@@ -6,7 +6,9 @@ import pytest
 
 from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.gossip.sync_status import SyncStage
+from tests.support.fakes.setslot import run_setslot
 from tests.system.simulation.fault_nodes import SLOTS, FaultRunNode
 from tests.system.simulation.shards import (
     LONG_MS,
@@ -123,6 +125,29 @@ def test_replaced_primary_without_slots_serves_again_when_its_successor_has_gone
         successor.apply_effects(successor.cluster.operations.replicate(shard.primary.id, False, successor.now_ms))
     world.network.heal()
     world.run_until(lambda: former.cluster.ok, LONG_MS)
+
+
+def test_primary_without_slots_that_restarts_empty_serves_a_slot_that_arrives_at_once(shard: Shard) -> None:
+    (primary,) = add_primaries(shard, 1)
+    shard.world.run_until(lambda: bool(primary.cluster.sync.confirmed), LONG_MS)
+    primary.durable = False
+    primary.kill()
+    primary.start()
+    shard.world.run_until(lambda: primary.cluster.sync.is_loaded, LONG_MS)
+    move_slots(shard.primary, primary, FIRST_SLOT)
+    shard.world.run_until(lambda: serves(primary), LONG_MS)
+    assert shard.write(primary) and shard.has_all_acknowledged(primary)
+
+
+def test_primary_that_restarts_empty_during_its_first_import_is_fenced(shard: Shard) -> None:
+    primary, replica = add_empty_shard(shard)
+    run_setslot(primary, SLOTS[0], SlotAction.IMPORTING, shard.primary)
+    replica.pause()
+    primary.durable = False
+    primary.kill()
+    primary.start()
+    shard.world.run(2 * TIMEOUT_MS)
+    assert primary.cluster.sync.stage is SyncStage.FENCED
 
 
 def test_winner_does_not_wait_for_a_failed_sibling_if_it_has_seen_its_predecessor_serve() -> None:
