@@ -19,9 +19,18 @@ def run_command_line() -> None:
         from hashslot.cli.console.program import run_console
 
         sys.exit(run_console(sys.argv[2:]))
+    if sys.argv[1:2] == ["node"] and not any(map(_needs_click, sys.argv[2:])):  # Nor need a node's ports.
+        from hashslot.cli.server import load_config, serve
+
+        serve(load_config(sys.argv[2:]), sys.argv[2:])
     from hashslot.cli.main import main as run
 
     run(windows_expand_args=False)  # click would expand `*`, `~`, `$` and `%`, also in passwords and ACL rules.
+
+
+def _needs_click(argument: str) -> bool:
+    """Return whether `argument` may be an option of `hashslot node` itself, and not part of the node's configuration."""
+    return argument in ("--", "-h", "-v") or argument.startswith(("--help", "--version", "--setting"))
 
 
 def run_server() -> None:

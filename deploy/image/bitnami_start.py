@@ -132,7 +132,7 @@ def _read_login(arguments: Sequence[str]) -> ConnectOptions:
     """Return how to connect to nodes that have the same password and certificates as the one with `arguments`."""
     from hashslot.local.node_options import choose_admin_login
     from hashslot.local.tls_setup import get_client_files
-    from hashslot.node.runtime.process import read_config
+    from hashslot.node.runtime.configuration import read_config
 
     config = read_config(arguments)
     tls = TlsOptions(get_client_files(config), "authority", config.tls_key_file_pass or None) if config.tls_cluster else None

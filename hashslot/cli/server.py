@@ -50,7 +50,7 @@ def format_version_line(release: str, server: str = "Redis") -> str:
 
 def load_config(arguments: Sequence[str]) -> Config:
     """Return the configuration for a node's command line `arguments`. Exit with status 1 if it is invalid."""
-    from hashslot.node.runtime.process import read_config
+    from hashslot.node.runtime.configuration import read_config
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:
@@ -62,12 +62,17 @@ def load_config(arguments: Sequence[str]) -> Config:
 
 def serve(config: Config, arguments: Sequence[str]) -> NoReturn:
     """Run a node with `config`, which came from `arguments`, and exit with its status. `hashslot status` lists it."""
+    from hashslot.node.base.installation import pin_installation
+    from hashslot.node.runtime.early_ports import open_ports_early
+
+    early_sockets = open_ports_early(config)
+    pin_installation()
     from hashslot.local.run_directory import build_node_record, record_running
     from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, run_node
 
     has_launcher = os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE)
     with nullcontext() if has_launcher else record_running(build_node_record(config)):
-        sys.exit(run_node(config, arguments))
+        sys.exit(run_node(config, arguments, early_sockets=early_sockets))
 
 
 def _read_release(variable: str, releases: dict[str, str]) -> str:
@@ -94,7 +99,7 @@ def parse_command_line(arguments: Sequence[str], default_lines: Sequence[str] = 
         sys.exit(0)
     if first in _UNSUPPORTED_MODES:
         sys.exit(f"hashslot-server: {first} is not supported. Use redis-server to test the machine.")
-    from hashslot.node.runtime.process import DEFAULT_SETTINGS_VARIABLE
+    from hashslot.node.runtime.configuration import DEFAULT_SETTINGS_VARIABLE
 
     version_lines = [f"{server}-version {release}" for server, release in (("redis", redis), ("valkey", valkey)) if release]
     os.environ[DEFAULT_SETTINGS_VARIABLE] = "\n".join([*default_lines, *version_lines])

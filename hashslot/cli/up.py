@@ -17,6 +17,7 @@ import click
 
 from hashslot.local.errors import LauncherExited, LaunchError, StartInterrupted
 from hashslot.local.run_directory import LocalServerError, has_launcher, read_records, record_running
+from hashslot.node.base.installation import pin_installation
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import Address
@@ -67,6 +68,7 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
 
     Raises: LaunchError, after stopping all nodes, if the cluster cannot be started.
     """
+    pin_installation()
     from hashslot.local.launcher import Launcher
     from hashslot.local.startup import judge_started_cluster
     from hashslot.node.net.supervision import notify_systemd

@@ -46,7 +46,7 @@ from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fs
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.target import Target

@@ -38,7 +38,8 @@ from hashslot.node.base.subprocesses import (
     can_fork_without_exec,
 )
 from hashslot.node.net.server import preload_engine
-from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
+from hashslot.node.runtime.configuration import read_config
+from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, run_node
 
 _RESTART_PAUSE_S = 1.0
 

@@ -95,7 +95,7 @@ def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
     """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
     # Imported late, because they load a whole node.
     from hashslot.local.cluster_dir import CorruptManifestError, read_manifest
-    from hashslot.node.runtime.process import read_config
+    from hashslot.node.runtime.configuration import read_config
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:

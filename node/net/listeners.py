@@ -12,9 +12,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from hashslot.node.base.logs import log
-from hashslot.node.base.system_errors import describe_listen_error
 from hashslot.node.net.accepting import Listener
-from hashslot.node.net.sockets import ListenError, bind_socket, bind_sockets, set_client_options
+from hashslot.node.net.sockets import (
+    ClientSockets,
+    ListenError,
+    bind_socket,
+    listen_for_clients,
+)
 from hashslot.node.settings.config import Config
 
 ListenerFactory = Callable[[socket.socket, bool], Awaitable[Listener]]
@@ -50,21 +54,29 @@ class _TcpPort:
         self._create_listener = create_listener
         self._encrypted = encrypted
         self._tcp: list[Listener] = []
+        self._unserved: list[socket.socket] = []
+        """The sockets that `open` leaves for `accept`."""
         self._bound_address: tuple[tuple[str, ...], int] = ((), 0)
         """The addresses and port currently bound."""
         self._rebind_tasks: set[asyncio.Task[None]] = set()
         self._silent: list[socket.socket] = []
         """The listening sockets while a test makes this host vanish."""
 
-    async def open(self) -> None:
-        """Listen on the configured addresses, and rebind whenever CONFIG SET changes them.
+    def open(self, early_sockets: ClientSockets) -> None:
+        """Listen on the configured addresses, unless `early_sockets` do, and rebind whenever CONFIG SET changes them.
 
         Raises: ListenError if an address cannot be bound.
         """
-        await self._start_listeners(self._bind_sockets())
         name = "tls-port" if self._encrypted else "port"
+        self._unserved = early_sockets.get(name) or self._bind_sockets()
+        self._tcp, self._bound_address = list(self._unserved), (self._config.bind, self._port_number)
         self._config.on_change(name, lambda _port: self._rebind("Unable to listen on this port. Check server logs."))
         self._config.on_change("bind", lambda _hosts: self._rebind("Failed to bind to specified addresses."))
+
+    async def accept(self) -> None:
+        """Start accepting clients on the sockets of `open`, unless those have been closed or replaced since."""
+        if self._unserved:
+            await self._start_listeners(self._unserved)
 
     @property
     def _port_number(self) -> int:
@@ -81,7 +93,7 @@ class _TcpPort:
         """Close this port's listening sockets. Existing client connections stay open."""
         for listener in self._tcp:
             listener.close()
-        self._tcp, self._silent = [], []
+        self._tcp, self._silent, self._unserved = [], [], []
 
     def set_vanished(self, has_vanished: bool) -> None:
         """Make attempts to connect time out, or accept clients again.
@@ -100,17 +112,8 @@ class _TcpPort:
 
     def _bind_sockets(self) -> list[socket.socket]:
         """Return listening sockets for the current settings. Connections queue in their backlog until they are accepted."""
-        config, number, name = self._config, self._port_number, "TLS" if self._encrypted else "TCP"
-        sockets = bind_sockets(config.bind, number, name) if number and config.bind else []
-        try:
-            for sock in sockets:
-                set_client_options(sock, config)
-                sock.listen(config.tcp_backlog)
-        except OSError as error:  # Two processes can bind a port at the same time, but only one can listen.
-            for sock in sockets:
-                sock.close()
-            raise ListenError(f"Failed listening on port {number} ({name}): {describe_listen_error(error)}") from error
-        self._bound_address = (config.bind, number)
+        sockets = listen_for_clients(self._config, encrypted=self._encrypted)
+        self._bound_address = (self._config.bind, self._port_number)
         return sockets
 
     async def _start_listeners(self, sockets: Sequence[socket.socket]) -> None:
@@ -168,8 +171,8 @@ class ClientListeners:
         self._unix_path = Path(config.dir, config.unixsocket)
         """Fixed now, because CONFIG SET dir does not move the socket."""
 
-    async def open(self) -> None:
-        """Open all configured listeners.
+    async def open(self, early_sockets: ClientSockets) -> None:
+        """Open all configured listeners that `early_sockets` lack. TCP clients wait in the backlog until `accept`.
 
         Raises: ListenError if one cannot be opened, or none is configured.
         """
@@ -177,10 +180,15 @@ class ClientListeners:
         if not ((config.port or config.tls_port) and config.bind) and not config.unixsocket:
             raise ListenError("Configured to not listen anywhere, exiting: set port, tls-port or unixsocket.")
         for port in self._ports:
-            await port.open()
+            port.open(early_sockets)
         if config.unixsocket:
             self._unix = await self._open_unix()
         config.on_change("bind-source-addr", _validate_source_address)
+
+    async def accept(self) -> None:
+        """Start accepting clients on the TCP and TLS ports."""
+        for port in self._ports:
+            await port.accept()
 
     def close(self) -> None:
         """Close all listeners and remove the Unix socket file."""

@@ -44,7 +44,7 @@ from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
 from hashslot.node.net.peer_pool import PeerPool
 from hashslot.node.net.replication_link import ReplicaLink
-from hashslot.node.net.sockets import is_loopback, is_output_sent, raise_open_files_limit
+from hashslot.node.net.sockets import ClientSockets, is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
 from hashslot.node.net.transports import TransportFactory
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
@@ -66,6 +66,8 @@ _FREE_SLICE = 4000
 _EXPIRE_BATCH_SIZE = 500
 _EXPIRE_PAUSE_MS = 6
 """The pause between active expiry slices while many keys are expiring. It limits expiry to a quarter of the time."""
+_SHORT_LOAD_S = 0.04
+"""How long the clients that connected during startup wait for the dataset, before they get LOADING errors."""
 
 
 class NodeServer:
@@ -120,6 +122,7 @@ class NodeServer:
         """Called when the ports are open, before the dataset loads."""
         self.on_ready: Callable[[], None] | None = None
         """Called when the ports are open and the dataset is loaded."""
+        self._loaded = asyncio.Event()
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
         self._native = None
         if NATIVE:
@@ -144,8 +147,10 @@ class NodeServer:
 
     # Startup and shutdown ---------------------------------------------------------------------------------------------
 
-    async def start(self) -> None:
+    async def start(self, early_sockets: ClientSockets | None = None) -> None:
         """Open the listeners, start the timers, and begin loading the dataset.
+
+        Clients may be waiting on `early_sockets`. They are accepted last, so that a small dataset causes no LOADING error.
 
         Raises: ListenError if a port is unavailable.
         """
@@ -153,7 +158,7 @@ class NodeServer:
         self.node.flags.set(SlowPathFlags.LOADING, True)
         self.node.migrations.resume_after_restart()
         self.transports.start()
-        await self._listeners.open()
+        await self._listeners.open(early_sockets or {})
         if config.replicaof is not None:
             self.node.replication.follow(*config.replicaof)
         remove_stale_temp_files(Path(config.dir))
@@ -167,6 +172,10 @@ class NodeServer:
             self.on_listening()
         self._cron.start()
         loader.start()
+        if early_sockets and not self._loaded.is_set():
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._loaded.wait(), _SHORT_LOAD_S)
+        await self._listeners.accept()
 
     def _create_loader(self) -> RdbLoader | AofLoader:
         """Return the loader for the dataset: the AOF if it is enabled and exists, otherwise the RDB file."""
@@ -210,6 +219,7 @@ class NodeServer:
         for kind, setting in (("tcp", "port"), ("tls", "tls_port"), ("unix", "unixsocket")):
             if getattr(self.config, setting):
                 log.log(NOTICE, "Ready to accept connections %s", kind)
+        self._loaded.set()
         notify_ready(self.config.supervised)
         if self.on_ready is not None:
             self.on_ready()

@@ -1,19 +1,26 @@
-"""Socket helpers: binding, socket options and file descriptor limits. Performs I/O: sockets."""
+"""Socket helpers: binding, socket options and file descriptor limits. Performs I/O: sockets.
+
+A node opens its client ports with this module before it imports asyncio, so the module must import little.
+"""
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 import socket
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
 
 from hashslot.node.base.system_errors import describe_listen_error
-from hashslot.node.net.accepting import Listener, ProtocolFactory, start_accepting
 from hashslot.node.settings.config import Config
-from hashslot.node.state.client import Client
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from hashslot.node.net.accepting import Listener, ProtocolFactory
+    from hashslot.node.state.client import Client
 
 if sys.platform == "linux":
     from fcntl import ioctl
@@ -23,6 +30,9 @@ _KEEPALIVE_MAX_S = 32767
 """Linux rejects a longer time."""
 RESERVED_FDS = 32
 """File descriptors withheld from clients, for listeners, nodes.conf, RDB files and links to other nodes."""
+
+ClientSockets = dict[str, list[socket.socket]]
+"""Listening sockets by the name of their setting, `port` or `tls-port`."""
 
 
 class ListenError(Exception):
@@ -43,11 +53,31 @@ async def open_listeners(
 
     Raises: ListenError if a required address cannot be bound, or no address could be.
     """
+    from hashslot.node.net.accepting import start_accepting
+
     opened = bind_sockets(hosts, port, name)
     try:
         return [await start_accepting(loop, sock, protocol, backlog) for sock in opened]
     except OSError as error:  # Two processes can bind a port at the same time, but only one can listen.
         raise ListenError(f"Failed listening on port {port} ({name}): {describe_listen_error(error)}") from error
+
+
+def listen_for_clients(config: Config, *, encrypted: bool) -> list[socket.socket]:
+    """Return a listening socket for each `bind` address, on `tls-port` if `encrypted`, otherwise on `port`.
+
+    Raises: ListenError if the port is unavailable.
+    """
+    number, name = (config.tls_port, "TLS") if encrypted else (config.port, "TCP")
+    sockets = bind_sockets(config.bind, number, name) if number and config.bind else []
+    try:
+        for sock in sockets:
+            set_client_options(sock, config)
+            sock.listen(config.tcp_backlog)
+    except OSError as error:  # Two processes can bind a port at the same time, but only one can listen.
+        for sock in sockets:
+            sock.close()
+        raise ListenError(f"Failed listening on port {number} ({name}): {describe_listen_error(error)}") from error
+    return sockets
 
 
 def bind_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.socket]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import io
 import locale
 import os
 import random
@@ -27,16 +26,13 @@ from hashslot.cluster.nodes_conf import NodesConfError, is_complete, parse_nodes
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.access.file import AclFileError
-from hashslot.node.access.users import validate_user_directive
 from hashslot.node.aof.locking import lock_aof
-from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.base import logs
 from hashslot.node.base.cpu_affinity import set_cpu_affinity
 from hashslot.node.base.files import LockHeldError, acquire_lock
 from hashslot.node.base.logs import NOTICE, log
-from hashslot.node.base.standard_streams import get_standard_input
 from hashslot.node.base.subprocesses import build_node_command
-from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.commands.server.rehearse_state import record_startup_config
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
@@ -45,84 +41,34 @@ from hashslot.node.net.bus import build_cluster_settings
 from hashslot.node.net.bus_protection import validate_bus_protection
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.server import NodeServer, new_event_loop
-from hashslot.node.net.sockets import RESERVED_FDS, ListenError, raise_open_files_limit
+from hashslot.node.net.sockets import RESERVED_FDS, ClientSockets, ListenError, raise_open_files_limit
 from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transports import get_bus_port
+from hashslot.node.runtime.configuration import STDIN
 from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
 from hashslot.node.settings.config import Config, describe_ineffective_settings
-from hashslot.node.settings.config_file import ConfigFileError, ConfigLoader, load_command_line
 from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.text.encodings import normalize_text
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
 """Set by a launcher that does not fork. It makes the node shut down when its standard input is closed."""
-DEFAULT_SETTINGS_VARIABLE = "HASHSLOT_DEFAULT_SETTINGS"
-"""redis.conf lines that apply before a node's file and options. As a variable, they also reach a node that restarts."""
-
-_UNAVAILABLE_ON_WINDOWS = {
-    "daemonize": "Run the node as a service, or in another terminal.",
-    "server_cpulist": "Start the node with `start /affinity`.",
-    "supervised": "Remove the setting.",
-    "syslog-enabled": "Use logfile.",
-    "unixsocket": "Connect through a TCP port.",
-}
-"""Settings that cannot work on Windows, each with a remedy. CONFIG SET can change none of them."""
 
 
 class StartError(Exception):
     """The node cannot start. The message is written to the log and to stderr."""
 
 
-class _RecordingStdin(io.BytesIO):
-    """Standard input, which keeps the configuration that was read from it, for a daemon that is a new process."""
-
-    last_read = b""
-
-    def read(self, size: int | None = -1) -> bytes:
-        """Return all of standard input, whatever `size` is."""
-        try:
-            self.last_read = get_standard_input().read()
-        except OSError as error:
-            raise ConfigFileError(f"Cannot read the configuration: {error.strerror}") from None
-        return self.last_read
-
-
-_STDIN = _RecordingStdin()
-
-
-def read_config(arguments: Sequence[str]) -> Config:
-    """Return the configuration for the command line `arguments` (`[FILE] [--option value ...]`).
-
-    Raises: ConfigFileError if the file or an option is invalid, or a setting cannot work on this system.
-    """
-    config = Config()
-    defaults_loader = ConfigLoader(config, REDIS_VERSION)
-    defaults_loader.load_text(os.environ.get(DEFAULT_SETTINGS_VARIABLE, ""))
-    validate_user = partial(validate_user_directive, COMMANDS)
-    loader = ConfigLoader(
-        config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, validate_user
-    )
-    load_command_line(arguments, config, loader, _STDIN)
-    if config.target:
-        from hashslot.node.settings.target_file import TargetError, apply_target
-
-        try:
-            apply_target(config, defaults_loader.loaded_names | loader.loaded_names, COMMANDS.find_by_full_name)
-        except TargetError as error:
-            raise ConfigFileError(str(error)) from None
-    loader.check_loaded_config()
-    if sys.platform == "win32":
-        for name, remedy in _UNAVAILABLE_ON_WINDOWS.items():
-            if config.format_value(name) not in ("", "no", "auto"):
-                raise ConfigFileError(f"{name} is not available on Windows. {remedy}")
-    return config
-
-
-def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | None = None) -> int:
+def run_node(
+    config: Config,
+    arguments: Sequence[str] = (),
+    parent_alive: int | None = None,
+    early_sockets: ClientSockets | None = None,
+) -> int:
     """Run one node until it shuts down, and return the process exit status.
 
     `arguments` is the node's command line, which DEBUG RESTART reuses. `parent_alive` is the read end of a pipe whose
-    write end the launcher holds; the node shuts down when that pipe is closed.
+    write end the launcher holds; the node shuts down when that pipe is closed. `early_sockets` are the result of
+    `open_ports_early`.
     """
     if hasattr(signal, "SIGHUP"):  # As in Redis, neither a closed terminal nor a log rotation script stops the node.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -130,7 +76,7 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     # of UTF-8 as letters and spaces. The default encoding of text files becomes ASCII, so other text needs an explicit one.
     locale.setlocale(locale.LC_ALL, "C")
     is_daemon = config.daemonize and not detect_supervisor(config.supervised)
-    waiting_parent = daemonize(arguments, _STDIN.last_read) if is_daemon else None
+    waiting_parent = daemonize(arguments, STDIN.last_read) if is_daemon else None
     start_directory = os.getcwd()
     server: NodeServer | None = None
 
@@ -159,7 +105,7 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     server.on_listening = partial(_write_pidfile, pidfile)
     gc.freeze()  # Everything allocated so far is long-lived, so exclude it from garbage collection.
     try:
-        server.loop.run_until_complete(_serve(server, parent_alive, waiting_parent))
+        server.loop.run_until_complete(_serve(server, parent_alive, waiting_parent, early_sockets))
     except (ListenError, OSError) as error:
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
@@ -397,7 +343,9 @@ def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterM
     return cluster
 
 
-async def _serve(server: NodeServer, parent_alive: int | None, waiting_parent: WaitingParent | None) -> None:
+async def _serve(
+    server: NodeServer, parent_alive: int | None, waiting_parent: WaitingParent | None, early_sockets: ClientSockets | None
+) -> None:
     """Install signal handlers, start `server`, and run it until it shuts down.
 
     `parent_alive`, if given, is the read end of a pipe from the launching process; the server shuts down when that pipe
@@ -410,7 +358,7 @@ async def _serve(server: NodeServer, parent_alive: int | None, waiting_parent: W
     CollectorPolicy().install()
     if waiting_parent is not None:
         server.on_ready = waiting_parent.release
-    await server.start()
+    await server.start(early_sockets)
     if waiting_parent is not None and not server.load_error:
         server.loop.call_later(LOADING_WAIT_S, waiting_parent.release)
     if parent_alive is not None:

@@ -11,11 +11,11 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Mapping
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lupa import lua51
 
+from hashslot.node.base.installation import read_lua_file
 from hashslot.node.base.logs import log
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.registry import Args
@@ -38,7 +38,6 @@ LUA_OUT_OF_MEMORY = b"ERR not enough memory"
 
 _ARGS_ON_STACK = 1000
 _GARBAGE_MIN = 8 << 20
-_LUA_DIRECTORY = Path(__file__).parent / "lua"
 _LIBRARY_MODULES = (
     "libraries", "limits", "standard", "patterns", "replies", "random", "binary", "bit", "cjson", "cmsgpack", "struct",
     "long_integers",
@@ -127,7 +126,7 @@ class Interpreter:
 
     def _compile_module(self, name: str) -> Any:
         """Return the compiled `lua/<name>.lua`."""
-        return self._lua.compile((_LUA_DIRECTORY / f"{name}.lua").read_bytes(), name="=hashslot")
+        return self._lua.compile(read_lua_file(f"{name}.lua"), name="=hashslot")
 
     def _make_table(self, values: Mapping[str, object]) -> Any:
         """Return a Lua table with the given fields."""

@@ -10,9 +10,6 @@ import string
 import sys
 from pathlib import PureWindowsPath
 
-from hashslot.cluster.networks import parse_networks
-from hashslot.gossip.fields import is_ip
-
 # The variables of `proc-title-template`, and whether each expands to a non-empty text in every process.
 _TITLE_VARIABLES = {
     "title": False,
@@ -56,6 +53,8 @@ def check_appenddirname(name: str) -> str | None:
 
 def check_announce_ip(text: str) -> str | None:
     """Return an error message unless `cluster-announce-ip` is an IP address or name of up to 45 characters."""
+    from hashslot.gossip.fields import is_ip  # It imports msgspec, for which opening the ports should not wait.
+
     if len(text) > _MAX_IP:
         return "cluster-announce-ip is too long"
     return None if is_ip(text) else "cluster-announce-ip contains invalid character"
@@ -88,6 +87,8 @@ def check_ipv4(text: str) -> str | None:
 
 def check_networks(text: str) -> str | None:
     """Return an error message unless `text` is a list of addresses and networks, each optionally negated with `!`."""
+    from hashslot.cluster.networks import parse_networks  # It imports msgspec too.
+
     try:
         parse_networks(text)
     except ValueError as error:

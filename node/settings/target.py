@@ -6,14 +6,14 @@ Nodes and `hashslot plan` share that decision. `target_file.py` reads a target f
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Literal
+
+from msgspec import Struct, field
 
 _SCRIPT_COMMANDS = frozenset((b"eval", b"evalsha", b"eval_ro", b"evalsha_ro"))
 
 
-@dataclass(frozen=True)
-class TargetSource:
+class TargetSource(Struct, frozen=True):
     """Where an entry comes from: the vendor's own text or a report of users, its address, and the date of reading."""
 
     is_vendor: bool
@@ -25,15 +25,13 @@ class TargetSource:
         return f"{self.address}, read on {self.date}" + ("" if self.is_vendor else ", reported by users")
 
 
-@dataclass(frozen=True)
-class TargetEntry:
+class TargetEntry(Struct, frozen=True):
     """The origin of one fact about a target. A user's file need not name a `source`."""
 
     source: TargetSource | None
 
 
-@dataclass(frozen=True)
-class Target:
+class Target(Struct, frozen=True):
     """The restrictions, default settings and topology of one service."""
 
     name: str
@@ -55,8 +53,7 @@ class Target:
     """The origin of each directive with one value, such as "max-arguments"."""
 
 
-@dataclass(frozen=True)
-class Refusal:
+class Refusal(Struct, frozen=True):
     """Why a target refuses a request."""
 
     kind: Literal["command", "subcommand", "in-multi", "too-many-arguments", "script-without-keys"]

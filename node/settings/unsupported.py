@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.descriptions import NO_EFFECT, UNSUPPORTED
 from hashslot.node.settings.module_arguments import find_built_in_module, translate_arguments
@@ -29,6 +28,8 @@ def watch_unsupported_settings(config: Config) -> None:
 
 def _log_no_effect(name: str, _value: object) -> None:
     """Log that CONFIG SET has changed the setting `name`, which has no effect, and why."""
+    from hashslot.node.base.logs import NOTICE, log  # Opening the ports should not wait for `logging`.
+
     log.log(NOTICE, "CONFIG SET %s has no effect here: %s", name, NO_EFFECT[name])
 
 

@@ -24,7 +24,7 @@ from hashslot.admin.options import get_default_address
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.base.hidden_passwords import restore_hidden_arguments
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from tests.support.processes.servers import program
 from tests.support.tools import ROOT
 

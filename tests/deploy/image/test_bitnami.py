@@ -7,7 +7,7 @@ import pytest
 from deploy.image import bitnami, bitnami_start, network
 from deploy.image.redis_server import list_warnings
 from deploy.image.variables import ContainerConfigError, Variables
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 
 ID = "a" * 40
 

@@ -7,7 +7,7 @@ import pytest
 from deploy.image import hashslot_program, ignored_files
 from deploy.image.mounts import parse_mounts
 from deploy.image.redis_server import list_file_warnings
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from deploy.image.modes import BITNAMI_SERVER_COMMANDS, Mode, choose_mode
 from deploy.image.mounts import BITNAMI_DIRECTORY, OFFICIAL_DIRECTORY
 from deploy.image.redis_server import list_warnings
 from deploy.image.variables import ContainerConfigError, Variables
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 
 RUN = BITNAMI_SERVER_COMMANDS[0]
 

@@ -14,7 +14,7 @@ import pytest
 
 from hashslot.cli import server
 from hashslot.node.base.version import REDIS_VERSION
-from hashslot.node.runtime.process import DEFAULT_SETTINGS_VARIABLE
+from hashslot.node.runtime.configuration import DEFAULT_SETTINGS_VARIABLE
 from tests.support.processes.ports import free_port
 from tests.support.processes.server_run import READY, client_of
 from tests.support.tools import ROOT

@@ -8,7 +8,7 @@ import redis
 
 from hashslot import Cluster, NotStarted, SentinelGroup, Server
 from hashslot.node.base.subprocesses import build_hashslot_command
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 
 pytestmark = pytest.mark.real
 

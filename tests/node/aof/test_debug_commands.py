@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.protocol.resp import encode_request
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import SETTINGS
 from tests.support.fakes.aof_nodes import dataset, rewrite, start
 from tests.support.harness import Harness

@@ -31,7 +31,7 @@ from hashslot.local.messages import LaunchOptions
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
 from hashslot.node.persistence import storage
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config_file import ConfigFileError
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port

@@ -420,7 +420,8 @@ def test_sixteen_databases(running: tuple[ServerRun, int]) -> None:
 _CONNECT_BEFORE_SHUTDOWN = """
 import asyncio, sys
 from hashslot.node.net.server import NodeServer
-from hashslot.node.runtime.process import read_config, run_node
+from hashslot.node.runtime.configuration import read_config
+from hashslot.node.runtime.process import run_node
 
 async def run(server):
     server.loop.create_task(server.loop.create_connection(asyncio.Protocol, "127.0.0.1", server.config.port))

@@ -10,7 +10,8 @@ import pytest
 
 from hashslot.node.access.file import AclFileError
 from hashslot.node.aof.manifest import ManifestError, parse_manifest
-from hashslot.node.runtime.process import StartError, _load_cluster, read_config
+from hashslot.node.runtime.configuration import read_config
+from hashslot.node.runtime.process import StartError, _load_cluster
 from hashslot.node.settings.config import SETTINGS, Config
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.setting_types import SettingError

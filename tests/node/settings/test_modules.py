@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.config_rewrite import rewrite_config_file

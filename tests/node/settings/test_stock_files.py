@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import list_ineffective_settings
 from tests.support.tools import skip_or_fail
 

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError, list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.descriptions import NO_EFFECT, SUPPORTED, UNSUPPORTED

@@ -3,7 +3,7 @@
 import pytest
 
 from hashslot.node.assembly.node import COMMANDS
-from hashslot.node.runtime.process import read_config
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.target_file import TargetError, list_built_in_targets, load_target

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from hashslot.node.base.installation import pin_installation
 from tests.support.tools import ROOT
 
 _POLL_S = 0.002
@@ -123,6 +124,7 @@ def fork(
 
 def _serve() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # pytest handles Ctrl-C and then closes our stdin.
+    pin_installation()
     import hashslot.cli.main
     import hashslot.node.runtime.process  # Preload what the command imports lazily.
 

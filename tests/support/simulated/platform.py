@@ -15,6 +15,7 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.net import bus
 from hashslot.node.runtime import process
+from hashslot.node.runtime.configuration import read_config
 from tests.support.engines.fake_time import START_MS
 from tests.support.simulated.actors import Actors, Finding
 from tests.support.simulated.disk import SimulatedDisk, redirect_disk_access
@@ -90,7 +91,7 @@ class SimulatedPlatform(logging.Handler):
 
         async def serve() -> None:
             try:
-                server = SimulatedServer(process.read_config([*_NO_SLOW_REQUESTS, *options]), loop, disk.submit, random)
+                server = SimulatedServer(read_config([*_NO_SLOW_REQUESTS, *options]), loop, disk.submit, random)
             except process.StartError as error:
                 self.actors.report(Finding("lost node", f"{host.name} does not start: {error}"))
                 return
