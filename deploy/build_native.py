@@ -73,7 +73,8 @@ WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
 TRANSLATED_FLAGS = ("-w", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))')
 """Options for Cython's output. The macro marks the functions that run once, on import."""
 OPTIMIZATION_LEVELS = (
-    ("-O1", ("native/dispatcher", "native/service", "native/sockets", "native/transactions")),  # Cython on the fast path.
+    ("-O2", ("native/service", "native/sockets")),  # Runs on every wake-up. This level moves error handling out of the way.
+    ("-O1", ("native/blocking", "native/dispatcher", "native/shared_fields", "native/transactions")),  # On the fast path.
     ("-Og", ("native/*",)),  # Cython's other output, which mostly calls Python or our C code.
     ("-O2", ("commands/*_value", "commands/bitmaps", "commands/doubles", "commands/handler", "commands/strings")),
     ("-O1", ("commands/*", "lua/*")),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
@@ -125,7 +126,8 @@ def choose_compile_flags(environ: Mapping[str, str], platform: str, own: Sequenc
     """Return the compiler's options on `platform`, with a file's `own`. Those from `environ` override all others."""
     # Only Apple's compiler knows -arch, and shell profiles that are shared between systems often set ARCHFLAGS.
     names = ["CPPFLAGS", "CFLAGS", *(["ARCHFLAGS"] if platform == "darwin" else [])]
-    return [*FLAGS, *own, *(flag for name in names for flag in shlex.split(environ.get(name, "")))]
+    calls = ["-fno-plt"] if platform == "linux" else []  # A call through a stub touches one more page of cold code.
+    return [*FLAGS, *calls, *own, *(flag for name in names for flag in shlex.split(environ.get(name, "")))]
 
 
 def choose_link_flags(environ: Mapping[str, str], platform: str) -> list[str]:

@@ -75,6 +75,15 @@ class DelegatedWrites:
         first_ms = self._newer_ms if self._required_offset else self._oldest_ms
         return self._getack_ms + self._delay_ms if first_ms else 0
 
+    def get_covered_until_ms(self) -> int:
+        """Return the time before which further writes are in time, need no GETACK, and would not change this record.
+
+        The result holds until the next call of `renew` or `record_sent`.
+        """
+        if self._required_offset or not (self._has_writes and self._oldest_ms):
+            return 0
+        return min(self._until_ms, self._oldest_ms + self._patience_ms, self._getack_ms + self._interval_ms)
+
     def record_sent(self, now_ms: int, offset: int, has_writes: bool, has_getack: bool) -> None:
         """Record that the stream has been sent up to `offset`, and whether a GETACK has followed."""
         if has_writes:

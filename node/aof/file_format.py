@@ -15,6 +15,7 @@ from hashslot.node.persistence.records import AuxField
 from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replication.stream_parser import StreamParser
+from hashslot.node.text.numbers import is_replication_offset
 
 POSITION_PREFIX = b"#AT:"
 _SCAN_BYTES = 1 << 20
@@ -44,7 +45,12 @@ class ReplicationPosition(Struct, frozen=True):
 def parse_position(line: bytes) -> ReplicationPosition | None:
     """Parse the AOF comment line `#AT:<replication id>:<offset>:<shard>`. Return None if `line` is anything else."""
     fields = line[len(POSITION_PREFIX) :].strip().decode("latin-1").split(":")
-    if not line.startswith(POSITION_PREFIX) or len(fields) != 3 or len(fields[0]) != 40 or not fields[1].isdigit():
+    if (
+        not line.startswith(POSITION_PREFIX)
+        or len(fields) != 3
+        or len(fields[0]) != 40
+        or not is_replication_offset(fields[1])
+    ):
         return None
     return ReplicationPosition(fields[0], int(fields[1]), fields[2])
 

@@ -22,10 +22,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event
 
-from msgspec import Struct
-
 from hashslot.node.base.files import HAS_PLAIN_FDATASYNC, open_descriptor, sync_file
 from hashslot.node.base.logs import NOTICE, log
+from hashslot.node.native.shared_fields import AofWriterFields, DirectAppendFields, IncrementFileFields
 from hashslot.node.state.node_io import NodeIO
 
 _FSYNC_INTERVAL_MS = 950
@@ -62,7 +61,7 @@ def mark_on_failure(path: Path) -> Iterator[None]:
         raise
 
 
-class IncrementFile:
+class IncrementFile(IncrementFileFields):
     """An incremental AOF file, open for appending. A failed write is rolled back so that only complete requests remain."""
 
     def __init__(self, path: Path) -> None:
@@ -130,20 +129,23 @@ class IncrementFile:
             self.close()
 
 
-class DirectAppend(Struct, frozen=True):
+class DirectAppend(DirectAppendFields):
     """Permission for the native engine to append the next bytes of the stream by itself (`native/net/aof.pxi`).
 
     It then advances the file's size, and the positions and offsets of the `AofWriter`.
     """
 
-    file: IncrementFile
-    must_sync: bool
-    """Whether each write needs an fdatasync."""
-    replication_id: str
-    until_ms: int
-    """The Unix time from which the file needs an annotation. So it does if the stream has another ID."""
-    report_ms: int
-    """An append that takes this long must be reported to `AofWriter.on_slow_direct_append`."""
+    __slots__ = ()
+
+    def __init__(self, file: IncrementFile, must_sync: bool, replication_id: str, until_ms: int, report_ms: int) -> None:
+        """Allow appends to `file`, for the stream with `replication_id`."""
+        self.file, self.replication_id = file, replication_id
+        self.must_sync = must_sync
+        """Whether each write needs an fdatasync."""
+        self.until_ms = until_ms
+        """The Unix time from which the file needs an annotation. So it does if the stream has another ID."""
+        self.report_ms = report_ms
+        """An append that takes this long must be reported to `AofWriter.on_slow_direct_append`."""
 
 
 class _DiskJob:
@@ -176,7 +178,7 @@ def _ignore_latency(_event: str, _ms: int) -> None:
     return None
 
 
-class AofWriter:
+class AofWriter(AofWriterFields):
     """Appends to a sequence of incremental files. A position counts all bytes ever passed to `append`.
 
     `on_change` is called when more data has been fsynced or `error` has changed. `record_latency` is called with a

@@ -31,6 +31,7 @@ from hashslot.node.persistence.records import (
 from hashslot.node.replication.state import Replication
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.scheduler import BUDGET_NS
+from hashslot.node.text.numbers import is_replication_offset
 
 _FIRST_BYTES = 1024
 """Bytes read before the node starts serving. Any keys in them are parsed in Python."""
@@ -266,14 +267,14 @@ class RdbLoader:
         offset = self.aux_fields.get(b"repl-offset", b"")
         core = self._core
         replication = self._replication
-        if len(replid) == 40 and replid.isalnum() and offset.isdigit() and self._records.has_stream_database:
+        if len(replid) == 40 and replid.isalnum() and is_replication_offset(offset) and self._records.has_stream_database:
             db_index = self._records.stream_database
             ctime = self.aux_fields.get(b"ctime", b"")
             age_ms = max(0, core.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0
             replication.restore_position(replid.decode(), int(offset), db_index, age_ms, as_replica=self._is_replica)
             if core.cluster is not None and SHARD_AUX_FIELD in self.aux_fields:
                 core.cluster.on_data_loaded(self.aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
-        elif offset.isdigit():
+        elif is_replication_offset(offset):
             replication.restore_offset(int(offset))
         self.saved_offset = replication.offset
 
@@ -285,7 +286,9 @@ class RdbLoader:
         self._replication.dataset.expiry.update_next_field_expiry()
         self._records.install_catalog()
         self._replication.rdb_saver.record_load(self.keys, self.expired)
-        self._replication.set_offset_meaningful(not self.keys or self.aux_fields.get(b"repl-offset", b"").isdigit())
+        self._replication.set_offset_meaningful(
+            not self.keys or is_replication_offset(self.aux_fields.get(b"repl-offset", b""))
+        )
         self._replication.flush()
         elapsed_s = (core.io.clock_ms() - self.started_ms) / 1000
         log.log(NOTICE, "Done loading RDB, keys loaded: %d, keys expired: %d.", self.keys, self.expired)

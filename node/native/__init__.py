@@ -10,6 +10,6 @@
 - units/: the Cython modules, which include the .pxi files of the other directories
 - bridge/: direct access from C to Python objects, and Cython declarations of the C headers
 
-boundary.py declares the attributes and constants that C shares with Python.
+boundary.py and shared_fields.py declare the attributes and constants that C shares with Python.
 core.pyx imports the units, core.pyi declares what Python uses, and deploy/build_native.py compiles it all.
 """

@@ -2,7 +2,8 @@
 
 A class or a constant is marked where it is defined. deploy/build_native.py finds the marks and generates the C headers
 `layouts.h` and `constants.h` from them, so their arguments must be literals, or arithmetic on literals. At import, each mark
-is compared with its class and with what the engine was compiled for.
+is compared with its class and with what the engine was compiled for. The attributes that the engine uses on every
+wake-up are members of C structures instead, which shared_fields.py declares.
 """
 
 from __future__ import annotations
@@ -52,6 +53,16 @@ def shared_constant(name: str, value: int) -> int:
     """
     _declare(name, str(value))
     return value
+
+
+def check_shared_fields(declared: type, compiled: type) -> None:
+    """Raise ImportError unless the engine's class `compiled` has exactly the slots of `declared` as its attributes."""
+    members = {name for name in vars(compiled) if not name.startswith("_")}
+    if differing := members.symmetric_difference(vars(declared)["__slots__"]):
+        raise ImportError(
+            f"Python and the native engine disagree about {declared.__name__}.{min(differing)}. Declare it in both "
+            "shared_fields.py and units/shared_fields.pxd, and rebuild with: python deploy/build_native.py"
+        )
 
 
 def bind_engine(definitions: str) -> None:

@@ -15,7 +15,8 @@ BOUNDARY = BOUNDARY_DEFINITIONS.decode()
 COMPILED_MODULES = COMPILED_MODULE_NAMES.decode().split()
 
 cdef list units = [
-    f"{__package__}.units.{name}" for name in "store algorithms search bridge rdb service dispatcher sockets".split()
+    f"{__package__}.units.{name}"
+    for name in "shared_fields store algorithms search bridge rdb service dispatcher sockets".split()
 ]
 use_compiled_modules(units, __file__)
 for unit in units:

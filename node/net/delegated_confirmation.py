@@ -43,7 +43,11 @@ class DelegatedConfirmation:
 
     def review(self) -> None:
         """Renew the probe's terms, or take the writes back. Call this after each step that may have changed the cluster."""
-        if self._writes is not None and not ((found := self._find_terms()) and self._writes.renew(*found, monotonic_ms())):
+        if self._writes is None:
+            return
+        if (found := self._find_terms()) and self._writes.renew(*found, monotonic_ms()):
+            self._probe.update_timer()
+        else:
             self.stop()
 
     def stop(self) -> None:

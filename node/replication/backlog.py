@@ -2,32 +2,24 @@
 
 from __future__ import annotations
 
-from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.shared_fields import BacklogFields
 
 
-@shared_slots("BACKLOG", "_ring _write_index end_offset length size")
-class Backlog:
+class Backlog(BacklogFields):
     """A ring buffer with the newest `size` bytes of the stream.
 
     Offsets count the stream's bytes from 1, as PSYNC does: a replica that has processed `n` bytes asks for `n + 1`.
     """
 
-    # The native engine appends too: see `backlog_add`.
-    __slots__ = (
-        "_ring",
-        "_write_index",
-        "end_offset",
-        "length",
-        "size",
-    )
+    __slots__ = ()  # The native engine appends too: see `append_to_backlog`.
 
     def __init__(self, size: int, offset: int) -> None:
         """Create an empty backlog with a capacity of `size` bytes (at least 1) for a stream that is at `offset`."""
         self.size = size
         """The capacity in bytes."""
-        self._ring = bytearray()
+        self.ring = bytearray()
         """Grows with the stream up to `size`, because most streams are short."""
-        self._write_index = 0
+        self.write_index = 0
         self.end_offset = offset
         """The offset of the newest byte."""
         self.length = 0
@@ -40,22 +32,22 @@ class Backlog:
 
     def append(self, data: bytes) -> None:
         """Add `data` to the end, overwriting the oldest bytes if the backlog is full."""
-        ring = self._ring
+        ring = self.ring
         size = self.size
         self.end_offset += len(data)
         self.length = min(size, self.length + len(data))
         if len(data) >= size:
             ring[:] = data[-size:]
-            self._write_index = 0
+            self.write_index = 0
             return
-        until_wrap = size - self._write_index
+        until_wrap = size - self.write_index
         if len(data) <= until_wrap:
-            ring[self._write_index : self._write_index + len(data)] = data
-            self._write_index = (self._write_index + len(data)) % size
+            ring[self.write_index : self.write_index + len(data)] = data
+            self.write_index = (self.write_index + len(data)) % size
         else:
-            ring[self._write_index :] = data[:until_wrap]
-            self._write_index = len(data) - until_wrap
-            ring[: self._write_index] = data[until_wrap:]
+            ring[self.write_index :] = data[:until_wrap]
+            self.write_index = len(data) - until_wrap
+            ring[: self.write_index] = data[until_wrap:]
 
     def has_offset(self, offset: int) -> bool:
         """Return whether the backlog holds all bytes from `offset` on, so that a partial resync can start there.
@@ -69,17 +61,17 @@ class Backlog:
         count = self.end_offset + 1 - offset
         if not 0 <= count <= self.length:
             raise ValueError(f"bytes from {offset} on are not in the backlog")
-        start = self._write_index - count
+        start = self.write_index - count
         if start >= 0:
-            return bytes(self._ring[start : self._write_index])
-        return bytes(self._ring[start:] + self._ring[: self._write_index])
+            return bytes(self.ring[start : self.write_index])
+        return bytes(self.ring[start:] + self.ring[: self.write_index])
 
     def resize(self, size: int) -> None:
         """Change the capacity (CONFIG SET repl-backlog-size), keeping the newest bytes."""
         if size == self.size:
             return
         retained = min(self.length, size)
-        self._ring = bytearray(self.read_from(self.end_offset + 1 - retained))
+        self.ring = bytearray(self.read_from(self.end_offset + 1 - retained))
         self.size = size
-        self._write_index = retained % size
+        self.write_index = retained % size
         self.length = retained

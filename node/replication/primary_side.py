@@ -13,6 +13,7 @@ from hashslot.gossip.ids import random_id
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.binary.errors import UnsupportedValueError
+from hashslot.node.native.shared_fields import PrimarySideFields
 from hashslot.node.persistence.options import (
     RDB_VERSION,
     RDB_VERSION_FIELD_EXPIRY,
@@ -44,7 +45,7 @@ _LINGER_MS = 1000
 """How long a client that wanted only the payload has to close the connection. Output sizes are up to date by then."""
 
 
-class PrimarySide:
+class PrimarySide(PrimarySideFields):
     """The replicas of this node, by client ID."""
 
     def __init__(self, core: NodeCore, replication: Replication) -> None:

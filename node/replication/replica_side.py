@@ -22,6 +22,7 @@ from hashslot.node.base.version import REPLICA_VERSION
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.keyspace.database import Database
+from hashslot.node.native.shared_fields import ReplicaSideFields
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import RdbRecord
 from hashslot.node.protocol import resp
@@ -62,7 +63,7 @@ _RETRY_FIRST_MS = 20
 _RETRY_MAX_MS = 1000
 
 
-class ReplicaSide:
+class ReplicaSide(ReplicaSideFields):
     """Replicates from one primary, across any number of reconnections.
 
     The socket's owner calls `on_connecting`, `on_connected`, `on_data` and `on_disconnected`. `retry_ms` is the delay

@@ -17,6 +17,7 @@ from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.clients.redirects import update_all_redirect_flags
 from hashslot.node.dataset.contents import AuxFields, Dataset
 from hashslot.node.dataset.rdb_saver import SHARD_AUX_FIELD, RdbSaver
+from hashslot.node.native.shared_fields import ReplicationFields
 from hashslot.node.persistence.options import RDB_VERSION
 from hashslot.node.persistence.rdb import build_aux_fields
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
@@ -57,7 +58,7 @@ _TICK_MS = 950
 """The period of the work that is done once a second. An idle node's ticks are a second apart, and may be a little early."""
 
 
-class Replication:
+class Replication(ReplicationFields):
     """The role, replication IDs, offset and replicas of a node. Offsets count the bytes of the stream.
 
     The server calls `flush` after each chunk of requests while `is_feeding`, `tick` ten times a second, and

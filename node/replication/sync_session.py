@@ -25,6 +25,7 @@ from hashslot.node.replication.compatibility import (
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
+from hashslot.node.text.numbers import is_replication_offset
 
 _LINE_MAX = 64 * 1024
 _MARK_SIZE = 40
@@ -312,7 +313,7 @@ class SyncSession:
         expected next. Any other reply gives `SyncFailed`.
         """
         tokens = text.split() or [""]
-        if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and tokens[2].isdigit():
+        if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and is_replication_offset(tokens[2]):
             self.step = SyncStep.HEADER
             events.append(FullResync(tokens[1], int(tokens[2])))
         elif tokens[0] == "+CONTINUE" and self._info.replid != "?":

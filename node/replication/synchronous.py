@@ -16,6 +16,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.synchronous import commits, in_sync_set, sync_queries, sync_state, sync_waits
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.native.shared_fields import SynchronousFields
 from hashslot.node.replication.connected_replica import ReplicaPhase
 from hashslot.node.state.core import NodeCore
 
@@ -27,7 +28,7 @@ HOLD_TIMEOUTS = 2
 """Held replies become UNCOMMITTED errors after this many node timeouts without a commit."""
 
 
-class SynchronousReplication:
+class SynchronousReplication(SynchronousFields):
     """The data path of synchronous replication on a cluster node.
 
     Attributes:

@@ -12,13 +12,13 @@ from collections.abc import Callable
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
-from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.shared_fields import LeaseGuardFields
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
 
 
-FOREVER_NS = 1 << 63
+FOREVER_NS = (1 << 63) - 1
 RECHECK_INTERVAL_S = 0.005
 
 
@@ -41,8 +41,7 @@ class HeldConnection(Protocol):
         """
 
 
-@shared_slots("GUARD", "lease_end_ns reply_until_ns report_writes_at_ns")
-class LeaseGuard:
+class LeaseGuard(LeaseGuardFields):
     """Decides whether a cluster node may run requests and send replies, based on its lease and on write confirmation.
 
     A connection compares the time with `lease_end_ns` before it runs requests and again before it sends the replies. It
@@ -71,9 +70,6 @@ class LeaseGuard:
         "_waiting_for_confirmation",
         "_waiting_for_lease",
         "clock_ns",
-        "lease_end_ns",
-        "reply_until_ns",
-        "report_writes_at_ns",
     )  # fmt: skip
 
     def __init__(
@@ -133,7 +129,7 @@ class LeaseGuard:
 
     def _to_clock_ns(self, time_ms: int | None) -> int:
         """Convert `time_ms` from the cluster state machine's clock to monotonic ns. None (never) becomes `FOREVER_NS`."""
-        return FOREVER_NS if time_ms is None else time_ms * 1_000_000 - self._epoch_ns
+        return FOREVER_NS if time_ms is None else max(-FOREVER_NS, min(FOREVER_NS, time_ms * 1_000_000 - self._epoch_ns))
 
     def decide(self, connection: HeldConnection, *, executed: bool) -> GuardVerdict:
         """Return whether `connection` may PROCEED, must WAIT, or must DROP its replies because its writes may be lost.

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum
 
+from hashslot.node.native.shared_fields import HeldRepliesFields
 from hashslot.node.replies.gate import GuardVerdict, HeldConnection, LeaseGuard
 from hashslot.node.replies.reply_tracker import UNLIMITED, ReplyPolicy, ReplyTracker
 
@@ -24,7 +25,7 @@ class HoldReason(Enum):
     DOUBT = "the writes may exist only in this process, which may be replaced"
 
 
-class HeldReplies:
+class HeldReplies(HeldRepliesFields):
     """The connections whose output waits, each with the replication offset that its output reveals.
 
     Attributes:
@@ -37,7 +38,7 @@ class HeldReplies:
         ticks_stalled: For how many ticks no held output has been released.
     """
 
-    __slots__ = ("guard", "is_synchronous", "on_wait", "ticks_stalled", "tracker", "unsent_since_ns", "waiting")
+    __slots__ = ("guard", "on_wait", "ticks_stalled", "tracker", "waiting")
 
     def __init__(self) -> None:
         """Create an empty queue with no policy in force."""

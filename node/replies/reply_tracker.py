@@ -9,6 +9,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.shared_fields import ReplyTrackerFields
 
 UNLIMITED = (1 << 63) - 1
 """The limit of a policy that holds no reply."""
@@ -24,10 +25,10 @@ class ReplyPolicy(IntEnum):
     """The in-sync set has acknowledged it."""
 
 
-class ReplyTracker:
+class ReplyTracker(ReplyTrackerFields):
     """The limit of each policy, and the lowest of them."""
 
-    __slots__ = ("limits", "offset", "spares_readers")
+    __slots__ = ("limits", "spares_readers")
 
     def __init__(self) -> None:
         """Create a tracker that holds no reply."""

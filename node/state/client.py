@@ -15,6 +15,7 @@ import hiredis
 from hashslot.node.keyspace.database import Database
 from hashslot.node.native.boundary import shared_slots
 from hashslot.node.native.choice import prefer_native
+from hashslot.node.native.shared_fields import ClientFields
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.registry import Args, Command
@@ -184,11 +185,11 @@ class TrackingOptions:
 
 @shared_slots(
     "CLIENT",
-    "last_seen_ms last_request write_offset slow_path_flags database resp sent encode "
+    "last_request slow_path_flags database resp encode "
     # The native `list_busy_clients` tests the slots from `query_bytes` to `is_replica`.
     "query_bytes arg_bytes output_bytes blocked_key_count blocked_on postponed subscriptions transaction is_replica",
 )
-class Client:
+class Client(ClientFields):
     """One connected client. Times are Unix time in ms, and sizes are in bytes.
 
     While the client is blocked, `blocked_key_count` is the number of keys it waits for, and `arg_bytes` is the size of
@@ -221,7 +222,6 @@ class Client:
         "is_primary",
         "is_replica",
         "last_request",
-        "last_seen_ms",
         "lib_name",
         "lib_version",
         "local_address",
@@ -241,7 +241,6 @@ class Client:
         "reply_skip",
         "resp",
         "send",
-        "sent",
         "slow_path_flags",
         "spent_ns",
         "subscriptions",
@@ -251,7 +250,6 @@ class Client:
         "transaction",
         "unix",
         "user",
-        "write_offset",
     )
 
     def __init__(self, client_id: int, database: Database, now_ms: int) -> None:

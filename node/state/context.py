@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from hashslot.node.keyspace.database import Database, Keys, Value
 from hashslot.node.keyspace.lazy_free import is_slow_to_free
 from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.shared_fields import ContextFields
 from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
@@ -33,8 +34,8 @@ STILL_BLOCKED: Final = object()
 """Returned by `ctx.block` when a blocked command is retried and still finds no data."""
 
 
-@shared_slots("CONTEXT", "now_ms client database expires slot keys dirty effects may_block")
-class Context:
+@shared_slots("CONTEXT", "client database expires slot keys dirty effects may_block")
+class Context(ContextFields):
     """The state of the running request.
 
     `now_ms` is Unix time, the millisecond in which the request began. It stands still in a transaction or script.
@@ -55,7 +56,6 @@ class Context:
         "notifies_fields",
         "notifies_misses",
         "notifies_stores",
-        "now_ms",
         "observers",
         "slot",
         "stats",

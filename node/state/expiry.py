@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from hashslot.node.keyspace.database import Database
+from hashslot.node.native.shared_fields import ExpiryFields
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import DebugSwitches
 from hashslot.node.state.adjustable_clock import AdjustableClock
@@ -20,7 +21,7 @@ MAX_FIELD_EXPIRIES_PER_ITERATION = 10_000
 _WRITES_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY | SlowPathFlags.OFFSET_FROZEN)
 
 
-class ActiveExpiry:
+class ActiveExpiry(ExpiryFields):
     """Decides whether expired data may be deleted now, and deletes it in the background."""
 
     def __init__(

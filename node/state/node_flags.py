@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.shared_fields import NodeFlagsFields
 from hashslot.node.state.client import SlowPathFlags
 
 
 @shared_slots("NODE_FLAGS", "mask")
-class NodeFlags:
+class NodeFlags(NodeFlagsFields):
     """The `SlowPathFlags` that apply to every client. While any is set, all requests get the full admission checks."""
 
-    __slots__ = ("is_exiting", "mask")
+    __slots__ = ("mask",)
 
     def __init__(self) -> None:
         """Start with no flag set."""

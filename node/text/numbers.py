@@ -52,6 +52,11 @@ _HEX_TEXT = re.compile(rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]
 _INFINITY_TEXT = re.compile(rb"([+-]?)inf(?:inity)?\Z", re.IGNORECASE)
 
 
+def is_replication_offset(text: bytes | str) -> bool:
+    """Return whether `text` is an unsigned decimal number that leaves room for a stream to grow within 64 bits."""
+    return len(text) < 19 and text.isascii() and text.isdigit()
+
+
 def parse_int(text: bytes) -> int | None:
     """Parse a signed 64-bit integer strictly. Return None if `text` is not one.
 

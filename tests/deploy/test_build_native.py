@@ -108,8 +108,9 @@ def test_build_hook_and_node_agree_on_the_reason_file_name() -> None:
 def test_flags_from_the_environment_reach_the_compiler_and_the_linker() -> None:
     environ = {"CPPFLAGS": "'-I/a b'", "CFLAGS": "-O0", "LDFLAGS": "-L/lib", "ARCHFLAGS": "-arch x86_64"}
     ours = list(build_native.FLAGS)
-    assert build_native.choose_compile_flags(environ, "linux") == [*ours, "-I/a b", "-O0"]
-    assert build_native.choose_link_flags(environ, "linux") == [*ours, "-I/a b", "-O0", "-shared", "-L/lib", "-lm", "-ldl"]
+    for_linux = [*ours, "-fno-plt", "-I/a b", "-O0"]
+    assert build_native.choose_compile_flags(environ, "linux") == for_linux
+    assert build_native.choose_link_flags(environ, "linux") == [*for_linux, "-shared", "-L/lib", "-lm", "-ldl"]
     for_macos = [*ours, "-I/a b", "-O0", "-arch", "x86_64"]
     assert build_native.choose_compile_flags(environ, "darwin") == for_macos
     bundle = ["-bundle", "-undefined", "dynamic_lookup"]

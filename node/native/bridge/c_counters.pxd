@@ -5,20 +5,16 @@ from libc.stdint cimport int64_t
 cdef extern from "bridge/counters.h":
     ctypedef struct ClassLayout:
         pass
-    ClassLayout COMMAND_CLASS, STATS_CLASS, CLIENT_CLASS, GUARD_CLASS, CONTEXT_CLASS
+    ClassLayout COMMAND_CLASS, STATS_CLASS, CLIENT_CLASS, NODE_FLAGS_CLASS
     int COMMAND_CALLS, COMMAND_NSEC, COMMAND_NATIVE_CALLS
     int STATS_NET_INPUT_BYTES, STATS_NET_OUTPUT_BYTES, STATS_TOTAL_READS_PROCESSED, STATS_TOTAL_WRITES_PROCESSED
     int STATS_KEYSPACE_HITS, STATS_KEYSPACE_MISSES, STATS_EVICTED_KEYS, STATS_EXPIRED_KEYS, STATS_EVENT_LOOP_CYCLES
     int STATS_EVENT_LOOP_NS, STATS_NET_REPL_INPUT_BYTES, STATS_NET_REPL_OUTPUT_BYTES, STATS_ATTRS
-    int CLIENT_LAST_SEEN_MS, CLIENT_LAST_REQUEST, CLIENT_WRITE_OFFSET, CLIENT_SLOW_PATH_FLAGS, CLIENT_DATABASE
-    int CLIENT_RESP, CLIENT_SENT
-    int GUARD_LEASE_END_NS, GUARD_REPLY_UNTIL_NS, GUARD_REPORT_WRITES_AT_NS
-    int CONTEXT_NOW_MS
+    int CLIENT_LAST_REQUEST, CLIENT_SLOW_PATH_FLAGS, CLIENT_DATABASE, CLIENT_RESP
+    int NODE_FLAGS_MASK
     bint resolve_counter_classes() except 0
     bint attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except 0
     bint attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except 0
     void attr_set(object owner, const ClassLayout *layout, int attr, object value)
-    void attr_copy(object owner, const ClassLayout *layout, int attr, object source, const ClassLayout *of, int source_attr)
     int64_t attr_get_int(object owner, const ClassLayout *layout, int attr)
-    int64_t attr_get_time_ns(object owner, const ClassLayout *layout, int attr)
-    bint backlog_append(object backlog, const char *data, size_t size) except 0
+    void list_clear_for_reuse(list elements)

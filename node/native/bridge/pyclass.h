@@ -82,4 +82,13 @@ bool list_insert(PyObject *list, Py_ssize_t index, PyObject *element);
 /* Remove the element at `index` and return it. The caller owns the reference. */
 PyObject *list_pop(PyObject *list, Py_ssize_t index);
 
+/* Remove all elements but keep their space, so that filling the list again allocates nothing. */
+static inline void list_clear_for_reuse(PyObject *list) {
+    for (Py_ssize_t size; (size = PyList_GET_SIZE(list));) {
+        PyObject *last = PyList_GET_ITEM(list, size - 1);
+        Py_SET_SIZE(list, size - 1);
+        Py_DECREF(last);
+    }
+}
+
 #endif

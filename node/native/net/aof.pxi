@@ -3,10 +3,7 @@
 
 @cython.final
 cdef class DirectAof:
-    """Writes to the current incremental file, and fsyncs it on the event loop if `appendfsync` is `always`.
-
-    It calls the functions of the `os` module, so that the tests' disk faults apply to it.
-    """
+    """Writes to the current incremental file, and fsyncs it on the event loop if `appendfsync` is `always`."""
 
     def __cinit__(self, NativeService service, node):
         self.service, self.replication, self.writer = service, node.replication, node.aof.writer
@@ -16,10 +13,12 @@ cdef class DirectAof:
         """Return whether the AOF is off, or `append` can take the next bytes of the stream."""
         if self.replication.recorder is None:
             return True
-        direct = self.writer.direct
-        if direct is None or self.service.engine.call.now_ms >= <int64_t>direct.until_ms:
+        cdef DirectAppendFields direct = self.writer.direct
+        if direct is None or self.service.engine.call.now_ms >= direct.until_ms:
             return False
-        return direct.replication_id == self.replication.id and self.writer.appended_offset == self.replication.offset
+        if direct.replication_id is not self.replication.id and direct.replication_id != self.replication.id:
+            return False
+        return self.writer.appended_offset == self.replication.offset
 
     cdef bint append(self, const char *data, size_t size) except -1:
         """Append the newest bytes of the stream, which the replication offset already includes. `is_ready` must have held.
@@ -27,22 +26,24 @@ cdef class DirectAof:
         Return whether they are as durable as `appendfsync` requires. If not, Python has taken over.
         """
         cdef NativeService service = self.service
-        recorder, writer, offset = self.replication.recorder, self.writer, self.replication.offset
-        if recorder is None:
+        cdef AofWriterFields writer = self.writer
+        cdef int64_t offset = self.replication.offset
+        if self.replication.recorder is None:
             return True
-        direct = writer.direct
+        cdef DirectAppendFields direct = writer.direct
         if direct is None:
-            return self.enter_python(recorder.record, (data[:size],))
+            return self.enter_python(self.replication.recorder.record, (data[:size],))
         cdef int64_t start_ns = service.read_guard_clock(), written_ns
         cdef size_t written = 0
         try:
-            written = os.write(direct.file.descriptor, PyMemoryView_FromMemory(<char *>data, size, PyBUF_READ))
+            written = self.write(direct.file.descriptor, data, size)
         except OSError as error:
             return self.enter_python(writer.finish_direct_write, (data[:size], offset, 0, error))
         if written < size:
             return self.enter_python(writer.finish_direct_write, (data[:size], offset, written, None))
         direct.file.size += size
-        writer.appended = writer.written = position = writer.written + size
+        writer.written += size
+        writer.appended = writer.written
         writer.appended_offset = writer.written_offset = offset
         written_ns = service.read_guard_clock()
         if direct.must_sync:
@@ -50,11 +51,24 @@ cdef class DirectAof:
                 os.fdatasync(direct.file.descriptor)
             except OSError as error:
                 return self.enter_python(writer.fail_direct_fsync, (error,))
-            writer.synced, writer.synced_offset, self.gate.fsynced_offset = position, offset, offset
+            writer.synced, writer.synced_offset, self.gate.fsynced_offset = writer.written, offset, offset
         cdef int64_t end_ns = service.read_guard_clock() if direct.must_sync else written_ns
-        if end_ns - start_ns >= <int64_t>direct.report_ms * 1000000:
+        if end_ns - start_ns >= direct.report_ms * 1000000:
             self.enter_python(writer.on_slow_direct_append, ((written_ns - start_ns) // 1000000, (end_ns - written_ns) // 1000000))
         return True
+
+    cdef Py_ssize_t write(self, int descriptor, const char *data, size_t size) except -1:
+        """Write like `os.write`. On simulated time, call that function, which a simulated disk replaces."""
+        cdef Py_ssize_t written
+        cdef int error
+        if self.service.engine.fixed_time_ms:
+            return os.write(descriptor, PyMemoryView_FromMemory(<char *>data, size, PyBUF_READ))
+        with nogil:
+            written = write(descriptor, data, size)
+            error = errno if written < 0 else 0
+        if error and error != EINTR:
+            raise OSError(error, os.strerror(error))
+        return max(written, 0)
 
     cdef bint enter_python(self, function, tuple arguments) except -1:
         """Call `function`, which may change the node's state, and return False."""

@@ -50,7 +50,7 @@ cdef class ReplicationApplier:
         service.refresh()
         service.select_primary(client, &self.discarded_replies)
         engine.excluded_traits |= IS_MULTI | MAY_REPLICATE
-        engine.call.propagates, service.feed.database = service.feed.propagates, client.database
+        engine.call.propagates, service.feed.database_index = service.feed.propagates, engine.database_index
         service.is_primary_selected = True
         cdef size_t size = self.apply(client, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), 0, NULL)
         engine.has_propagated = False
@@ -63,7 +63,8 @@ cdef class ReplicationApplier:
         cdef NativeService service = self.service
         if service.is_batch_in_use:  # a request such as REPLICAOF NO ONE is applying the rest of the stream
             return False
-        cdef int64_t flags = attr_get_int(client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) | <int64_t>service.flags.mask
+        cdef int64_t flags = attr_get_int(client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS)
+        flags |= attr_get_int(service.flags, &NODE_FLAGS_CLASS, NODE_FLAGS_MASK)
         if flags & service.measured_flag and service.node.slot_stats.counters is not None:
             flags &= ~service.measured_flag
         return not flags & (forbidden_flags | ~self.ignored_flags)
@@ -108,7 +109,9 @@ cdef class ReplicationApplier:
             self.discarded_replies.size = 0
             if count:
                 offset = batch.requests[count - 1].end
-            if count < batch.count or not count or engine.has_ready_keys or self.service.dispatcher.relieve_indexer():
+            if count < batch.count or not count or engine.has_ready_keys:
+                break
+            if engine.call.is_observed and self.service.dispatcher.relieve_indexer():
                 break
         return offset
 

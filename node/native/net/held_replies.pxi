@@ -38,13 +38,12 @@ cdef class ReplySender:
     cdef int send_or_hold(self, list links) except -1:
         """Send the output of `links`, except what must wait. The replication stream must have been sent."""
         cdef NativeTransport link
-        guard = self.service.guard
+        cdef LeaseGuardFields guard = self.service.guard
         cdef int64_t now_ns = 0 if guard is None else self.service.read_guard_clock()
-        cdef int64_t limit = self.tracker.offset
-        if guard is not None and now_ns >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPLY_UNTIL_NS):
+        if guard is not None and now_ns >= guard.reply_until_ns:
             self.service.needs_event_loop = True  # the guard steps the cluster state machine
             return self.sort_and_hold(links, now_ns)
-        if limit != NO_LIMIT and limit < <int64_t>self.replication.offset:
+        if self.tracker.offset < self.replication.offset:
             return self.sort_and_hold(links, now_ns)
         for link in links:
             self.send(link)
@@ -55,10 +54,11 @@ cdef class ReplySender:
         cdef NativeTransport link
         cdef list revealing = [], others = []
         copy_borrowed_values()
-        guard, offset = self.service.guard, self.replication.offset
+        cdef LeaseGuardFields guard = self.service.guard
+        cdef object offset = self.replication.offset
         cdef bint is_synchronous = self.queue.is_synchronous
         cdef bint disk_is_behind = self.service.feed.propagates and self.limits[POLICY_ON_DISK] < offset
-        cdef bint has_lease = guard is None or now_ns < attr_get_time_ns(guard, &GUARD_CLASS, GUARD_LEASE_END_NS)
+        cdef bint has_lease = guard is None or now_ns < guard.lease_end_ns
         for link in links:
             if link.unbuffered or link.connection is None:  # the replication stream is never held
                 self.send(link)
@@ -100,7 +100,7 @@ cdef class ReplySender:
         cdef dict waiting = self.queue.waiting
         cdef list released = []
         cdef int64_t limit = min(offset, <int64_t>self.limits[POLICY_SENT], <int64_t>self.limits[POLICY_ON_DISK])
-        if self.service.read_guard_clock() >= attr_get_time_ns(self.service.guard, &GUARD_CLASS, GUARD_REPLY_UNTIL_NS):
+        if self.service.read_guard_clock() >= self.service.guard.reply_until_ns:
             return False
         for entry, wait in waiting.items():
             if type(entry) is not HeldLinks or (<tuple>wait)[1] is not self.policy_reason:

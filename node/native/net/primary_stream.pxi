@@ -17,11 +17,14 @@ cdef class PrimaryStream:
     cdef SocketPoller poller
     cdef NativeService service
     cdef ReplicationApplier applier
-    cdef object connection, replication, replica_side
+    cdef ReplicationFields replication
+    cdef ReplicaSideFields replica_side
+    cdef SynchronousFields synchronous  # None outside cluster mode
+    cdef object connection
     cdef object transport  # that of the socket, below any TLS
     cdef object tls, session  # the `TlsSession` of node/net/encryption.py and its SSL object, or None
     cdef bint has_tls_ended  # the primary has ended the session, or has sent invalid data
-    cdef public object client  # that of the primary, or None while Python has earlier input or must see the next
+    cdef public ClientFields client  # that of the primary, or None while Python has earlier input or must see the next
     cdef bytes rest  # input that has been read but not applied. More input is waiting in the socket
     cdef int fd  # -1 after `close`
     cdef bint is_reading
@@ -36,7 +39,8 @@ cdef class PrimaryStream:
         if self.tls is not None:
             self.transport, self.session = self.transport.get_extra_info("raw_transport"), get_ssl_object(self.tls)
         self.replication, self.paused_flag = self.service.node.replication, SlowPathFlags.PAUSED
-        self.replica_side, self.read_ms = self.replication.replica_side, self.service.read_monotonic_ms()
+        self.replica_side, self.read_ms = <ReplicaSideFields?>self.replication.replica_side, self.service.read_monotonic_ms()
+        self.synchronous = self.replication.synchronous
 
     def resume_reading(self):
         cdef epoll_event event
@@ -90,7 +94,7 @@ cdef class PrimaryStream:
         if self.measure_stall_ms():
             self.enter_python().catch_up_if_stalled()
             self.service.refresh()
-        direct = self.service.feed.aof.writer.direct
+        cdef DirectAppendFields direct = self.service.feed.aof.writer.direct
         cdef bint is_direct = self.can_apply()
         cdef size_t size_max = STREAM_READ_SIZE if is_direct and (direct is None or not direct.must_sync) else READ_SIZE
         cdef size_t size = len(self.rest)
@@ -149,26 +153,27 @@ cdef class PrimaryStream:
         cdef NativeService service = self.service
         cdef bint is_ack_requested = False
         cdef size_t applied = 0, start = size
-        client, replication = self.client, self.replication
+        cdef ClientFields client = self.client
+        cdef ReplicationFields replication = self.replication
         while start != applied and applied < size and not (service.engine.has_ready_keys and applied):
             start, applied = applied, self.applier.apply(client, chunk, size, applied, &is_ack_requested)
             service.is_primary_selected = True
         if not applied:
             return 0
-        cdef int64_t offset = <int64_t>replication.offset + applied
+        cdef int64_t offset = replication.offset + applied
         replication.offset, self.replica_side.last_io_ms = offset, self.read_ms
-        backlog_append(replication.backlog, chunk, applied)
+        append_to_backlog(replication.backlog, chunk, applied)
         service.counters.pending[STATS_NET_REPL_INPUT_BYTES] += applied
-        attr_copy(client, &CLIENT_CLASS, CLIENT_LAST_SEEN_MS, service.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
-        synchronous = replication.synchronous
-        link = 0 if synchronous is None else synchronous.link
-        if is_ack_requested and not link:  # WAIT does not wait for the disk
+        client.last_seen_ms = service.context.now_ms
+        link = self.synchronous.link if self.synchronous is not None else 0
+        cdef bint is_synchronous = link != 0
+        if is_ack_requested and not is_synchronous:  # WAIT does not wait for the disk
             self.acknowledge(offset, 0)
         cdef bint is_stored = service.feed.aof.append(chunk, applied)
         if service.engine.tracking.changed.size or service.engine.has_ready_keys:
             service.needs_event_loop = True
             self.applier.notify_clients()
-        if link and is_stored:
+        if is_synchronous and is_stored:
             self.acknowledge(offset, link)
         return applied
 

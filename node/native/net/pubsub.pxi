@@ -62,7 +62,7 @@ cdef class NativePubSub:
                 self.dispatcher.node.broadcaster.broadcast(message[0], message[1], sharded, is_atomic=True)
             else:
                 self.outgoing.append(message)
-                self.is_outgoing_sharded = sharded
+                self.is_outgoing_sharded, self.dispatcher.service.has_outgoing_messages = sharded, True
         except Exception:
             log.exception("Internal error while forwarding a pub/sub message")
 
@@ -71,6 +71,7 @@ cdef class NativePubSub:
         if self.outgoing:
             try:
                 messages, self.outgoing = self.outgoing, []
+                self.dispatcher.service.has_outgoing_messages = False
                 if self.bus is None or not self.bus.send(messages, self.is_outgoing_sharded):
                     self.dispatcher.service.needs_event_loop = True
                     self.dispatcher.node.broadcaster.broadcast_all(messages, self.is_outgoing_sharded)

@@ -2,6 +2,25 @@
 
 cdef const char *GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 
+cdef enum:
+    BACKLOG_GROWTH_BYTES = 4096
+
+
+cdef int append_to_backlog(BacklogFields backlog, const char *data, int64_t size) except -1:
+    """Append to the replication backlog, like `Backlog.append`."""
+    cdef int64_t start = backlog.write_index, retained = min(size, backlog.size)
+    cdef int64_t before_wrap = min(retained, backlog.size - start)
+    if len(backlog.ring) < start + before_wrap:
+        PyByteArray_Resize(backlog.ring, min(backlog.size, start + before_wrap + BACKLOG_GROWTH_BYTES))
+    cdef char *ring = PyByteArray_AS_STRING(backlog.ring)
+    data += size - retained
+    memcpy(ring + start, data, before_wrap)
+    memcpy(ring, data + before_wrap, retained - before_wrap)
+    backlog.write_index = (start + retained) % backlog.size
+    backlog.length = min(backlog.length + size, backlog.size)
+    backlog.end_offset += size
+    return 0
+
 
 @cython.final
 cdef class ReplicationFeed:
@@ -31,7 +50,7 @@ cdef class ReplicationFeed:
 
     cdef bint has_unsent_in_python(self) except -1:
         """Return `Replication.has_unflushed_data` without calling it."""
-        replication = self.replication
+        cdef ReplicationFields replication = self.replication
         if replication.pending or replication.acks_requested:
             return True
         recorder = replication.recorder
@@ -42,15 +61,16 @@ cdef class ReplicationFeed:
         if not link.stream_end:
             self.writers.append(link)
         link.stream_end = engine.stream.size
-        self.database = link.database
+        cdef bint is_selected = link.database is self.service.database
+        self.database_index = engine.database_index if is_selected else <int>link.database.index
         self.has_unsent = True
         return 0
 
     cdef object get_write_offset(self, Engine *engine, NativeTransport link):
         """Return the replication offset after the last write of `link`, which may still be pending."""
-        if link.stream_end and self.database.index != self.replication.selected_database:
+        if link.stream_end and self.database_index != self.replication.selected_database:
             self.flush_to_python(engine)
-        return <int64_t>self.replication.offset + link.stream_end if link.stream_end else link.client.write_offset
+        return self.replication.offset + link.stream_end if link.stream_end else link.client.write_offset
 
     cdef int flush_to_python(self, Engine *engine) except -1:
         """Pass the pending commands to `Replication`."""
@@ -61,15 +81,15 @@ cdef class ReplicationFeed:
         data = PyBytes_FromStringAndSize(engine.stream.data, engine.stream.size)
         engine.stream.size = 0
         self.service.counters.entries[ENTRY_STREAM] += 1
-        return self.update_write_offsets(self.replication.feed_encoded(self.database.index, data))
+        return self.update_write_offsets(self.replication.feed_encoded(self.database_index, data))
 
     cdef int update_write_offsets(self, int64_t start_offset) except -1:
         """Set each writer's replication offset, given that the pending commands start at `start_offset`."""
         cdef NativeTransport link
         for link in self.writers:
-            attr_set_int(link.client, &CLIENT_CLASS, CLIENT_WRITE_OFFSET, start_offset + link.stream_end)
+            link.client.write_offset = start_offset + link.stream_end
             link.stream_end = 0
-        self.writers.clear()
+        list_clear_for_reuse(self.writers)
         return 0
 
     cdef bint can_send_directly(self, bint requests_acks) except -1:
@@ -81,7 +101,7 @@ cdef class ReplicationFeed:
             return False
         if requests_acks and not self.may_request_acks():
             return False
-        if size and self.database.index != self.replication.selected_database:
+        if size and self.database_index != self.replication.selected_database:
             return False
         for link in replica_links:
             if not isinstance(link, NativeTransport) or not (<NativeTransport>link).can_take_stream():
@@ -101,18 +121,21 @@ cdef class ReplicationFeed:
         cdef NativeService service = self.service
         cdef Buffer *pending = &service.engine.stream
         cdef size_t write_bytes = pending.size
-        cdef int64_t now_ns = 0
-        guard, replication, now_ms = service.guard, self.replication, None
+        cdef int64_t now_ms = 0
+        cdef LeaseGuardFields guard = service.guard
+        cdef ReplicationFields replication = self.replication
         cdef bint requests_acks = is_probe or replication.acks_requested
         if not self.can_send_directly(requests_acks):
             return False
-        if guard is not None:
-            now_ns = service.read_guard_clock()
-            if now_ns >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPORT_WRITES_AT_NS):
-                now_ms = service.read_monotonic_ms()
-                if not (self.probe.is_in_time(now_ms) and self.may_request_acks()):
-                    return False
-                requests_acks = requests_acks or self.probe.writes.is_getack_due(now_ms)
+        cdef bint is_watched = guard is not None and service.read_guard_clock() >= guard.report_writes_at_ns
+        cdef bint must_report = False
+        if is_watched:
+            now_ms = service.read_monotonic_ms()
+            if not (self.probe.is_in_time(now_ms) and self.may_request_acks()):
+                return False
+            must_report = requests_acks or now_ms >= self.probe.covered_until_ms
+        if must_report and not requests_acks:
+            requests_acks = self.probe.writes.is_getack_due(now_ms)
         if requests_acks:
             if not buffer_append(pending, GETACK, strlen(GETACK)):
                 return False
@@ -121,9 +144,9 @@ cdef class ReplicationFeed:
         cdef size_t size = pending.size
         pending.size = 0
         replication.offset = start_offset + size
-        backlog_append(replication.backlog, pending.data, size)
+        append_to_backlog(replication.backlog, pending.data, size)
         self.update_write_offsets(start_offset)
-        if now_ms is not None:
+        if must_report:
             self.probe.writes.record_sent(now_ms, start_offset + write_bytes, write_bytes > 0, requests_acks)
             self.probe.update_timer()
         cdef bint is_transmitted = self.deliver(pending.data, size)
@@ -133,7 +156,7 @@ cdef class ReplicationFeed:
         if guard is not None and (not is_transmitted or self.held_replies.unsent_since_ns):
             self.held_replies.set_stream_sent(sent=is_transmitted)
             self.has_unsent = True
-        if now_ms is not None and not self.has_unsent:
+        if is_watched and not self.has_unsent:
             self.has_unsent = not self.probe.is_in_time(service.read_monotonic_ms())
         self.needs_python = self.has_unsent
         return not self.has_unsent
@@ -143,10 +166,10 @@ cdef class ReplicationFeed:
         cdef NativeCounters counters = self.service.counters
         cdef NativeTransport link
         cdef bint is_transmitted = True
-        for link in <list>self.primary_side.direct_links:
+        for link in self.primary_side.direct_links:
             counters.pending[STATS_TOTAL_WRITES_PROCESSED] += 1
             counters.pending[STATS_NET_OUTPUT_BYTES] += size
             counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += size
-            attr_add_int(link.client, &CLIENT_CLASS, CLIENT_SENT, size)
+            link.client.sent += size
             is_transmitted = link.take_stream(data, size, is_transmitted and self.service.guard is not None)
         return is_transmitted

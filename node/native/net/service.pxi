@@ -129,8 +129,8 @@ cdef class NativeService:
         if now_ms == self.engine.call.now_ms and not must_refresh:
             return 0
         self.engine.call.now_ms = now_ms
-        attr_set_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS, now_ms)
-        if now_ms >= <int64_t>self.expiry.next_field_expiry_ms:
+        self.context.now_ms = now_ms
+        if now_ms >= self.expiry.next_field_expiry_ms:
             must_refresh = True
             self.flush_to_python()
             try:
@@ -152,8 +152,8 @@ cdef class NativeService:
     cdef int refresh(self) except -1:
         """Reload the node state that the fast path depends on. Call this after Python code has run."""
         self.database, self.is_primary_selected = None, False
-        self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
-        cdef int64_t flags = self.flags.mask
+        self.engine.call.now_ms = self.context.now_ms
+        cdef int64_t flags = attr_get_int(self.flags, &NODE_FLAGS_CLASS, NODE_FLAGS_MASK)
         self.engine.records_access = flags & self.ignored_flags != 0
         flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
@@ -180,7 +180,7 @@ cdef class NativeService:
         """Reload the end of the lease."""
         cdef int64_t until_ns
         if self.guard is not None:
-            until_ns = attr_get_time_ns(self.guard, &GUARD_CLASS, GUARD_LEASE_END_NS)
+            until_ns = self.guard.lease_end_ns
             if until_ns != self.lease_end_ns:
                 self.update_lease(until_ns)
         return 0
@@ -223,8 +223,10 @@ cdef class NativeService:
         """Pass the pending writes, messages, counters and invalidations to Python. Call this before Python code runs."""
         copy_borrowed_values()
         self.feed.flush_to_python(self.engine)
-        self.dispatcher.pubsub.flush_outgoing()
-        self.dispatcher.redirects.flush_to_python()
+        if self.has_outgoing_messages:
+            self.dispatcher.pubsub.flush_outgoing()
+        if self.dispatcher.redirects.last_code is not None:
+            self.dispatcher.redirects.flush_to_python()
         if self.engine.tracking.changed.size:
             self.flush_invalidations()
         return self.counters.flush_to_python(self.engine) if with_counters else self.counters.flush_changes(self.engine)
@@ -247,9 +249,10 @@ cdef class NativeService:
         """
         cdef Py_ssize_t earlier_count = len(self.pending_links)
         cdef bint stream_sent = (self.engine.stream.size or self.feed.has_unsent) and self.feed.send_directly()
-        self.dispatcher.pubsub.flush_outgoing()
+        if self.has_outgoing_messages:
+            self.dispatcher.pubsub.flush_outgoing()
         if may_continue and (stream_sent or self.feed.is_flushed()) and self.can_defer_flush():
-            self.sender.send_or_hold(self.take_pending_links())
+            self.send_pending_links()
             if not self.needs_event_loop:
                 return True
         self.flush_to_python(self.must_flush_counters())
@@ -270,11 +273,15 @@ cdef class NativeService:
         cdef TrackingFilter *tracking = &self.engine.tracking
         return not (self.needs_event_loop or self.check_after_bytes < 0 or tracking.changed.size or tracking.prefixes.size)
 
-    cdef list take_pending_links(self):
-        """Return the links with output to send, and clear the list."""
-        cdef list links
-        links, self.pending_links = self.pending_links, []
-        return links
+    cdef int send_pending_links(self) except -1:
+        """Send or hold the output of the pending links. Output that this causes is pending afterwards."""
+        cdef list links = self.pending_links
+        self.pending_links = [] if self.spare_links is None else self.spare_links
+        self.spare_links = None
+        self.sender.send_or_hold(links)
+        list_clear_for_reuse(links)
+        self.spare_links = links
+        return 0
 
     cdef int send_all(self, bint stream_sent=False) except -1:
         """Send the replication stream, then the replies.
@@ -291,7 +298,7 @@ cdef class NativeService:
                 self.send_stream()
             except Exception:
                 log.exception("Internal error while sending the replication stream")
-        return self.sender.send_or_hold(self.take_pending_links())
+        return self.send_pending_links()
 
     def _send_scheduled(self):
         """Send output that was written outside a native iteration."""
@@ -344,7 +351,7 @@ cdef class NativeService:
         self.select_database(database)
         if not self.dispatcher.can_notify_observers():
             return False
-        self.feed.database = database
+        self.feed.database_index = engine.database_index
         engine.evict_ticks = min(ticks, <uint64_t>(ns / self.counters.ns_per_tick))
         if to_limit:
             engine.evict_reached = 0
@@ -363,7 +370,7 @@ cdef class NativeService:
         self.refresh()
         self.select_database(database)
         if engine.may_expire and not engine.tracking.active:
-            self.feed.database = database
+            self.feed.database_index = engine.database_index
             for key in keys:
                 text = Slice(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
                 if not expire_key(engine, &text):
@@ -467,7 +474,7 @@ cdef class NativeService:
         # A snapshot without a bucket bit must see new keys too, so all writes take the slow path.
         self.engine.writes_allowed = self.writes_allowed and not call.slots.snapshot_bits & BUCKET_ADDRESS
         self.engine.may_expire = self.engine.may_expire and self.engine.writes_allowed
-        self.engine.evict_policy = self.evict_policy if self.only_database == database.index else 0
+        self.engine.evict_policy = self.evict_policy if self.only_database == self.engine.database_index else 0
         return 0
 
     cdef int select_client(self, NativeTransport link) except -1:
@@ -592,7 +599,7 @@ cdef class NativeService:
         self.out_of_time = False
         link.missing = 0
         self.renew_stale_time(now)
-        attr_copy(link.client, &CLIENT_CLASS, CLIENT_LAST_SEEN_MS, self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
+        link.client.last_seen_ms = self.context.now_ms
         if not link.fast_path_allowed and link.connection is not None and link.blocked_on is None:
             link.refresh_client(link.connection.can_use_fast_path)  # it may have been woken or released since
         while consumed < size and not link.closing and not self.out_of_time:
@@ -612,7 +619,8 @@ cdef class NativeService:
                 consumed = self.serve_batch(link, chunk)
             finally:
                 self.is_batch_in_use = False
-            self.dispatcher.relieve_indexer()
+            if self.engine.call.is_observed:
+                self.dispatcher.relieve_indexer()
             now = ticks_now()
             self.out_of_time = now > slice_end or link.out.size > REPLY_BYTES_MAX
             self.renew_stale_time(now)

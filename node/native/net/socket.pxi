@@ -152,7 +152,7 @@ cdef class SocketTransport(NativeTransport):
         try:
             self.serve(data, size)
             if borrowed.count and not service.engine.stream.size and service.feed.is_flushed() and service.can_defer_flush():
-                service.sender.send_or_hold(service.take_pending_links())
+                service.send_pending_links()
                 service.new_output_bytes = 0
         finally:
             copy_borrowed_values()
@@ -582,7 +582,7 @@ cdef class SocketPoller:
             received, link = &self.received[count], <SocketTransport>self.events[first + count].data.ptr
             received.chunk = NULL
             if self.events[first + count].events == EPOLLIN and link.can_read_ahead():
-                if link.database is not database:
+                if max_count > 1 and link.database is not database:  # only prefetching needs the tables
                     database, slots = link.database, database_tables(link.database)
                 received.chunk, received.slots = to, slots
                 size = received.size = recv(link.fd, to, READ_SIZE, 0)

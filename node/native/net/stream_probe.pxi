@@ -17,12 +17,16 @@ cdef class StreamProbe:
         self.writes, self.on_late = writes, on_late
         self.update_timer()
 
-    cdef bint is_in_time(self, now_ms) except -1:
+    cdef bint is_in_time(self, int64_t now_ms) except -1:
         """Return whether writes may be answered at `now_ms` without being reported to Python."""
-        return self.writes is not None and self.writes.is_in_time(now_ms)
+        return now_ms < self.covered_until_ms or (self.writes is not None and self.writes.is_in_time(now_ms))
 
     cpdef int update_timer(self) except -1:
-        """Keep a timer running while a GETACK is postponed. A later write usually cancels it."""
+        """Reload the times of `writes`. Call this after each change of that record.
+
+        A timer runs while a GETACK is postponed. A later write usually cancels it.
+        """
+        self.covered_until_ms = 0 if self.writes is None else self.writes.get_covered_until_ms()
         self.due_ms = 0 if self.writes is None else self.writes.get_postponed_getack_ms()
         cdef bint needs_timer = self.due_ms != 0 and not self.is_polled
         if needs_timer and self.timer is None:

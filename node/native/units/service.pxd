@@ -8,6 +8,7 @@ from c_requests cimport *
 
 from .bridge cimport NativeCounters, NativeSettings
 from .dispatcher cimport Dispatcher
+from .shared_fields cimport *
 
 
 cdef enum:
@@ -29,10 +30,13 @@ cdef class FastPathAcl:
 @cython.final
 cdef class DirectAof:
     cdef NativeService service
-    cdef object replication, writer, gate
+    cdef ReplicationFields replication
+    cdef AofWriterFields writer
+    cdef object gate
 
     cdef bint is_ready(self) except -1
     cdef bint append(self, const char *data, size_t size) except -1
+    cdef Py_ssize_t write(self, int descriptor, const char *data, size_t size) except -1
     cdef bint enter_python(self, function, tuple arguments) except -1
 
 
@@ -43,9 +47,10 @@ cdef class StreamProbe:
     cdef object writes  # a `DelegatedWrites`, or None
     cdef object on_late, timer
     cdef int64_t due_ms  # when the postponed GETACK is due, or 0
+    cdef int64_t covered_until_ms  # writes before this time need not be reported to `writes`
     cdef bint is_polled  # the poller watches `due_ms`, so that no timer of the event loop is needed
 
-    cdef bint is_in_time(self, now_ms) except -1
+    cdef bint is_in_time(self, int64_t now_ms) except -1
     cpdef int update_timer(self) except -1
     cdef int set_polled(self, bint is_polled) except -1
     cdef int limit_wait_ms(self, int timeout_ms) except -2
@@ -57,8 +62,10 @@ cdef class ReplicationFeed:
     cdef NativeService service
     cdef DirectAof aof
     cdef StreamProbe probe
-    cdef object replication, primary_side, held_replies
-    cdef object database  # the database of the pending commands
+    cdef ReplicationFields replication
+    cdef PrimarySideFields primary_side
+    cdef HeldRepliesFields held_replies
+    cdef int database_index  # that of the pending commands
     cdef list writers  # the links that wrote them
     cdef bint propagates  # whether writes are propagated, as of the last refresh
     cdef bint is_synchronous  # whether the shard is, as of the last refresh
@@ -87,7 +94,11 @@ cdef class NativeService:
     cdef ReplicationFeed feed
     cdef NativeSettings settings
     cdef Dispatcher dispatcher
-    cdef object node, context, flags, expiry, observers, recent_requests, loop, guard, send_stream
+    cdef ContextFields context
+    cdef NodeFlagsFields flags
+    cdef ExpiryFields expiry
+    cdef LeaseGuardFields guard  # None outside cluster mode
+    cdef object node, observers, recent_requests, loop, send_stream
     cdef object output_types  # those of node/protocol/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
@@ -123,6 +134,8 @@ cdef class NativeService:
     cdef uint64_t start_ticks  # when this iteration began
     cdef uint64_t slice_ticks  # how long one client may be served in an iteration
     cdef list pending_links  # links with output to send at the end of the iteration
+    cdef list spare_links  # the next `pending_links`; None while it is in use
+    cdef bint has_outgoing_messages  # whether `NativePubSub.flush_outgoing` has work
     cdef ReplySender sender
     cdef Buffer[SPARE_BUFFERS_MAX] spare_buffers
     cdef int spare_count
@@ -144,7 +157,7 @@ cdef class NativeService:
     cdef bint must_flush_counters(self) noexcept
     cdef bint end_iteration(self, bint may_continue=*) except -1
     cdef bint can_defer_flush(self) except -1
-    cdef list take_pending_links(self)
+    cdef int send_pending_links(self) except -1
     cdef int send_all(self, bint stream_sent=*) except -1
     cdef int schedule_send(self, NativeTransport link) except -1
     cdef int log_request(self, NativeTransport link, const Request *r, RequestCost cost) except -1
@@ -176,7 +189,9 @@ cdef class NativeService:
 @cython.final
 cdef class ReplySender:
     cdef NativeService service
-    cdef object replication, queue, tracker
+    cdef ReplicationFields replication
+    cdef HeldRepliesFields queue
+    cdef ReplyTrackerFields tracker
     cdef object proceed_verdict, wait_verdict, policy_reason
     cdef list limits  # those of the tracker
 
@@ -193,7 +208,7 @@ cdef class NativeTransport:
     cdef NativeService service
     cdef readonly object connection  # executes slow-path requests; None once another protocol has taken over
     cdef object protocol  # receives the asyncio protocol callbacks
-    cdef object client  # the node's Client object
+    cdef ClientFields client  # the node's Client object
     cdef object database  # this and `resp` are copied from the client after each slow-path request
     cdef int resp
     cdef int64_t flags  # the client's SlowPathFlags
@@ -248,4 +263,5 @@ cdef class NativeTransport:
     cdef int check_water_marks(self) except -1
 
 
+cdef int append_to_backlog(BacklogFields backlog, const char *data, int64_t size) except -1
 cdef SlotTables *database_tables(database) except NULL

@@ -9,8 +9,10 @@ from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndS
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.memoryview cimport PyMemoryView_FromMemory
 from cpython.ref cimport Py_INCREF
+from libc.errno cimport EINTR, errno
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memmove, memset, strlen
+from posix.unistd cimport write
 
 from c_counters cimport *
 from c_engine cimport *
@@ -21,6 +23,7 @@ from .store cimport Keyspace
 from .bridge cimport ENTRY_AOF, ENTRY_REPLIES, ENTRY_REQUEST, ENTRY_STREAM
 from .bridge cimport NativeCounters, NativeSettings, free_call_buffers, load_command_metadata, request_to_list, request_to_views
 from .dispatcher cimport Dispatcher
+from .shared_fields cimport *
 
 cdef object log = logging.getLogger("hashslot")
 

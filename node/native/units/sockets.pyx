@@ -17,7 +17,8 @@ from c_requests cimport *
 from c_system cimport *
 
 from .bridge cimport ENTRY_PRIMARY, encode_request
-from .service cimport GETACK, HIGH_WATER, NO_LIMIT, NativeService, NativeTransport, StreamProbe, database_tables
+from .service cimport GETACK, HIGH_WATER, NO_LIMIT, NativeService, NativeTransport, StreamProbe, append_to_backlog, database_tables
+from .shared_fields cimport *
 
 cdef object log = logging.getLogger("hashslot")
 

@@ -46,6 +46,14 @@ def test_changed_constant_fails_also_if_it_was_imported_before_the_engine(monkey
         boundary.bind_engine("PAIR_MAX=8")
 
 
+@pytest.mark.parametrize("compiled", [("left",), ("left", "right", "spare")])
+def test_shared_field_that_only_one_side_declares_fails(compiled):
+    declared = type("Pair", (), {"__slots__": ("left", "right")})
+    boundary.check_shared_fields(declared, declared)
+    with pytest.raises(ImportError, match=r"disagree about Pair\.(right|spare)"):
+        boundary.check_shared_fields(declared, type("Pair", (), {"__slots__": compiled}))
+
+
 def test_headers_have_the_names_that_c_uses():
     headers = generate_headers()
     assert "enum { HASH_STORE, HASH_TABLE, HASH_EXPIRIES, HASH_SAMPLING_INDEX, HASH_ATTRS };" in headers["layouts.h"]

@@ -1,0 +1,60 @@
+"""The C form of the classes in node/native/shared_fields.py. Importing that module checks that the names agree."""
+
+from libc.stdint cimport int64_t
+
+cdef class ContextFields:
+    cdef public int64_t now_ms
+
+cdef class ClientFields:
+    cdef public int64_t last_seen_ms, sent, write_offset
+
+cdef class ExpiryFields:
+    cdef public int64_t next_field_expiry_ms
+
+cdef class NodeFlagsFields:
+    cdef public bint is_exiting
+
+cdef class LeaseGuardFields:
+    cdef public int64_t lease_end_ns, reply_until_ns, report_writes_at_ns
+
+cdef class ReplyTrackerFields:
+    cdef public int64_t offset
+
+cdef class HeldRepliesFields:
+    cdef public int64_t unsent_since_ns
+    cdef public bint is_synchronous
+
+cdef class BacklogFields:
+    cdef public bytearray ring
+    cdef public int64_t end_offset, length, size, write_index
+
+cdef class SynchronousFields:
+    cdef public object link
+
+cdef class PrimarySideFields:
+    cdef public list direct_links
+    cdef public bint accepts_module_commands
+
+cdef class ReplicaSideFields:
+    cdef public int64_t last_io_ms
+
+cdef class ReplicationFields:
+    cdef public int64_t offset, selected_database
+    cdef public bint acks_requested, is_feeding
+    cdef public list pending
+    cdef public object id, recorder
+    cdef public BacklogFields backlog
+
+cdef class IncrementFileFields:
+    cdef public int64_t size
+    cdef public int descriptor
+
+cdef class DirectAppendFields:
+    cdef public IncrementFileFields file
+    cdef public object replication_id
+    cdef public int64_t report_ms, until_ms
+    cdef public bint must_sync
+
+cdef class AofWriterFields:
+    cdef public DirectAppendFields direct
+    cdef public int64_t appended, appended_offset, synced, synced_offset, written, written_offset
