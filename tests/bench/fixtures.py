@@ -36,6 +36,42 @@ _TESTS = {
     ),
 }
 """For each kind of test: its fixtures, its body, how often it runs, and the target for its CPU time in ms."""
+_COUNTER_TESTS = """
+import pytest
+
+@pytest.fixture
+def fake():
+    import fakeredis
+    return fakeredis.FakeRedis(server=fakeredis.FakeServer())
+
+@pytest.mark.parametrize("n", range({count}))
+def test(n, {fixture}):
+    assert [{fixture}.incr(f"k{{number}}") for number in range(5)] == [1] * 5
+"""
+_FURTHER_TESTS = 300
+
+
+def measure_session_ms(fixture: str, count: int) -> float:
+    """Return the wall-clock time of a pytest session in which `count` tests increment five keys through `fixture`."""
+    with tempfile.TemporaryDirectory() as directory:
+        (Path(directory) / "test_cost.py").write_text(_COUNTER_TESTS.format(fixture=fixture, count=count))
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:asyncio"]
+        command += ["-p", "no:hashslot"] if fixture == "fake" else []
+        return measure_best_ms(lambda: subprocess.run(command, cwd=directory, check=True, stdout=subprocess.DEVNULL), 1)
+
+
+def print_ratios_to_fakeredis(rounds: int) -> None:
+    """Print the wall-clock time of the first and of each further `redis_cluster` test, relative to fakeredis."""
+    sessions = [(fixture, count) for count in (1, 1 + _FURTHER_TESTS) for fixture in ("fake", "redis_cluster")]
+    times = [[measure_session_ms(*session) for session in sessions] for _ in range(rounds)]
+    fake_one, one, fake_many, many = map(min, zip(*times, strict=True))
+    for what, took_ms, fake_ms, target in (
+        ("pytest with one redis_cluster test", one, fake_one, 1.5),
+        ("each further redis_cluster test", (many - one) / _FURTHER_TESTS, (fake_many - fake_one) / _FURTHER_TESTS, 3),
+    ):
+        ratio = took_ms / fake_ms
+        verdict = "held" if ratio <= target else "MISSED"
+        print(f"{what:45} {took_ms:8.2f} ms   {ratio:.2f} of fakeredis, bar {target}: {verdict}")
 
 
 def measure_session_cpu_ms(fixtures: str, body: str, count: int) -> float:
@@ -98,6 +134,7 @@ def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
     command = [sys.executable, "-c", _IMPORT]
     print_result("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
+    print_ratios_to_fakeredis(rounds)
     for name, (fixtures, body, count, target_ms) in _TESTS.items():
         print_result(f"CPU of a test with {name}", measure_test_cpu_ms(fixtures, body, count, min(rounds, 3)), target_ms)
     for fixture, target_ms in (("redis_node", 3000), ("redis_cluster", 15000)):

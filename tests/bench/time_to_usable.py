@@ -5,22 +5,36 @@
 Time runs from the interpreter's start until another process sees `cluster_state:ok` on all six nodes and all replicas
 in sync. Memory is the proportional set size (a page shared by n processes counts 1/n for each). A built baseline
 takes turns with this checkout. Both have cached bytecode, as after an installation.
+
+It also reports the waits for one node and for `up --detach` relative to `python -c "import asyncio"`, and how long the
+first requests take that make a node import code.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import socket
 import statistics
+import subprocess
+import sys
+import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from hashslot.local.probe import StatusProbe
+from tests.support.first_requests import FIRST_REQUESTS
 from tests.support.processes.ports import find_free_port_range
+from tests.support.processes.server_run import client_of
 from tests.support.processes.up import UpProcess
 from tests.support.tools import ROOT
 
 _BAR_S = 1.0
+_WAIT_TARGETS = {"a node accepts connections": 1.0, "a node answers": 2.2, "hashslot up --detach": 4.5}
+_FIRST_REQUEST_TARGET_MS = 50
+_SCRIPTS = Path(sys.executable).parent
 
 
 def usable(status: dict[str, str]) -> bool:
@@ -63,6 +77,73 @@ def measure(root: Path) -> tuple[float, float, int, int]:
     return usable_s, reported_s, nodes_kib, all_kib
 
 
+def measure_command_s(*command: object) -> float:
+    """Run `command`, and return how long it took."""
+    began = time.perf_counter()
+    subprocess.run(list(map(str, command)), check=True, stdout=subprocess.DEVNULL)
+    return time.perf_counter() - began
+
+
+@contextmanager
+def start_node(port: int, *options: str) -> Iterator[tuple[float, float]]:
+    """Run a node. Yield the seconds until it has accepted a connection, and until it has answered PING."""
+    command = [_SCRIPTS / "hashslot-server", "--port", str(port), *options]
+    with tempfile.TemporaryDirectory() as directory:
+        began = time.perf_counter()
+        with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as node:
+            try:
+                while (client := socket.socket()).connect_ex(("127.0.0.1", port)):
+                    client.close()
+                    assert node.poll() is None
+                    time.sleep(0.001)
+                accepted_s = time.perf_counter() - began
+                with client:
+                    client.sendall(b"PING\r\n")
+                    assert client.recv(7) == b"+PONG\r\n"
+                yield accepted_s, time.perf_counter() - began
+            finally:
+                node.kill()
+
+
+def print_waits(runs: int) -> None:
+    """Print the median of each wait in `_WAIT_TARGETS`, also relative to an interpreter that imports asyncio."""
+    rounds = []
+    for _ in range(runs):
+        port = find_free_port_range(6)
+        with start_node(port, "--cluster-enabled", "yes") as node_s:
+            python_s = measure_command_s(sys.executable, "-c", "import asyncio")
+        rounds.append((python_s, *node_s, measure_command_s(_SCRIPTS / "hashslot", "up", "--detach", "--port", port)))
+        measure_command_s(_SCRIPTS / "hashslot", "down", "--port", port)
+    python_s, *waits_s = map(statistics.median, zip(*rounds, strict=True))
+    print(f"{'python imports asyncio':40}{python_s * 1000:6.0f} ms")
+    for (name, target), wait_s in zip(_WAIT_TARGETS.items(), waits_s, strict=True):
+        ratio = wait_s / python_s
+        print(
+            f"{name:40}{wait_s * 1000:6.0f} ms  ratio {ratio:.2f}  bar {target}: {'held' if ratio <= target else 'MISSED'}"
+        )
+
+
+def measure_first_request_ms(part: str) -> float:
+    """Return the time of the slowest request that makes a new node import `part`."""
+    port, times_s = find_free_port_range(1), []
+    with start_node(port), client_of(port) as client:
+        client.ping()
+        client.response_callbacks.clear()
+        for request in FIRST_REQUESTS[part]:
+            began = time.perf_counter()
+            client.execute_command(*request)
+            times_s.append(time.perf_counter() - began)
+    return max(times_s) * 1000
+
+
+def print_first_requests() -> None:
+    """Print the wait for each part that is imported on first use, as the median of three nodes."""
+    for part in FIRST_REQUESTS:
+        took_ms = statistics.median(measure_first_request_ms(part) for _ in range(3))
+        verdict = "held" if took_ms <= _FIRST_REQUEST_TARGET_MS else "MISSED"
+        print(f"{'first use of ' + part:40}{took_ms:6.0f} ms  bar {_FIRST_REQUEST_TARGET_MS}: {verdict}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("runs", nargs="?", type=int, default=10)
@@ -77,6 +158,8 @@ def main() -> None:
         memory = f"{nodes_kib / 1024:9.1f} MiB  {all_kib / 1024:10.1f} MiB"
         print(f"{usable_s:.3f} s ({min(results)[0]:.3f})   {reported_s:6.3f} s  {memory}  {root}")
     print(f"bar: usable in under {_BAR_S:.1f} s: {'held' if usable_s < _BAR_S else 'MISSED'}")
+    print_waits(options.runs)
+    print_first_requests()
 
 
 if __name__ == "__main__":
