@@ -58,11 +58,9 @@ def start_process() -> Iterator[None]:
     except KeyboardInterrupt:  # Ctrl-C while the imports are still running.
         sys.exit(130)
     except ImportError as error:
-        if error.name == "hashslot.node.native.core":  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
-            sys.exit(f"hashslot: {error}")
-        from hashslot.node.base.system_errors import describe_missing_package
+        from hashslot.local.errors import describe_failed_start
 
-        if problem := describe_missing_package(error):
+        if problem := describe_failed_start(error):
             sys.exit(f"hashslot: {problem}")
         raise
 

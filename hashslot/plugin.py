@@ -105,6 +105,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker, check the options of `--hashslot-explore`, and prepare `--hashslot-env` and `--hashslot-plan`."""
     config.addinivalue_line("markers", "hashslot_explore(**options): the options of --hashslot-explore for this test.")
+    _skip_assertion_rewriting(config)
     _check_target(config)
     _configure_exploration(config)
     _set_environment(config, config.option)  # In case a conftest.py has loaded this plugin.
@@ -114,6 +115,15 @@ def pytest_configure(config: pytest.Config) -> None:
         from hashslot.testing.planning.hooks import SuitePlanner
 
         config.pluginmanager.register(SuitePlanner(factories.read_target_option(config)), factories.PLANNER_PLUGIN)
+
+
+def _skip_assertion_rewriting(config: pytest.Config) -> None:
+    """Let the rest of hashslot be imported from its bytecode.
+
+    pytest compiles all modules of a plugin's distribution again, to rewrite their assertions. In a new or read-only
+    environment, that takes about as long as starting a cluster. pytest has no public way to exempt a package.
+    """
+    getattr(config.pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("hashslot")
 
 
 def _check_target(config: pytest.Config) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -38,7 +38,8 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
                 _complete_running_cluster(_build_launch_options(options, **given), arguments, detach, as_json)
                 return
         if detach:
-            _run_detached(arguments, options, as_json, may_be_running=given["port"] != 0 and not directory)
+            run_attached = partial(run_up, given, options, flags, detach=False, as_json=True)
+            _run_detached(arguments, options, run_attached, as_json, may_be_running=given["port"] != 0 and not directory)
         else:
             _run_cluster(_build_launch_options(options, **given), given["control_port"], as_json)
     except (LaunchError, LocalServerError) as error:
@@ -134,10 +135,13 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     return control.address
 
 
-def _run_detached(arguments: Sequence[str], options: Sequence[str], as_json: bool, may_be_running: bool) -> None:
+def _run_detached(
+    arguments: Sequence[str], options: Sequence[str], run_attached: Callable[[], None], as_json: bool, may_be_running: bool
+) -> None:
     """Start `hashslot up` with `arguments` in the background, and print its output once its nodes are ready.
 
-    If it `may_be_running`, a background cluster that has the same arguments is reported instead.
+    If it `may_be_running`, a background cluster that has the same arguments is reported instead. `run_attached` runs
+    the command with `--json` and without `--detach`.
     """
     from hashslot.local.detached import find_started_with, start_detached
 
@@ -151,7 +155,7 @@ def _run_detached(arguments: Sequence[str], options: Sequence[str], as_json: boo
             )
         _print_background_cluster(description, as_json)
         return
-    cluster = start_detached(arguments)
+    cluster = start_detached(arguments, run_attached)
     description = cluster.read_description()
     if not as_json:
         click.echo(cluster.log_path.read_text(errors="replace"), nl=False)

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     import ssl
 
 _SOCKET_TIMEOUT_S = 30.0
+_OneTimeSelector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+"""Unlike epoll, these need no system call for each socket that is registered."""
 
 
 class BlockingConnection:
@@ -214,7 +216,7 @@ class BlockingConnectionPool:
 
     def are_all_open(self, addresses: Iterable[Address]) -> bool:
         """Return whether there is a connection to each of `addresses`, which its node has not closed."""
-        with self._lock, selectors.DefaultSelector() as selector:
+        with self._lock, _OneTimeSelector() as selector:
             for address in addresses:
                 if address not in self._connections:
                     return False

@@ -1,5 +1,8 @@
 """The entry point of a launcher that another process controls: `python -m hashslot.local`."""
 
+import os
+import sys
+
 from hashslot.node.base.installation import pin_installation
 from hashslot.node.base.subprocesses import raise_gc_thresholds
 
@@ -11,6 +14,8 @@ def main() -> None:
     from hashslot.local.control import main as run
 
     run()
+    sys.stdout.flush()
+    os._exit(0)  # The controlling process waits, and need not wait for the interpreter to free all modules.
 
 
 if __name__ == "__main__":

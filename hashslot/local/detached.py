@@ -17,23 +17,22 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from hashslot.local.background import start_in_background
 from hashslot.local.run_directory import LocalServerError, has_launcher, is_locked, list_run_files, open_run_directory
 from hashslot.local.supervisor import STOP_TIMEOUT_S, STOPPED_LINE, is_process_running
 from hashslot.node.base.files import acquire_lock
-from hashslot.node.base.subprocesses import build_hashslot_command
 
-_POLL_INTERVAL_S = 0.01
+_POLL_INTERVAL_S = 0.005
 
 
 class DetachedCluster:
@@ -63,23 +62,22 @@ class DetachedCluster:
         except OSError:
             return False
 
-    def start(self, arguments: Sequence[str]) -> None:
+    def start(self, arguments: Sequence[str], run_up: Callable[[], None]) -> None:
         """Run `hashslot up` with `arguments` in a session of its own, and wait until the cluster is ready.
+
+        `run_up` does the same as that command with `--json`, and is called instead of it in a fork.
 
         Raises: LocalServerError with the launcher's output if it fails.
         """
-        command, environment = build_hashslot_command(["up", "--json", *arguments])
-        if sys.platform == "darwin":  # It would delete the nodes' files from the temporary directory after three days.
-            environment = {**environment, "TMPDIR": str(self._directory)}
         with (
             acquire_lock(self.lock_path) as lock,
             open(self._directory / "cluster.json", "wb") as output,
             open(self.log_path, "wb") as log,
         ):
-            process = subprocess.Popen(
-                command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=log,
-                pass_fds=[lock.fileno()], start_new_session=True,
-            )  # fmt: skip
+            variables: dict[str, str] = {}
+            if sys.platform == "darwin":  # It would delete the nodes' files from the temporary directory after three days.
+                variables["TMPDIR"] = str(self._directory)
+            process = start_in_background(["up", "--json", *arguments], run_up, variables, output, log, lock.fileno())
         try:
             while not self.read_description():
                 if process.poll() is not None:
@@ -122,13 +120,13 @@ class DetachedCluster:
         shutil.rmtree(self._directory, ignore_errors=True)
 
 
-def start_detached(arguments: Sequence[str]) -> DetachedCluster:
-    """Start `hashslot up` with `arguments` in the background, and return it once it is ready.
+def start_detached(arguments: Sequence[str], run_up: Callable[[], None]) -> DetachedCluster:
+    """Start `hashslot up` with `arguments` in the background, and return it once it is ready. See `DetachedCluster.start`.
 
     Raises: LocalServerError if it cannot be started.
     """
     cluster = DetachedCluster(Path(tempfile.mkdtemp(dir=open_run_directory())))
-    cluster.start(arguments)
+    cluster.start(arguments, run_up)
     return cluster
 
 

@@ -1,5 +1,7 @@
 """The ways in which the start of a local cluster ends early."""
 
+from hashslot.node.base.system_errors import describe_missing_package
+
 
 class StartInterrupted(Exception):
     """A stop was requested while the cluster was starting."""
@@ -11,3 +13,10 @@ class LaunchError(Exception):
 
 class LauncherExited(LaunchError):
     """The launcher of a cluster has exited instead of answering a request, as it does when its last node has ended."""
+
+
+def describe_failed_start(error: BaseException) -> str | None:
+    """Return one line to print instead of the traceback if `error` means that the installation is incomplete, else None."""
+    if isinstance(error, ImportError) and error.name == "hashslot.node.native.core":
+        return str(error)  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
+    return describe_missing_package(error)

@@ -278,7 +278,7 @@ class NodeSupervisor:
                 for node in running:
                     node.kill()
                 deadline = time.monotonic() + STOP_TIMEOUT_S
-            time.sleep(0.01)
+            time.sleep(0.003)
 
     def exec_minimal_supervisor(self, command: list[str], environment: dict[str, str], files: list[int]) -> None:
         """Replace this process with a minimal interpreter that continues supervising the nodes.

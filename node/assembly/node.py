@@ -7,6 +7,7 @@ clock and inspect those requests instead.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 
 from hashslot.cluster.discarded_keys import DiscardCause
@@ -101,6 +102,12 @@ COMMANDS = CommandTable(GROUPS)
 """The table of all commands. Its counters are process-wide, which works because a process runs one node."""
 
 
+@cache
+def _get_test_commands() -> CommandTable:
+    """Return the table of all commands and REHEARSE. Like `COMMANDS`, it is built once for all forked nodes."""
+    return CommandTable([*GROUPS, *TEST_ONLY_GROUPS])
+
+
 def _build_command_table(config: Config) -> CommandTable:
     """Return the command table for `config`, with its version and `rename-command` applied, and REHEARSE if enabled."""
     groups = [*GROUPS, *TEST_ONLY_GROUPS] if config.enable_rehearse_command else GROUPS
@@ -109,15 +116,18 @@ def _build_command_table(config: Config) -> CommandTable:
         groups, renames = adapt_to_sentinel(groups)
     if version := config.emulated_version:
         table = EmulatedCommandTable(groups, version)
-    elif groups is not GROUPS:
+    elif config.rehearse_sentinel:
         table = CommandTable(groups)
+    elif config.enable_rehearse_command:
+        table = _get_test_commands()
     return table.with_renames(renames)
 
 
 def preload_commands(config: Config) -> None:
     """Give the native engine the usual commands, if nodes with `config` have those, so that forked nodes need not."""
-    if _build_command_table(config) is COMMANDS:
-        prefer_native("preload_commands", lambda table: None)(COMMANDS)
+    table = _build_command_table(config)
+    if table is COMMANDS or table is _get_test_commands():
+        prefer_native("preload_commands", lambda table: None)(table)
 
 
 def warm_command_reply(config: Config) -> None:

@@ -122,7 +122,6 @@ class NodeServer:
         """Called when the ports are open, before the dataset loads."""
         self.on_ready: Callable[[], None] | None = None
         """Called when the ports are open and the dataset is loaded."""
-        self._loaded = asyncio.Event()
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
         self._native = None
         if NATIVE:
@@ -172,9 +171,9 @@ class NodeServer:
             self.on_listening()
         self._cron.start()
         loader.start()
-        if early_sockets and not self._loaded.is_set():
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._loaded.wait(), _SHORT_LOAD_S)
+        accept_at_s = self.loop.time() + (_SHORT_LOAD_S if early_sockets else 0)
+        while self._loader is not None and self.loop.time() < accept_at_s:
+            await asyncio.sleep(0.001)
         await self._listeners.accept()
 
     def _create_loader(self) -> RdbLoader | AofLoader:
@@ -219,7 +218,6 @@ class NodeServer:
         for kind, setting in (("tcp", "port"), ("tls", "tls_port"), ("unix", "unixsocket")):
             if getattr(self.config, setting):
                 log.log(NOTICE, "Ready to accept connections %s", kind)
-        self._loaded.set()
         notify_ready(self.config.supervised)
         if self.on_ready is not None:
             self.on_ready()

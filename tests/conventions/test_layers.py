@@ -125,7 +125,8 @@ def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:
 
 def test_no_module_edits_sys_path_or_sys_modules() -> None:
     suspects = [source for source in sources() if "sys" in source.text]
-    assert [source.name for source in suspects if re.search(r"\bsys\.(path|modules)\b", _code_of(source.tree))] == []
+    use = r"(?<!not in )\bsys\.(path|modules)\b"  # A membership test edits nothing.
+    assert [source.name for source in suspects if re.search(use, _code_of(source.tree))] == []
 
 
 def _code_of(tree: ast.Module) -> str:

@@ -5,6 +5,8 @@ import json
 import os
 import pwd
 import signal
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -209,3 +211,16 @@ def test_files_of_a_cluster_whose_lock_was_deleted_are_kept(run_directory):
     (cluster / "cluster.json").write_text('{"pid": null}')
     (cluster / "up.log").touch()
     assert list_running() == [] and cluster.exists()
+
+
+@pytest.mark.real
+def test_detached_server_keeps_no_file_or_session_of_its_caller():
+    reader, writer = os.pipe()
+    command = [sys.executable, "-m", "hashslot", "up", "--detach", "--standalone", "--port", "0", "--json"]
+    pid = json.loads(subprocess.check_output(command, pass_fds=[writer], stderr=subprocess.PIPE))["pid"]
+    os.close(writer)
+    os.set_blocking(reader, False)
+    with open(reader, "rb") as pipe:
+        assert pipe.read() == b""
+    assert os.getsid(pid) == pid
+    assert len(list_running()) == 1

@@ -217,6 +217,18 @@ def test_standalone_server_fixtures(run: pytest.Pytester) -> None:
     run.runpytest_inprocess("-p", "no:cacheprovider").assert_outcomes(passed=2)
 
 
+def test_pytest_does_not_compile_the_fixtures_modules_again(run):
+    run.makepyfile(
+        """
+        def test_it():
+            from hashslot.testing import isolation
+            assert "@pytest_ar" in globals() and "@pytest_ar" not in vars(isolation)
+        """
+    )
+    run.makeconftest("import pytest; pytest.register_assert_rewrite('hashslot')  # As for an installed wheel.")
+    run.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=1)
+
+
 def test_nothing_but_pytest_is_imported_until_a_fixture_is_used() -> None:
     program = (
         "import sys, pytest; before = set(sys.modules); import hashslot.plugin;"
