@@ -125,13 +125,15 @@ def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:
 
 def test_no_module_edits_sys_path_or_sys_modules() -> None:
     suspects = [source for source in sources() if "sys" in source.text]
-    use = r"(?<!not in )\bsys\.(path|modules)\b"  # A membership test edits nothing.
-    assert [source.name for source in suspects if re.search(use, _code_of(source.tree))] == []
+    assert [source.name for source in suspects if re.search(r"\bsys\.(path|modules)\b", _code_of(source.tree))] == []
 
 
 def _code_of(tree: ast.Module) -> str:
-    """Return a module's attribute accesses as text, without its comments and docstrings."""
-    return " ".join(ast.unparse(node) for node in walk(tree) if isinstance(node, ast.Attribute))
+    """Return a module's attribute accesses as text, without its comments, its docstrings and the targets of `not in`."""
+    searched = {
+        node.comparators[0] for node in walk(tree) if isinstance(node, ast.Compare) and type(node.ops[0]) is ast.NotIn
+    }
+    return " ".join(ast.unparse(node) for node in walk(tree) if isinstance(node, ast.Attribute) and node not in searched)
 
 
 def test_hot_modules_have_no_coroutines() -> None:
