@@ -14,7 +14,7 @@ cdef class NativeAcknowledgements:
         self.record_ack = prefer_compiled(record_ack)
         self.service, self.gate, self.replication, self.waits = service, node.reply_gate, node.replication, node.replication.waits
         self.replicas, self.online_phase = node.replication.primary_side.replicas, ReplicaPhase.ONLINE
-        self.replconf = declare_command(b"REPLCONF")
+        self.cluster, self.replconf = node.cluster, declare_command(b"REPLCONF")
 
     cdef int wait(self, NativeTransport link, int64_t required, int64_t timeout_ms) except -1:
         """Reply to WAIT and return DONE, or ask the replicas to acknowledge and return SUSPENDED."""
@@ -80,11 +80,11 @@ cdef class NativeAcknowledgements:
         synchronous = self.replication.synchronous
         if synchronous is None or not synchronous.is_settled:
             return False
-        return replica.sync_link == link and link in <dict>self.service.node.cluster.sync.acks
+        return replica.sync_link == link and link in <dict>self.cluster.sync.acks
 
     cdef int commit(self, replica, link) except -1:
         """Record the offset of `replica` for the in-sync set, and release the replies that all its members now have."""
-        sync = self.service.node.cluster.sync
+        sync = self.cluster.sync
         if self.can_commit(replica, link):  # Waking a client may have run Python.
             self.record_ack(sync, link, replica.acked_offset)
             if self.service.sender.commit(sync.committed):
@@ -95,8 +95,7 @@ cdef class NativeAcknowledgements:
 
     cdef bint needs_decision(self, replica) except -1:
         """Return whether `PrimarySide.on_ack` has more to do with an offset from `replica` than to record it."""
-        cluster = self.service.node.cluster
-        if cluster is not None and cluster.confirmation.required_offset is not None:
+        if self.cluster is not None and self.cluster.confirmation.required_offset is not None:
             return True
         return replica.waits_for_ack or replica.phase is not self.online_phase or bool(self.waits.by_owner)
 

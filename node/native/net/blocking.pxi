@@ -14,6 +14,10 @@ cdef class NativeBlocking:
         from hashslot.node.protocol.resp import NULL_ARRAY
         self.dispatcher, self.registry, self.value_types = dispatcher, node.blocking, AWAITED_TYPES
         self.waiters, self.ready_keys, self.null_array = node.blocking.observed_keys, node.blocking.ready_keys, NULL_ARRAY
+        self.databases, self.replaced_keys = node.databases, self.registry.replaced_keys
+        self.add_waiter, self.remove_client = self.registry.block, self.registry.remove_client
+        self.mark_ready, self.visit_ready_waiters = self.registry.mark_ready, self.registry.visit_ready_waiters
+        self.visitor = self.serve_waiter
 
     # Blocking --------------------------------------------------------------------------------------------------------------
 
@@ -28,7 +32,7 @@ cdef class NativeBlocking:
             args[replacements[i].index] = replacements[i].text[: replacements[i].size]
         due_ms, keys = self.registry.next_due_ms, args[how.first_key : how.first_key + how.key_count]
         request, at_timeout = (<object>r.command.python, args), None if how.times_out_with_nil else self.null_array
-        link.block(self.registry.block(link.client, request, keys, self.value_types[how.kind], how.timeout_ms, at_timeout))
+        link.block(self.add_waiter(link.client, request, keys, self.value_types[how.kind], how.timeout_ms, at_timeout))
         if self.dispatcher.engine.costs.ns != NULL:
             link.client.spent_ns = self.dispatcher.service.counters.ticks_to_ns(self.dispatcher.engine.last_cost.ticks)
         if self.registry.next_due_ms != due_ms:  # it has set a timer
@@ -42,7 +46,7 @@ cdef class NativeBlocking:
         cdef Engine *engine = self.dispatcher.engine
         cdef bint is_expiry = strcmp(event, b"expired") == 0
         if key in self.waiters:
-            self.registry.mark_ready(key, is_expiry)
+            self.mark_ready(key, is_expiry)
             self.dispatcher.service.needs_event_loop |= is_expiry
         if self.ready_keys and (engine.atomic_depth or not is_expiry):
             engine.has_ready_keys = engine.must_return = True
@@ -53,7 +57,7 @@ cdef class NativeBlocking:
         cdef NativeService service = self.dispatcher.service
         service.renew_stale_time(ticks_now())  # the command that changed the keys may have been slow
         self.set_serving(True)
-        self.registry.visit_ready_waiters(self.serve_waiter)
+        self.visit_ready_waiters(self.visitor)
         self.set_serving(False)
         service.engine.has_ready_keys = False
         return 0
@@ -84,11 +88,11 @@ cdef class NativeBlocking:
         cdef Slice text = Slice(PyBytes_AS_STRING(key[1]), PyBytes_GET_SIZE(key[1]))
         cdef Slice[RETRY_ARGS_MAX] argv
         cdef Request request
-        cdef Table *table = table_for_key(database_tables(self.dispatcher.node.databases[key[0]]), text.data, text.size)
+        cdef Table *table = table_for_key(database_tables(self.databases[key[0]]), text.data, text.size)
         if table_find(table, hash_bytes(text.data, text.size), text.data, text.size) == NULL:
             return waiter.kind is not None
         cdef NativeTransport link = waiter.client.native_transport
-        if link is None or not self.can_wake(link, waiter) or self.registry.replaced_keys:
+        if link is None or not self.can_wake(link, waiter) or self.replaced_keys:
             return False
         service.select_client(link)
         cdef size_t reply_start = link.out.size
@@ -112,7 +116,7 @@ cdef class NativeBlocking:
 
     cdef int unblock(self, NativeTransport link) except -1:
         """Remove a served client from the blocked clients, and return it to the fast path."""
-        self.registry.remove_client(link.client)
+        self.remove_client(link.client)
         link.client.spent_ns = 0
         link.unblock()
         return self.dispatcher.service.reload_observers()

@@ -21,7 +21,7 @@ cdef class Dispatcher:
         self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
         self.tracking, self.redirects = NativeTracking(self, node), NativeRedirects(node)
         self.acknowledgements = NativeAcknowledgements(service, node)
-        self.reply_so_far, self.postponed = b"", []
+        self.search, self.reply_so_far, self.postponed = node.search, b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
         hooks.reload_own_client, hooks.redirect_request = reload_own_client, redirect_request
@@ -67,7 +67,7 @@ cdef class Dispatcher:
 
     cdef int reload_indexer(self) except -1:
         """Reload which keys the search indexes cover."""
-        indexer = self.node.search.indexer if self.observers else None
+        indexer = self.search.indexer if self.observers else None
         self.indexer = indexer if indexer is not None and indexer.prefixes else None
         if self.indexer is not None:
             self.changed_keys, self.indexed_prefixes = indexer.changed_keys, indexer.prefixes

@@ -7,6 +7,7 @@ from c_counters cimport *
 from c_requests cimport *
 
 from .service cimport NativeService, NativeTransport
+from .shared_fields cimport ReplicationFields
 
 cdef enum:
     CACHED_EVENTS = 61
@@ -17,7 +18,7 @@ cdef enum:
 cdef class Dispatcher:
     cdef NativeService service
     cdef Engine *engine
-    cdef object node, context, observers, transactions
+    cdef object node, context, observers, search, transactions
     cdef readonly object expiry  # commands/hash_expiry.c reads it
     cdef dict watchers  # `TransactionManager.observed_keys`
     cdef object indexer, changed_keys  # the node's `Indexer` and its changed keys; None unless it observes keys
@@ -77,7 +78,9 @@ cdef class NativeBlocking:
     cdef object registry, null_array
     cdef tuple value_types  # indexed by WaitKind
     cdef dict waiters  # `BlockedClients.observed_keys`
-    cdef object ready_keys
+    cdef object ready_keys, databases
+    cdef set replaced_keys
+    cdef object add_waiter, mark_ready, visit_ready_waiters, remove_client, visitor  # bound methods, to save their lookup
     cdef bint is_serving  # whether the changes being reported are those of woken clients
 
     cdef int block(self, NativeTransport link, const Request *r) except -1
@@ -93,7 +96,8 @@ cdef class NativeBlocking:
 @cython.final
 cdef class NativeAcknowledgements:
     cdef NativeService service
-    cdef object gate, replication, waits, online_phase, record_ack
+    cdef ReplicationFields replication
+    cdef object cluster, gate, waits, online_phase, record_ack
     cdef dict replicas  # `PrimarySide.replicas`
     cdef Command *replconf
 
