@@ -88,3 +88,12 @@ def test_manual_failover_waits_for_no_timer():
     shards.query(D, "CLUSTER", "FAILOVER")
     shards.until(lambda: shards.nodes[D].node.cluster.myself.is_primary, 60)
     assert shards.query(D, "GET", "{b}n") == b"32"
+
+
+def test_engine_reports_the_first_write_after_each_renewal():
+    """A renewal may shorten the terms, so the engine must not go on with the time that it had computed from the old ones."""
+    shards = NativeShards()
+    for _ in range(10):
+        assert shards.write(FAST, 2, 0)
+        shards.nodes[ME].io.bus.delegation.review()  # Ends the delegation unless a write was reported since the last.
+        assert shards.primary.cluster.confirmation.is_delegated
