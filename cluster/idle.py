@@ -42,7 +42,7 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
     if lease.is_needed(core) and lease_lengths.find_shortest_ms(core) < timeout_ms:
         return 0  # The pings of an idle node would not renew such a lease in time.
     if core.gossip.is_steady:
-        return min(core.gossip.next_round_ms, now_ms + min(STEADY_MAX_IDLE_MS, timeout_ms // STEADY_TIMEOUT_DIVISOR))
+        return find_steady_tick_ms(core, now_ms)
     until_ms, period_ms = now_ms + min(MAX_IDLE_MS, timeout_ms // TIMEOUT_DIVISOR), cron.ping_period_ms(core.gossip)
     # In a small cluster, the time of each ping decides how soon a vanished host is noticed.
     keeps_schedule = period_ms == timeout_ms // cron.PINGS_PER_TIMEOUT
@@ -54,6 +54,12 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
         if keeps_schedule and not member.ping_sent_ms:
             until_ms = min(until_ms, member.pong_received_ms + period_ms)
     return until_ms
+
+
+def find_steady_tick_ms(core: ClusterCore, now_ms: int) -> int:
+    """Return when an idle and steady node needs its next tick."""
+    gossip = core.gossip
+    return min(gossip.next_round_ms, now_ms + STEADY_MAX_IDLE_MS, now_ms + gossip.timeout_ms // STEADY_TIMEOUT_DIVISOR)
 
 
 def _awaits_replica(core: ClusterCore) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hashslot.cluster import epochs, health, idle, roles
+from hashslot.cluster import epochs, health, idle, roles, routine
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover import (
@@ -34,7 +34,7 @@ from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries,
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.cluster.voters import voter_list, voter_rounds
-from hashslot.gossip import hostnames
+from hashslot.gossip import hostnames, verification
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.handover_status import HandoverStatus
@@ -51,6 +51,7 @@ from hashslot.gossip.messages import (
     MessageFlag,
     MfStart,
     NodeFlag,
+    Ping,
     Publish,
     Update,
     node_flags,
@@ -103,6 +104,8 @@ class ClusterMachine(ClusterCore):
         """How many links were closed for exceeding `cluster-link-sendbuf-limit`. The caller counts them."""
         self.idle_until_ms = 0
         """The caller may skip the ticks before this time (`idle.py`)."""
+        self.routine: routine.Routine | None = None
+        """Set while steps may take shortcuts. A caller may offer a ping to `Routine.receive` before it calls `step`."""
         self._must_announce_role = False
         self._had_data = False
         """Whether this node was a replica with data at the last `set_offset`."""
@@ -209,10 +212,12 @@ class ClusterMachine(ClusterCore):
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
         """Process one bus event (a message, a link change or a timer tick), and return the effects to apply in order."""
-        if self._is_idle() and isinstance(event, MessageReceived) and self.gossip.repeats_known_state(event):
-            self.gossip.step(event, now_ms)
-            return self._finish_routine_step(now_ms)
         is_tick = isinstance(event, Tick)
+        if is_tick and self.routine is not None and self.routine.can_tick(now_ms):
+            self.routine.tick(now_ms)
+            return self._finish_routine_tick(now_ms)
+        if isinstance(event, MessageReceived) and (effects := self._receive_while_idle(event, now_ms)) is not None:
+            return effects
         if is_tick and self._must_announce_role:
             self._must_announce_role = False
             if self.myself.primary is not None:
@@ -224,9 +229,45 @@ class ClusterMachine(ClusterCore):
         effects = self._finish_step(now_ms)
         if is_tick:
             self.idle_until_ms = idle.find_idle_until_ms(self, now_ms)
+            if self._is_idle() and routine.can_begin(self):
+                self.routine = routine.Routine(self)
         elif not isinstance(event, MessageReceived):
             self.idle_until_ms = 0
         return effects
+
+    def _receive_while_idle(self, event: MessageReceived, now_ms: int) -> list[Effect] | None:
+        """On an idle node, process a member's ping whose header has no news, and return the effects. Otherwise None."""
+        link, ping = self.gossip.links.get(event.link), event.message
+        if not self._is_idle() or link is None or link.member is None or not isinstance(ping, Ping):
+            return None
+        if self.routine is not None:
+            if (effects := self.routine.receive(link.id, ping, now_ms)) is not None:
+                return effects
+            if self.routine.has_news(link, ping):
+                self.routine = None
+        if self.routine is None and verification.has_unverified_changes(link.member, ping.header):
+            return None
+        self.gossip.step(event, now_ms)
+        effects = self._finish_routine_step(now_ms)
+        if self.routine is not None:
+            self.routine.expect(link, ping, effects)
+        return effects
+
+    def _finish_routine_tick(self, now_ms: int) -> list[Effect]:
+        """Like `_finish_step`, after `Routine.tick`. That only extends the lease, unless the lease or a vote has ended."""
+        outbox = self.outbox
+        if (
+            outbox.needs_persist
+            or outbox.needs_state_update
+            or self.lease.revalidating_since_ms
+            or self.lease.withholds_leases
+        ):
+            effects = self._finish_step(now_ms)
+            self.idle_until_ms = idle.find_idle_until_ms(self, now_ms)
+            return effects
+        write_confirmation.after_event(self, now_ms)
+        self.idle_until_ms = idle.find_steady_tick_ms(self, now_ms)
+        return outbox.finish()
 
     def _tick(self, now_ms: int) -> None:
         """Run the periodic checks: failover and vote timeouts, lease renewal, write confirmation and migrations."""
@@ -253,6 +294,7 @@ class ClusterMachine(ClusterCore):
 
     def _finish_step(self, now_ms: int) -> list[Effect]:
         """Update the lease, cluster state, election and routing tables after an event, and return the queued effects."""
+        self.routine = None
         if self.sync.is_in_use:
             voter_rounds.after_event(self, now_ms)
         if self.lease.longer_ms:
@@ -423,9 +465,13 @@ class ClusterMachine(ClusterCore):
         """
         self.offset = offset
         if replication_link is not None:
-            if replication_link.connected:
-                restarts.on_stream_started(self)
             self.replication_link = replication_link
+        if self.routine is not None and self.routine.is_current():
+            write_confirmation.check_majority(self, now_ms)
+            return self.outbox.finish()
+        self.routine = None
+        if replication_link is not None and replication_link.connected:
+            restarts.on_stream_started(self)
         had_data, self._had_data = self._had_data, self.myself.is_replica and self.advertised_offset > 0
         if self._had_data and not had_data:
             self.gossip.broadcast_pong(now_ms)
@@ -446,11 +492,12 @@ class ClusterMachine(ClusterCore):
 
         This decides whether a restarted replica may use that data in a failover.
         """
-        self.offset = offset
+        self.offset, self.routine = offset, None
         restarts.on_data_loaded(self, shard)
 
     def on_loading_done(self, sources: Collection[str]) -> None:
         """Record that the data has been loaded at startup. `sources` has the values of `set_storage` that describe it."""
+        self.routine = None
         sync_epochs.on_loading_done(self, sources)
 
     def set_storage(self, storage: str, now_ms: int) -> list[Effect]:
@@ -494,7 +541,7 @@ class ClusterMachine(ClusterCore):
 
     def on_stream_started(self, offset: int) -> None:
         """Record that this replica has synced with its primary and is receiving its replication stream from `offset`."""
-        self.offset = offset
+        self.offset, self.routine = offset, None
         restarts.on_stream_started(self)
 
     def can_accept_full_sync(self, offset: int) -> bool:

@@ -36,6 +36,7 @@ from hashslot.gossip.messages import (
     Ping,
     Publish,
     Update,
+    is_repeated_ping,
     message_flags,
     node_flags,
 )
@@ -202,6 +203,29 @@ class LinkDecoder:
             header = replace(ping.header, offset=int.from_bytes(data[_OFFSET_START:_OFFSET_END], "big"))
             self._frame, self._ping = data, replace(ping, header=header)
         return self._ping
+
+
+class LinkEncoder:
+    """Encodes the heartbeats of one link, which usually differ at most in their replication offset."""
+
+    __slots__ = ("_frame", "_ping")
+
+    def __init__(self) -> None:
+        """Create an encoder that has seen no ping."""
+        self._frame = b""
+        self._ping: Ping | None = None
+
+    def encode(self, ping: Ping) -> bytes:
+        """Like the function `encode`."""
+        if ping is self._ping:
+            return self._frame
+        if self._ping is not None and is_repeated_ping(ping, self._ping):
+            offset = ping.header.offset.to_bytes(_OFFSET_END - _OFFSET_START, "big")
+            frame = self._frame[:_OFFSET_START] + offset + self._frame[_OFFSET_END:]
+        else:
+            frame = encode(ping)
+        self._frame, self._ping = frame, ping
+        return frame
 
 
 def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:

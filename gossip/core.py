@@ -27,7 +27,7 @@ from hashslot.gossip.members import (
     Member,
     MemberTable,
 )
-from hashslot.gossip.messages import NO_EXTENSIONS, Fail, GossipEntry, Message, MessageType, Ping
+from hashslot.gossip.messages import NO_EXTENSIONS, Extensions, Fail, GossipEntry, Message, MessageType, Ping
 from hashslot.gossip.outbox import Outbox
 from hashslot.gossip.pings import build_gossip_section, build_own_extensions
 
@@ -196,6 +196,15 @@ class GossipCore:
             link.pending_pings.append(now_ms)
             if kind is MessageType.PING and receiver is not None:
                 receiver.ping_sent_ms = now_ms
+        extensions = self.build_extensions(link, now_ms, is_notice=is_notice)
+        gossip: tuple[GossipEntry, ...] = ()
+        if with_gossip:
+            gossip = build_gossip_section(self.members, receiver, self.random, self.suspects.values(), self.wall_ahead_ms)
+        self.outbox.send(link.id, Ping(kind, self.cluster.build_header(), gossip, extensions))
+
+    def build_extensions(self, link: BusLink, now_ms: int, *, is_notice: bool = False) -> Extensions:
+        """Return the extensions of a ping on `link`."""
+        receiver = link.member
         extensions = NO_EXTENSIONS
         if link.supports_extensions or (receiver is not None and receiver.flags & EXTENSIONS):
             extensions = build_own_extensions(self.members, receiver, now_ms)
@@ -207,10 +216,7 @@ class GossipCore:
             handovers = self.cluster.build_handover_status(receiver, known_digest, is_notice=is_notice)
             if handovers is not NO_HANDOVERS:
                 extensions = replace(extensions, handovers=handovers)
-        gossip: tuple[GossipEntry, ...] = ()
-        if with_gossip:
-            gossip = build_gossip_section(self.members, receiver, self.random, self.suspects.values(), self.wall_ahead_ms)
-        self.outbox.send(link.id, Ping(kind, self.cluster.build_header(), gossip, extensions))
+        return extensions
 
     def ping_now(
         self, member: Member, link: BusLink, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False

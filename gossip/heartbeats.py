@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import count_reports
-from hashslot.gossip.members import FAIL, HANDSHAKE, NOADDR, PFAIL, Member
+from hashslot.gossip.members import FAIL, HANDSHAKE, NOADDR, PFAIL, BusLink, Member
 from hashslot.gossip.messages import MessageType
 
 SETTLE_PERIODS = 2
@@ -57,19 +57,34 @@ def is_watched(myself: Member, member: Member) -> bool:
     return is_same_shard or (myself.is_owner_or_voter and member.is_owner_or_voter)
 
 
+def find_watched(gossip: GossipCore) -> set[Member]:
+    """Return the members that this node pings in every round."""
+    return {member for member in gossip.members.others() if is_watched(gossip.myself, member)}
+
+
 def send_round(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
-    """Ping the watched members, and the others whose turn is nearest to this round.
+    """Ping the watched members, and the others whose turn is nearest to this round."""
+    due, asked = begin_round(gossip, list(gossip.members.others()), find_watched(gossip), period_ms, now_ms)
+    for member, link in due:
+        gossip.send_ping(link, MessageType.PING, now_ms, with_gossip=member is asked or not member.is_hashslot)
+
+
+def begin_round(
+    gossip: GossipCore, others: list[Member], watched: set[Member], period_ms: int, now_ms: int
+) -> tuple[list[tuple[Member, BusLink]], Member | None]:
+    """Schedule the next round. Return those of `others` to ping now with their links, and the one to ask for gossip, if any.
 
     Rounds fall on multiples of `period_ms`. Voters whose clocks agree thus time a silent primary from the same moment, and
     its failure does not wait for the last of them.
     """
     gossip.next_round_ms = now_ms + period_ms - now_ms % max(period_ms, 1)
     stale_ms = now_ms - (gossip.timeout_ms - period_ms) // 2
-    others, asked = list(gossip.members.others()), None
+    due, asked = [], None
     if others and now_ms - gossip.gossiped_ms >= gossip.timeout_ms:
         gossip.gossiped_ms, asked = now_ms, others[int(gossip.random.random() * len(others))]
         asked.has_gossiped = False  # It may have forgotten the other nodes. Its answer will show.
     for member in others:
-        is_due = member is asked or member.acked_ping_ms < stale_ms or is_watched(gossip.myself, member)
+        is_due = member is asked or member.acked_ping_ms < stale_ms or member in watched
         if is_due and member.link is not None and not member.ping_sent_ms:
-            gossip.send_ping(member.link, MessageType.PING, now_ms, with_gossip=member is asked or not member.is_hashslot)
+            due.append((member, member.link))
+    return due, asked

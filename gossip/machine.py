@@ -138,13 +138,6 @@ class Gossip(GossipCore):
         link.last_received_ms = now_ms
         return True
 
-    def repeats_known_state(self, event: MessageReceived) -> bool:
-        """Return whether the message is a member's ping whose header has no news, except for the replication offset."""
-        link, message = self.links.get(event.link), event.message
-        if link is None or link.member is None or not isinstance(message, Ping):
-            return False
-        return not verification.has_unverified_changes(link.member, message.header)
-
     def _on_message(self, event: MessageReceived, now_ms: int) -> None:
         """Count a message received on the bus, and apply it as far as its link's state allows (`link_rules.py`)."""
         link = self.links.get(event.link)
@@ -192,8 +185,8 @@ class Gossip(GossipCore):
         if isinstance(message, Ping):
             if message.type is MessageType.PONG and link.pending_pings:
                 sent_ms = link.pending_pings.pop(0)
-                if link.member is not None and sent_ms >= link.member.acked_ping_ms:
-                    self._record_answer(link.member, header, sent_ms)
+                if link.member is not None:
+                    self.record_answer(link.member, header, sent_ms)
             self._on_verified_ping(link, sender, message, now_ms)
         elif sender is None:
             self.outbox.log(Level.DEBUG, f"Ignoring {type(message).__name__} message from unknown node {header.sender}")
@@ -202,8 +195,10 @@ class Gossip(GossipCore):
         else:
             self.cluster.on_message(sender, message, link, now_ms)
 
-    def _record_answer(self, member: Member, header: BusHeader, sent_ms: int) -> None:
+    def record_answer(self, member: Member, header: BusHeader, sent_ms: int) -> None:
         """Record that `member` has answered the PING that was sent at `sent_ms`, and the terms in its PONG's `header`."""
+        if sent_ms < member.acked_ping_ms:
+            return
         member.acked_ping_ms = sent_ms
         member.lease_ms = min(self.timeout_ms, header.timeout_ms or self.timeout_ms)
         member.acked_list_number = header.voter_list_number

@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.gossip.handover_status import NO_HANDOVERS, HandoverStatus
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
@@ -179,6 +180,17 @@ class Ping(Struct, frozen=True):
     header: BusHeader
     gossip: tuple[GossipEntry, ...] = ()
     extensions: Extensions = NO_EXTENSIONS
+
+
+def is_repeated_header(header: BusHeader, known: BusHeader) -> bool:
+    """Return whether `header` equals `known`, or differs only in that both have different positive offsets."""
+    return (replace(header, offset=known.offset) if header.offset and known.offset else header) == known
+
+
+def is_repeated_ping(ping: Ping, known: Ping) -> bool:
+    """Like `is_repeated_header`, for whole pings."""
+    has_same_body = ping.type is known.type and ping.gossip == known.gossip and ping.extensions == known.extensions
+    return has_same_body and is_repeated_header(ping.header, known.header)
 
 
 class Fail(Struct, frozen=True):

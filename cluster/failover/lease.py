@@ -248,6 +248,23 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
     after_event(core, now_ms)
 
 
+def extend(core: ClusterCore, voters: list[Member], now_ms: int) -> bool:
+    """Do the work of `check_and_renew` on a node in a routine (`routine.py`) that has just pinged all other `voters`.
+
+    Returns False, and changes nothing, if the lease may have ended or still rests on a grant.
+    """
+    lease, wall_ahead_ms = core.lease, core.gossip.wall_ahead_ms
+    if lease.until_ms is not None:
+        until_ms = _find_renewed_until_ms(core, voters)
+        if until_ms < now_ms or until_ms < lease.granted_ms + core.settings.node_timeout_ms:
+            return False
+        if now_ms + abs(wall_ahead_ms - lease.wall_ahead_ms) > lease.until_ms:
+            return False
+        lease.until_ms = until_ms
+    lease.checked_ms, lease.wall_ahead_ms = now_ms, wall_ahead_ms
+    return True
+
+
 def shorten_to_timeout(core: ClusterCore) -> None:
     """End this primary's lease no later than its new node timeout allows, before other nodes learn of that timeout."""
     if core.lease.until_ms and is_needed(core):

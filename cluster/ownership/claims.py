@@ -38,7 +38,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
     `current` is the bitmask of the slots for which `sender` has this node's handover numbers. Also sends `sender` UPDATEs
     about slots that others own in a higher config epoch, and resolves a config epoch collision with this node.
     """
-    if _differs_from_slot_map(core, sender, header) or _is_new_epoch(sender, header.config_epoch):
+    if differs_from_slot_map(core, sender, header) or _is_new_epoch(sender, header.config_epoch):
         claimed = int.from_bytes(header.slots, "little")
         if _is_valid_claim(core, sender, header):
             apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
@@ -70,7 +70,7 @@ def _is_new_epoch(member: Member, epoch: int) -> bool:
     return member.verified_header is None or member.verified_header.config_epoch < epoch
 
 
-def _differs_from_slot_map(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
+def differs_from_slot_map(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
     """Return whether the slots claimed in `header` differ from those recorded for the shard of `sender`.
 
     Also true if some of the recorded slots are flagged as no longer claimed by its primary, because `header` may
@@ -93,7 +93,7 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
 
     A `sender` that is down may have missed a failover, so it also gets the claim of a random primary that it cannot reach.
     """
-    if _differs_from_slot_map(core, sender, header):
+    if differs_from_slot_map(core, sender, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
     if core.ok and not header.cluster_ok and not sender.lacks_numbers:
         _send_claim_of_unreachable_owner(core, sender, link)

@@ -21,6 +21,7 @@ from hashslot.cluster.views import LinkView
 from hashslot.gossip.codec import (
     HEADER_BYTES,
     LinkDecoder,
+    LinkEncoder,
     decode_light_messages,
     encode,
     encode_light_messages,
@@ -28,7 +29,7 @@ from hashslot.gossip.codec import (
 )
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
-from hashslot.gossip.messages import Message
+from hashslot.gossip.messages import Message, Ping
 from hashslot.gossip.outbox import message_type
 from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
@@ -116,6 +117,7 @@ class _BusConnection(NodeConnection):
         self._bus = bus
         self._buffer = bytearray()
         self._decoder = LinkDecoder()
+        self.encoder = LinkEncoder()
         self._pending_writes: list[bytes] = []
         self.delayed_input: DelayedInput | None = None
         """Set once a test has made this node slow."""
@@ -163,7 +165,7 @@ class _BusConnection(NodeConnection):
         self._bus.python_entries.record(EntryCause.BUS)
         if not buffer:
             if len(data) >= HEADER_BYTES and (ping := self._decoder.recognize(data)) is not None:
-                self._bus.on_message(self, ping, len(data))
+                self._bus.on_heartbeat(self, ping, len(data))
                 return
             if not (data := self._bus.deliver_light_messages(self.id, data)):
                 if self._reader is not None and not self.delayed_input and (link := self._bus.gossip_links.get(self.id)):
@@ -236,6 +238,8 @@ class ClusterBus:
         """Called after each step that leaves the state machine in need of the next tick."""
         self._applied_step = -1
         """The state machine's `step_count` when the node was last brought up to date."""
+        self._reviewed_tick = -1
+        """Its number of ticks when the terms of `delegation` were last renewed."""
         self._applied_confirmation: tuple[int | None, ...] = ()
         self._confirmation_timer: asyncio.TimerHandle | None = None
         self._handlers: dict[type, Callable[..., None]] = {
@@ -414,11 +418,12 @@ class ClusterBus:
             raise
 
     def _update_node(self) -> None:
-        """Bring the node up to date with the state machine. After a routine step, only write confirmation can differ."""
+        """Bring the node up to date with the state machine. After a routine step, only lease and confirmation differ."""
         node, cluster = self._node, self._cluster
         if node.replication.is_replica and cluster.myself.is_primary:
             return  # A promotion is applying the rest of the stream, and updates the node when that has ended.
-        if cluster.step_count != self._applied_step and self.delegation is not None:
+        if self.delegation is not None and (cluster.step_count != self._applied_step or self._can_extend_delegation()):
+            self._reviewed_tick = cluster.gossip.ticks
             self.delegation.review()
         state = cluster.confirmation
         confirmation = (
@@ -427,6 +432,7 @@ class ClusterBus:
             state.getack_sent_ms,
             state.voters_pinged_ms,
             state.stalled,
+            cluster.lease.until_ms,
         )
         is_same, self._applied_confirmation = confirmation == self._applied_confirmation, confirmation
         if cluster.step_count != self._applied_step:
@@ -441,6 +447,13 @@ class ClusterBus:
         self._schedule_confirmation()
         if cluster.are_writes_stalled is not node.pause.writes_unconfirmed:
             node.pause.pause_while_unconfirmed(cluster.are_writes_stalled)
+
+    def _can_extend_delegation(self) -> bool:
+        """Return whether the voters have answered a new round of heartbeats, while the native engine confirms the writes."""
+        if self.delegation is None or not self.delegation.is_active:
+            return False
+        routine, ticks = self._cluster.routine, self._cluster.gossip.ticks
+        return ticks != self._reviewed_tick and routine is not None and routine.have_voters_answered()
 
     def _schedule_confirmation(self) -> None:
         """Keep a timer running while the state machine postpones a REPLCONF GETACK that no tick would send in time."""
@@ -505,6 +518,25 @@ class ClusterBus:
             return
         self.step(events.MessageReceived(link.id, message))
 
+    def on_heartbeat(self, link: _BusConnection, ping: Ping, size: int) -> None:
+        """Like `on_message`, for a `ping` that repeats an earlier one. A routine (`cluster/routine.py`) needs no step."""
+        node, cluster, effects = self._node, self._cluster, None
+        has_fault = self._failed is not None or self.faults.unreachable or node.debug.drop_packet_filter >= 0
+        if cluster.routine is not None and cluster.confirmation.unconfirmed_since_ms is None and not has_fault:
+            cluster.stream_end = node.replication.offset
+            if cluster.offset:  # As in `step`.
+                cluster.offset = cluster.stream_end
+            effects = cluster.routine.receive(link.id, ping, monotonic_ms())
+        if effects is None:
+            self.on_message(link, ping, size)
+            return
+        sizes = cluster.outbox.bytes_received
+        sizes[ping.type] = sizes.get(ping.type, 0) + size
+        for effect in effects:
+            self._handlers[type(effect)](effect)
+        if link.outgoing and self._can_extend_delegation():
+            self._update_node()
+
     def apply_network_faults(self) -> None:
         """Close the links from the nodes that a test has made unreachable, and release input that is no longer delayed."""
         for link in list(self._links.values()):
@@ -526,6 +558,11 @@ class ClusterBus:
         if link is None:
             return
         message = effect.message
+        if self._cluster.routine is not None and isinstance(message, Ping) and not message.gossip:
+            frame, sizes = link.encoder.encode(message), self._cluster.outbox.bytes_sent
+            sizes[message.type] = sizes.get(message.type, 0) + len(frame)
+            link.write(frame)
+            return
         if self._encoded is None or self._encoded[0] != message:
             self._encoded = (message, encode(message))  # A broadcast, or a run of heartbeats, is encoded only once.
         self._cluster.outbox.count_bytes(message, len(self._encoded[1]))

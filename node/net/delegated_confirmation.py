@@ -35,6 +35,11 @@ class DelegatedConfirmation:
         self._writes: DelegatedWrites | None = None
         """Set while the writes are delegated."""
 
+    @property
+    def is_active(self) -> bool:
+        """Whether the probe has the writes."""
+        return self._writes is not None
+
     def start_if_possible(self) -> None:
         """Hand the writes to the probe, if the state machine allows that. Call this after it has seen them acknowledged."""
         if self._writes is None and (found := self._find_terms()) is not None:

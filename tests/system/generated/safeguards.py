@@ -73,7 +73,7 @@ def _let_restarted_primaries_take_epochs() -> None:
 
 
 def _leave_replicas_with_old_epochs() -> None:
-    without(claims, "_differs_from_slot_map", "if header.primary is not None and", "if False and").start()
+    without(claims, "differs_from_slot_map", "if header.primary is not None and", "if False and").start()
 
 
 def _leave_open_slots_with_former_primaries() -> None:
@@ -95,7 +95,7 @@ def _leave_records_with_former_voters() -> None:
 
 
 def _ignore_the_timeouts_of_voters() -> None:
-    without(Gossip, "_record_answer", "header.timeout_ms or self.timeout_ms", "self.timeout_ms").start()
+    without(Gossip, "record_answer", "header.timeout_ms or self.timeout_ms", "self.timeout_ms").start()
     returning(lease_lengths, "_list_working_voters", []).start()
 
 

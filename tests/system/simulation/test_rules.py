@@ -107,7 +107,7 @@ DISABLED = {
         returning(epochs, "has_silent_replica", False)
     ],
     "test_lease_lasts_for_the_shorter_of_two_timeouts": [
-        without(Gossip, "_record_answer", "header.timeout_ms or self.timeout_ms", "self.timeout_ms")
+        without(Gossip, "record_answer", "header.timeout_ms or self.timeout_ms", "self.timeout_ms")
     ],
     "test_voter_that_lowers_its_timeout_honours_the_leases_that_it_has_renewed": [returning(lease_lengths, "honour", None)],
     "test_voter_that_restarts_with_a_lower_timeout_honours_the_leases_that_it_has_renewed": [

@@ -153,7 +153,7 @@ def test_answer_under_a_newer_list_renews_no_lease(shard: Shard) -> None:
     cluster.lease.granted_ms = 0
     for voter in lease.other_voters(cluster):
         header = replace(voter.verified_header, voter_list_number=cluster.voters.current.number + 1)
-        cluster.gossip._record_answer(voter, header, shard.primary.now_ms)
+        cluster.gossip.record_answer(voter, header, shard.primary.now_ms)
     assert lease.has_expired(cluster, shard.primary.now_ms)
 
 

@@ -1,0 +1,194 @@
+"""Shortcuts for the steps of a node at which nothing changes but times and replication offsets.
+
+A node of a healthy cluster spends its life sending heartbeats, answering them and extending its lease. A full step checks
+dozens of rules each time, with cold CPU caches, and finds that none applies. A `Routine` remembers that finding.
+
+**A shortcut leaves the same state and returns the same effects as the full step, or declines without changing anything.**
+Any full step and any ping with news ends the routine, and a later tick begins a new one. A rule that acts merely because
+time has passed must therefore appear in `idle.is_waiting` or in `can_begin`.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from hashslot.cluster import idle
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Effect, SendMessage
+from hashslot.cluster.failover import lease, voting, write_confirmation
+from hashslot.cluster.ownership import claims
+from hashslot.gossip import cron, heartbeats
+from hashslot.gossip.events import LinkId
+from hashslot.gossip.gossip_section import has_changed_extensions
+from hashslot.gossip.handover_status import HandoverStatus
+from hashslot.gossip.members import BusLink, Member
+from hashslot.gossip.messages import MessageType, Ping, is_repeated_header, is_repeated_ping
+
+_PING, _PONG = MessageType.PING, MessageType.PONG
+
+
+def can_begin(core: ClusterCore) -> bool:
+    """Return whether this node, which a full tick has just left idle, has no other work than heartbeats and its lease."""
+    gossip, slotmap, myself = core.gossip, core.slotmap, core.myself
+    if not gossip.is_steady or gossip.muted or not core.is_confirmed or not core.shard_primary(myself).slot_count:
+        return False
+    if myself.is_replica and not core.replication_link.connected:
+        return False
+    if slotmap.unclaimed or slotmap.hinted or slotmap.postponed_marks or core.handovers.owes_epoch:
+        return False
+    if core.lease.longer_ms or core.lease.handover_until_ms or core.lease.withholds_leases:
+        return False
+    return all(_is_settled(core, member) for member in gossip.members.others())
+
+
+def _is_settled(core: ClusterCore, member: Member) -> bool:
+    """Return whether `member` is a healthy hashslot node that agrees with this one, and has nothing to be verified."""
+    header = member.verified_header
+    if header is None or not member.is_hashslot or header.message_flags != core.capabilities or not header.cluster_ok:
+        return False
+    if member.meet_sent_ms or member.verify_sent_ms or member.verify_again or member.unverified_messages:
+        return False
+    if member.foreign_offset is not None or member.handovers != HandoverStatus(core.handovers.digest):
+        return False
+    has_collision = member.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch
+    return not has_collision and not claims.differs_from_slot_map(core, member, header)
+
+
+class Routine:
+    """The heartbeats that a node sends and expects, from one full step to the next."""
+
+    def __init__(self, core: ClusterCore) -> None:
+        """Begin a routine. `can_begin` must be true."""
+        self._core, self._gossip, self._outbox = core, core.gossip, core.outbox
+        self._step_count = core.step_count
+        self._others = list(core.gossip.members.others())
+        self._watched = heartbeats.find_watched(core.gossip)
+        self._voters = lease.other_voters(core)
+        self._period_ms = cron.ping_period_ms(core.gossip)
+        self._data_state = self._get_data_state()
+        self._header, self._offset = core.build_header(), core.offset
+        """This node's header, and the `core.offset` for which it was built."""
+        self._sent: dict[LinkId, Ping] = {}
+        """The last heartbeat on each link: a PONG on an inbound link, and a PING on an outbound one."""
+        self._expected: dict[LinkId, tuple[Ping, BusLink, Member]] = {}
+        """For each link, a heartbeat that has passed through all the rules without consequence."""
+
+    def _get_data_state(self) -> tuple[bool, ...]:
+        """Return the reports about this node's data on which the rules depend."""
+        core = self._core
+        return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0
+
+    def is_current(self) -> bool:
+        """Return whether nothing but the replication offset has changed outside a step."""
+        outbox = self._outbox
+        if outbox.needs_persist or outbox.needs_state_update or self._core.step_count != self._step_count:
+            return False
+        return self._gossip.is_steady and self._get_data_state() == self._data_state
+
+    # Receiving ----------------------------------------------------------------------------------------------------
+
+    def has_news(self, link: BusLink, ping: Ping) -> bool:
+        """Return whether `ping` says anything new about its sender, apart from a further replication offset."""
+        sender, extensions = link.member, ping.extensions
+        if sender is None or sender.verified_header is None or not is_repeated_header(ping.header, sender.verified_header):
+            return True
+        if extensions.handovers != sender.handovers or extensions.handovers.digest != link.peer_digest:
+            return True
+        if extensions.forgotten or extensions.sync is not None or extensions.shard_id != sender.shard_id:
+            return True
+        return has_changed_extensions(sender, extensions)
+
+    def expect(self, link: BusLink, ping: Ping, effects: list[Effect]) -> None:
+        """Accept repetitions of `ping`, which had no news, if it is a heartbeat whose `effects` were at most its answer."""
+        sender, header = link.member, ping.header
+        assert sender is not None
+        kind, answers = (_PING, 1) if link.is_inbound else (_PONG, 0)
+        ip = header.ip or link.remote_ip or sender.address.ip
+        is_at_known_address = ip == sender.address.ip and header.bus_port == sender.address.bus_port
+        if ping.type is kind and not ping.gossip and len(effects) == answers and is_at_known_address:
+            self._expected[link.id] = ping, link, sender
+
+    def receive(self, link_id: LinkId, ping: Ping, now_ms: int) -> list[Effect] | None:
+        """Complete the step for `ping` and return its effects, if it is the expected heartbeat. Otherwise return None."""
+        core, outbox = self._core, self._outbox
+        if link_id not in self._expected or core.step_count != self._step_count or outbox.needs_persist or outbox.effects:
+            return None
+        expected, link, sender = self._expected[link_id]
+        if ping is not expected:
+            if not is_repeated_ping(ping, expected):
+                return None
+            self._expected[link_id] = ping, link, sender
+        effects: list[Effect]
+        if link.is_inbound and sender.has_gossiped:
+            sender.last_pong_sent_ms = now_ms
+            effects = [self._send(link, _PONG, now_ms)]
+        elif link.pending_pings:
+            self._gossip.record_answer(sender, ping.header, link.pending_pings.pop(0))
+            sender.verified_header, sender.offset = ping.header, ping.header.offset
+            sender.pong_received_ms = sender.data_received_ms = sender.offset_updated_ms = now_ms
+            sender.ping_sent_ms = 0
+            effects = []
+        else:
+            return None
+        link.last_received_ms = now_ms
+        outbox.received[ping.type] = outbox.received.get(ping.type, 0) + 1
+        if core.confirmation.unconfirmed_since_ms is not None:
+            write_confirmation.check_majority(core, now_ms)
+            effects += outbox.finish()
+        return effects
+
+    def have_voters_answered(self) -> bool:
+        """Return whether all other voters have answered their last heartbeats."""
+        return not any(voter.ping_sent_ms for voter in self._voters)
+
+    # Sending ------------------------------------------------------------------------------------------------------
+
+    def _send(self, link: BusLink, kind: MessageType, now_ms: int) -> SendMessage:
+        """Count a heartbeat of the type `kind`, and return the effect that sends it on `link`."""
+        core, counts = self._core, self._outbox.sent
+        if core.offset != self._offset:
+            self._header, self._offset = replace(self._header, offset=core.advertised_offset), core.offset
+        ping = self._sent.get(link.id)
+        if ping is None or ping.header is not self._header:
+            extensions = self._gossip.build_extensions(link, now_ms) if ping is None else ping.extensions
+            ping = self._sent[link.id] = Ping(kind, self._header, (), extensions)
+        counts[kind] = counts.get(kind, 0) + 1
+        return SendMessage(link.id, ping)
+
+    def can_tick(self, now_ms: int) -> bool:
+        """Return whether `tick` may replace a full tick: it is on time, and no member is late or reported as failing."""
+        gossip, late_ms = self._gossip, now_ms - self._period_ms // 2
+        if now_ms - gossip.ticked_ms > gossip.timeout_ms // 2 or not self.is_current() or idle.is_waiting(self._core):
+            return False
+        for member in self._others:
+            link = member.link
+            if link is None or member.failure_reports or member.prior_silence_ms:
+                return False
+            if link.pending_pings and link.pending_pings[0] < late_ms:
+                return False
+        return True
+
+    def tick(self, now_ms: int) -> None:
+        """Send the heartbeats that are due, extend the lease and have writes confirmed. The caller finishes the step."""
+        core, gossip = self._core, self._gossip
+        gossip.ticks += 1
+        gossip.ticked_ms = gossip.caught_up_ms = now_ms
+        is_round = now_ms >= gossip.next_round_ms
+        if is_round:
+            self._send_round(now_ms)
+        if core.votes:
+            voting.tick(core, now_ms)
+        if not is_round or not lease.extend(core, self._voters, now_ms):
+            lease.check_and_renew(core, now_ms)
+        write_confirmation.request_confirmation(core, now_ms)
+
+    def _send_round(self, now_ms: int) -> None:
+        """Like `heartbeats.send_round`."""
+        due, asked = heartbeats.begin_round(self._gossip, self._others, self._watched, self._period_ms, now_ms)
+        for member, link in due:
+            if member is asked:
+                self._gossip.send_ping(link, _PING, now_ms)
+            else:
+                link.pending_pings.append(now_ms)
+                member.ping_sent_ms = now_ms
+                self._outbox.effects.append(self._send(link, _PING, now_ms))
