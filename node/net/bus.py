@@ -311,11 +311,16 @@ class ClusterBus:
             return has_first_data or (cluster.sync.is_in_use and cluster.sync.ticked_offset != replication.offset)
         return replication.replica_side.is_connected != cluster.replication_link.connected or not cluster.offset
 
-    def get_idle_ms(self) -> int:
-        """Return for how long no tick will be due, unless `on_tick_needed` is called or the link to the primary is lost."""
-        if self._cluster.sync.is_in_use or self.is_tick_due():
+    def get_idle_ms(self, now_ms: int) -> int:
+        """Return for how long no tick will be due, unless `on_tick_needed` is called or the link to the primary is lost.
+
+        Call this only after any tick that was due has run.
+        """
+        cluster = self._cluster
+        is_reported = cluster.routine is not None and cluster.offset and self._unsynced_ms is None
+        if not is_reported and (cluster.sync.is_in_use or self.is_tick_due()):
             return 0
-        return self._cluster.idle_until_ms - monotonic_ms()
+        return max(0, cluster.idle_until_ms - now_ms)
 
     def tick(self) -> None:
         """Run the cluster state machine's periodic work, such as pings and failure detection. Called ten times per second.

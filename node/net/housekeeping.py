@@ -7,6 +7,7 @@ from collections import deque
 from hashslot.node.assembly.node import Node
 from hashslot.node.net.connection import Connection
 from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 
 ROUND_MS = 1000
 """A quiet node does its periodic work once in this time."""
@@ -22,6 +23,10 @@ EXPIRY_HORIZON_MS = 3 * ROUND_MS
 """Ticks are needed from this long before a key expires. The node's time may be a round old, and the next is a round away."""
 CHECKS_PER_ROUND = 10
 """Every connection is checked once in this many calls of `check_connections`."""
+FULL_TICKS_AFTER_CHANGE = 10
+"""A node may rest only this many full ticks after a write. By then it has released the memory that became free."""
+REST_MS = 10 * ROUND_MS
+"""A resting node still does all its periodic work once in this time."""
 _MIN_CONNECTIONS_PER_CHECK = 100
 _EARLY_MS = 30
 """A round may start this much early, so that the timer's jitter does not put it off until the next tick."""
@@ -48,6 +53,11 @@ class Housekeeping:
         self.is_brief = False
         """Whether the tick that is due may skip all work but expiry and replication."""
         self._ticked_ms = self._busy_until_ms = self._next_round_ms = 0
+        self.is_resting = False
+        """Whether the tick that is due may skip the work on keys, memory, files and connections, because none was used."""
+        self._owed_full_ticks = self._rest_until_ms = 0
+        self._usage = 0
+        """The result of `_count_usage` at the last full tick."""
 
     def is_due(self, now_ms: int) -> bool:
         """Return whether the tick at the monotonic time `now_ms` must do the periodic work. Call this once per tick."""
@@ -70,14 +80,23 @@ class Housekeeping:
             self._writing_since_ms = now_ms
         if self._has_changes:
             self._changed_ms = now_ms
+        if self._has_changes or expired:
+            self._owed_full_ticks, self._rest_until_ms = FULL_TICKS_AFTER_CHANGE, 0
+        self.is_resting = False
         if now_ms < self._busy_until_ms:
             return True
         if now_ms < self._next_round_ms:
             return False
         self._next_round_ms = now_ms + ROUND_MS - _EARLY_MS
         if self._has_work_in_progress() or self._is_expiry_near():
-            self._busy_until_ms = self._next_round_ms
+            self._busy_until_ms, self._rest_until_ms = self._next_round_ms, 0
+        self.is_resting = now_ms < self._rest_until_ms and self._count_usage() == self._usage
         return True
+
+    def _count_usage(self) -> int:
+        """Return a number that grows when a client connects or gets a reply, or the primary sends data."""
+        stats = self._node.stats
+        return stats.connections_received + stats.net_output_bytes + stats.net_repl_input_bytes
 
     def _follow_up(self, until_ms: int) -> None:
         """Do all the work in each tick before `until_ms`, and start a round after the last busy tick."""
@@ -86,10 +105,28 @@ class Housekeeping:
 
     def on_full_tick(self) -> None:
         """Note that the last tick has done all the periodic work, and decide whether the next ones of its round must."""
+        self._owed_full_ticks, self._rest_until_ms = max(0, self._owed_full_ticks - 1), 0
+        self._usage = self._count_usage()
         if self._ticked_ms < self._active_until_ms:
             return
         if not self._has_memory_policy() and not self._has_work_in_progress():
             self._brief_until_ms = self._ticked_ms + ROUND_MS - _EARLY_MS
+            if not self._owed_full_ticks and not self._has_running_timeout():
+                self._rest_until_ms = self._ticked_ms + REST_MS
+
+    def _has_running_timeout(self) -> bool:
+        """Return whether time alone may make a full tick close a connection or a JSON document, or repair the AOF."""
+        node, aof = self._node, self._node.aof
+        if (
+            node.config.timeout
+            or len(OPEN_DOCUMENTS)
+            or aof.rewrite_scheduled
+            or aof.consecutive_failures
+            or aof.writer.error
+        ):
+            return True
+        has_unchecked = len(self._connections) > _MIN_CONNECTIONS_PER_CHECK
+        return has_unchecked or any(client.output_bytes for client in node.core.clients.values())
 
     def get_idle_ms(self, now_ms: int) -> int:
         """Return for how long after the last tick no work will be due, unless there is a write or a slow-path request."""

@@ -534,32 +534,53 @@ class NodeServer:
         """Run the periodic tasks that are due, and log any exception. Return for how many ms none will be due."""
         if self.node.debug.pause_cron:
             return 0
-        aof = self.node.aof
+        aof, bus, housekeeping = self.node.aof, self.bus, self._housekeeping
         self.node.python_entries.record(EntryCause.TIMER)
+        now_ms = monotonic_ms()
         try:
-            if self._housekeeping.is_due(monotonic_ms()):
-                run_tasks = self._run_brief_tasks if self._housekeeping.is_brief else self._run_periodic_tasks
-                run_tasks()
-            if aof.is_enabled and not aof.writer.get_idle_ms(monotonic_ms()):
+            if housekeeping.is_due(now_ms):
+                self._run_due_tasks()
+            if aof.is_enabled and not aof.writer.get_idle_ms(now_ms):
                 aof.tick(self.clock_ms(), monotonic_ms())
-            if self.bus is not None and self.bus.is_tick_due():
-                self.bus.tick()
+            if bus is not None and bus.is_tick_due():
+                bus.tick()
                 self.node.replication.flush()
         except Exception:
             log.exception("Internal error in the node's periodic tasks")
             return 0
-        idle_ms = self._housekeeping.get_idle_ms(monotonic_ms())
+        idle_ms = housekeeping.get_idle_ms(now_ms)  # The timer counts from the start of this tick.
         if aof.is_enabled:
-            idle_ms = min(idle_ms, aof.writer.get_idle_ms(monotonic_ms()))
-        if idle_ms and self._native is not None and self._housekeeping.must_wake_on_write():
+            idle_ms = min(idle_ms, aof.writer.get_idle_ms(now_ms))
+        if idle_ms and self._native is not None and housekeeping.must_wake_on_write():
             self._native.call_after_next_write(self._cron.wake)
-        return min(idle_ms, self.bus.get_idle_ms()) if idle_ms and self.bus is not None else idle_ms
+        return min(idle_ms, bus.get_idle_ms(now_ms)) if idle_ms and bus is not None else idle_ms
+
+    def _run_due_tasks(self) -> None:
+        """Run as much of the periodic work as this tick needs (`housekeeping.py`)."""
+        if self._housekeeping.is_resting:
+            self._run_resting_tasks()
+        elif self._housekeeping.is_brief:
+            self._run_brief_tasks()
+        else:
+            self._run_periodic_tasks()
 
     def _run_brief_tasks(self) -> None:
         """Run the part of the periodic work that a node with little to do needs more often than once per second."""
         self.clock_ms()
         self.scheduler.start_now(self._run_expire_cycle)
         self.node.replication.tick(monotonic_ms())
+
+    def _run_resting_tasks(self) -> None:
+        """Run the part of the periodic work that a node needs even if no client has used it since the last round."""
+        node, now_ms = self.node, self.clock_ms()
+        node.replication.tick(monotonic_ms())
+        node.key_access.tick()
+        node.blocking.tick(now_ms)
+        node.rdb_saver.tick(now_ms)
+        node.hotkeys.tick()
+        node.maint_notifications.poll()
+        node.stats.sample(node.commands.count_calls(), now_ms)
+        node.replication.flush()
 
     def _run_periodic_tasks(self) -> None:
         """Run all time-driven work: timeouts, expiry, eviction, persistence and replication.
@@ -585,8 +606,8 @@ class NodeServer:
         node.hotkeys.tick()
         node.maint_notifications.poll()
         node.stats.sample(node.commands.count_calls(), now_ms)
-        self._housekeeping.on_full_tick()
         self._housekeeping.check_connections(now_ms)
+        self._housekeeping.on_full_tick()
         node.replication.flush()
 
     def flush_after_stream(self, connection: Connection) -> None:

@@ -229,10 +229,8 @@ class PrimarySide(PrimarySideFields):
 
     def _enforce_buffer_limits(self) -> None:
         """Disconnect the syncing replicas whose buffered stream exceeds the output buffer limit."""
-        limit = self.output_limit
-        now_ms = self._core.io.monotonic_ms()
         for replica in list(self.replicas.values()):
-            if replica.buffered and replica.is_over_limit(limit, now_ms):
+            if replica.buffered and replica.is_over_limit(self.output_limit, self._core.io.monotonic_ms()):
                 self._core.stats.output_buffer_limit_disconnections += 1
                 self._disconnect(replica, "the stream buffered during its sync exceeded client-output-buffer-limit")
 

@@ -28,7 +28,8 @@ class RateSampler:
         It stands for each 100 ms that has passed, because a quiet node skips ticks.
         """
         elapsed_ms = now_ms - self._last_ms
-        if self._last_ms and elapsed_ms > 0:
+        stays_zero = value == self._last_value and not self.per_second
+        if not stays_zero and self._last_ms and elapsed_ms > 0:
             rate = max(0, value - self._last_value) * 1000 / elapsed_ms
             self._samples.extend([rate] * min(max(round(elapsed_ms / _SAMPLE_MS), 1), _SAMPLES))
             self.per_second = sum(self._samples) / _SAMPLES

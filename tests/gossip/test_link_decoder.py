@@ -1,6 +1,10 @@
-"""A repeated heartbeat is recognized without decoding, and nothing else is."""
+"""A repeated heartbeat needs no full decoding or encoding, and everything else does."""
 
-from hashslot.gossip.codec import LinkDecoder, decode, encode
+from itertools import product
+
+from msgspec.structs import replace
+
+from hashslot.gossip.codec import LinkDecoder, LinkEncoder, decode, encode
 from hashslot.gossip.messages import BusHeader, Extensions, MessageType, NodeFlag, Ping
 
 HEADER = BusHeader("a" * 40, 7000, 17000, NodeFlag.PRIMARY, offset=5)
@@ -23,3 +27,12 @@ def test_only_the_offset_may_differ():
             assert ping == decode(changed)
             offsets.add(ping.header.offset)
     assert offsets == {5 ^ 128 << 8 * index for index in range(8)}
+
+
+def test_link_encoder_gives_the_same_frames_as_a_full_encoding():
+    headers = [replace(HEADER, offset=offset) for offset in (0, 5, 2**63)] + [replace(HEADER, config_epoch=1)]
+    kinds, extensions = (MessageType.PING, MessageType.PONG), (Extensions(), Extensions("host"))
+    pings = [Ping(kind, header, (), each) for kind, header, each in product(kinds, headers, extensions)]
+    encoder = LinkEncoder()
+    for pair in product(pings, pings):
+        assert [encoder.encode(ping) for ping in pair] == [encode(ping) for ping in pair]

@@ -14,8 +14,10 @@ from hashslot.node.net.housekeeping import (
     BUSY_MS,
     EXPIRY_HORIZON_MS,
     FOLLOW_UP_MS,
+    FULL_TICKS_AFTER_CHANGE,
     MODERATE_BYTES_PER_MS,
     MODERATE_EXPIRIES_PER_MS,
+    REST_MS,
     ROUND_MS,
     Housekeeping,
 )
@@ -49,7 +51,8 @@ class TickedNode:
         """Like `count_due`, for the ticks that do all the work."""
         count = 0
         for _ in range(duration_ms // TICK_MS):
-            if self.count_due(TICK_MS, before_tick) and not self.housekeeping.is_brief:
+            is_due = self.count_due(TICK_MS, before_tick)
+            if is_due and not self.housekeeping.is_brief and not self.housekeeping.is_resting:
                 self.housekeeping.on_full_tick()
                 count += 1
         return count
@@ -161,6 +164,25 @@ def test_ticks_are_brief_unless_many_keys_expire(excess, count):
         ticked.node.stats.expired_keys += MODERATE_EXPIRIES_PER_MS * TICK_MS + excess
 
     assert ticked.count_full(3000, expire) == count
+
+
+def test_unused_node_rests_until_a_client_reads_or_writes():
+    ticked = TickedNode()
+    assert ticked.count_full(2 * REST_MS + ROUND_MS) == 3
+    assert ticked.count_full(3 * ROUND_MS, ticked.read) == 3
+    ticked.write()
+    assert ticked.count_full((FULL_TICKS_AFTER_CHANGE + 3) * ROUND_MS) == FULL_TICKS_AFTER_CHANGE
+
+
+@pytest.mark.parametrize("request_", ["CONFIG SET timeout 60", "CONFIG SET maxmemory 1gb", "SET k v EX 2"])
+def test_node_does_not_rest_with_a_timeout_or_a_memory_limit(request_):
+    assert TickedNode(request_).count_full(20 * ROUND_MS) == 20
+
+
+def test_node_does_not_rest_while_a_client_has_unsent_output():
+    ticked = TickedNode("PING")
+    next(iter(ticked.node.core.clients.values())).output_bytes = 1
+    assert ticked.count_full(5 * ROUND_MS) == 5
 
 
 def test_pause_needs_every_tick():
