@@ -230,7 +230,7 @@ class ClusterMachine(ClusterCore):
         if is_tick:
             self.idle_until_ms = idle.find_idle_until_ms(self, now_ms)
             if self._is_idle() and routine.can_begin(self):
-                self.routine = routine.Routine(self)
+                self.routine = routine.Routine(self, now_ms)
         elif not isinstance(event, MessageReceived):
             self.idle_until_ms = 0
         return effects
@@ -254,14 +254,9 @@ class ClusterMachine(ClusterCore):
         return effects
 
     def _finish_routine_tick(self, now_ms: int) -> list[Effect]:
-        """Like `_finish_step`, after `Routine.tick`. That only extends the lease, unless the lease or a vote has ended."""
+        """Like `_finish_step`, after `Routine.tick`. That needs a full step only if the lease has ended."""
         outbox = self.outbox
-        if (
-            outbox.needs_persist
-            or outbox.needs_state_update
-            or self.lease.revalidating_since_ms
-            or self.lease.withholds_leases
-        ):
+        if outbox.needs_state_update or self.lease.revalidating_since_ms:
             effects = self._finish_step(now_ms)
             self.idle_until_ms = idle.find_idle_until_ms(self, now_ms)
             return effects
@@ -364,7 +359,7 @@ class ClusterMachine(ClusterCore):
 
         None means no limit, and 0 means that requests must wait for now.
         """
-        return lease.serves_until_ms(self)
+        return lease.serves_until_ms(self) if self.routine is None else self.lease.until_ms
 
     def on_writes(self, now_ms: int) -> list[Effect]:
         """Record that client writes have run, ask the replicas to acknowledge them if that is due, and return the effects.
@@ -418,6 +413,8 @@ class ClusterMachine(ClusterCore):
 
         Earlier writes need no report. 0 means report at once, and None that writes currently need no confirmation.
         """
+        if self.routine is not None and self.confirmation.unconfirmed_since_ms is None:
+            return 0 if self.routine.needs_confirmation else None
         return write_confirmation.next_request_ms(self)
 
     @property

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from hashslot.cluster import idle
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Effect, SendMessage
-from hashslot.cluster.failover import lease, voting, write_confirmation
+from hashslot.cluster.failover import lease, write_confirmation
 from hashslot.cluster.ownership import claims
 from hashslot.gossip import cron, heartbeats
 from hashslot.gossip.events import LinkId
@@ -38,6 +38,8 @@ def can_begin(core: ClusterCore) -> bool:
         return False
     if core.lease.longer_ms or core.lease.handover_until_ms or core.lease.withholds_leases:
         return False
+    if myself.lease_blocked_until_ms or any(vote.is_handover for vote in core.votes.values()):
+        return False
     return all(_is_settled(core, member) for member in gossip.members.others())
 
 
@@ -57,7 +59,7 @@ def _is_settled(core: ClusterCore, member: Member) -> bool:
 class Routine:
     """The heartbeats that a node sends and expects, from one full step to the next."""
 
-    def __init__(self, core: ClusterCore) -> None:
+    def __init__(self, core: ClusterCore, now_ms: int) -> None:
         """Begin a routine. `can_begin` must be true."""
         self._core, self._gossip, self._outbox = core, core.gossip, core.outbox
         self._step_count = core.step_count
@@ -65,6 +67,8 @@ class Routine:
         self._watched = heartbeats.find_watched(core.gossip)
         self._voters = lease.other_voters(core)
         self._period_ms = cron.ping_period_ms(core.gossip)
+        self.needs_confirmation = write_confirmation.is_needed(core, now_ms)
+        """Whether this node's writes need confirmation."""
         self._data_state = self._get_data_state()
         self._header, self._offset = core.build_header(), core.offset
         """This node's header, and the `core.offset` for which it was built."""
@@ -176,11 +180,10 @@ class Routine:
         is_round = now_ms >= gossip.next_round_ms
         if is_round:
             self._send_round(now_ms)
-        if core.votes:
-            voting.tick(core, now_ms)
         if not is_round or not lease.extend(core, self._voters, now_ms):
             lease.check_and_renew(core, now_ms)
-        write_confirmation.request_confirmation(core, now_ms)
+        if core.confirmation.unconfirmed_since_ms is not None:
+            write_confirmation.request_confirmation(core, now_ms)
 
     def _send_round(self, now_ms: int) -> None:
         """Like `heartbeats.send_round`."""

@@ -26,6 +26,8 @@ class CronTimer:
         self._ticked_s = self._due_s = 0.0
         self._sleep: asyncio.TimerHandle | None = None
         """The pending timer if it skips ticks, otherwise None."""
+        self.was_woken = False
+        """Set by `wake`. The function clears it when it has looked for new work."""
 
     def start(self) -> None:
         """Schedule the first tick."""
@@ -33,6 +35,7 @@ class CronTimer:
 
     def wake(self) -> None:
         """Skip no further ticks, because there may be new work."""
+        self.was_woken = True
         if self._sleep is not None:
             ticks = int((clock.awake_s() - self._ticked_s) / _TICK_S) + 1
             if self._ticked_s + ticks * _TICK_S < self._due_s:

@@ -139,6 +139,8 @@ class NodeServer:
         """Set while the data is being loaded at startup."""
         self._housekeeping = Housekeeping(self.node, self.connections)
         self._cron = CronTimer(loop, self._run_cron)
+        self._tasks_due_ms = 0
+        """Before this time, a tick is only for the cluster bus, unless the timer was woken."""
         if self.bus is not None:
             self.bus.on_tick_needed = self._cron.wake
         self._stopped = asyncio.Event()
@@ -534,35 +536,43 @@ class NodeServer:
         """Run the periodic tasks that are due, and log any exception. Return for how many ms none will be due."""
         if self.node.debug.pause_cron:
             return 0
-        aof, bus, housekeeping = self.node.aof, self.bus, self._housekeeping
+        bus, now_ms = self.bus, monotonic_ms()  # The timer counts from the start of this tick.
         self.node.python_entries.record(EntryCause.TIMER)
-        now_ms = monotonic_ms()
         try:
-            if housekeeping.is_due(now_ms):
-                self._run_due_tasks()
-            if aof.is_enabled and not aof.writer.get_idle_ms(now_ms):
-                aof.tick(self.clock_ms(), monotonic_ms())
+            if self._cron.was_woken or now_ms >= self._tasks_due_ms:
+                self._cron.was_woken, self._tasks_due_ms = False, now_ms
+                self._run_due_tasks(now_ms)
+                self._tasks_due_ms += self._prepare_sleep(now_ms)
             if bus is not None and bus.is_tick_due():
                 bus.tick()
                 self.node.replication.flush()
         except Exception:
             log.exception("Internal error in the node's periodic tasks")
             return 0
-        idle_ms = housekeeping.get_idle_ms(now_ms)  # The timer counts from the start of this tick.
-        if aof.is_enabled:
-            idle_ms = min(idle_ms, aof.writer.get_idle_ms(now_ms))
-        if idle_ms and self._native is not None and housekeeping.must_wake_on_write():
-            self._native.call_after_next_write(self._cron.wake)
+        idle_ms = 0 if self._cron.was_woken else self._tasks_due_ms - now_ms
         return min(idle_ms, bus.get_idle_ms(now_ms)) if idle_ms and bus is not None else idle_ms
 
-    def _run_due_tasks(self) -> None:
-        """Run as much of the periodic work as this tick needs (`housekeeping.py`)."""
-        if self._housekeeping.is_resting:
-            self._run_resting_tasks()
-        elif self._housekeeping.is_brief:
-            self._run_brief_tasks()
-        else:
-            self._run_periodic_tasks()
+    def _run_due_tasks(self, now_ms: int) -> None:
+        """Run as much of the periodic work outside the cluster bus as this tick needs (`housekeeping.py`)."""
+        housekeeping, aof = self._housekeeping, self.node.aof
+        if housekeeping.is_due(now_ms):
+            if housekeeping.is_resting:
+                self._run_resting_tasks()
+            elif housekeeping.is_brief:
+                self._run_brief_tasks()
+            else:
+                self._run_periodic_tasks()
+        if aof.is_enabled and not aof.writer.get_idle_ms(now_ms):
+            aof.tick(self.clock_ms(), monotonic_ms())
+
+    def _prepare_sleep(self, now_ms: int) -> int:
+        """Return for how many ms `_run_due_tasks` can wait, and have the next write end that wait if necessary."""
+        idle_ms, aof = self._housekeeping.get_idle_ms(now_ms), self.node.aof
+        if aof.is_enabled:
+            idle_ms = min(idle_ms, aof.writer.get_idle_ms(now_ms))
+        if idle_ms and self._native is not None and self._housekeeping.must_wake_on_write():
+            self._native.call_after_next_write(self._cron.wake)
+        return idle_ms
 
     def _run_brief_tasks(self) -> None:
         """Run the part of the periodic work that a node with little to do needs more often than once per second."""

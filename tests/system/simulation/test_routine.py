@@ -39,7 +39,12 @@ def record_steps(play, *, with_states: bool) -> tuple[list[tuple], int]:
 
     def record(node, effects, cause=None):
         cluster = node.cluster
-        limits = cluster.serves_until_ms, cluster.reply_deadline_ms, cluster.idle_until_ms
+        limits = (
+            cluster.serves_until_ms,
+            cluster.reply_deadline_ms,
+            cluster.next_confirmation_request_ms,
+            cluster.idle_until_ms,
+        )
         steps.append((node.name, node.now_ms, cause, list(effects), limits, with_states and describe_state(cluster)))
         in_routine.append(cluster.routine is not None)
         apply_effects(node, effects, cause)
