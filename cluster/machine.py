@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hashslot.cluster import epochs, health, idle, roles, routine
+from hashslot.cluster import epochs, health, idle, restoring, roles, routine
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover import (
@@ -30,8 +30,8 @@ from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS
-from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries, sync_waits
-from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
+from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_waits
+from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip import hostnames, verification
@@ -40,7 +40,7 @@ from hashslot.gossip.events import LinkId
 from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.machine import Gossip
-from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
+from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
 from hashslot.gossip.messages import (
     BusHeader,
     ChannelMessage,
@@ -127,7 +127,7 @@ class ClusterMachine(ClusterCore):
         self.refresh_myself()
         for node in saved.nodes:
             if not node.flags & NodeFlag.HANDSHAKE:
-                self._restore_node(node, now_ms)
+                restoring.restore_node(self, node, now_ms)
         for node in saved.nodes:
             if node.primary is not None and node.id in self.members:
                 self.gossip.members.set_primary(self.members[node.id], self.members.get(node.primary))
@@ -152,7 +152,7 @@ class ClusterMachine(ClusterCore):
         self.rejoining = self.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
         if self.rejoining:
             self.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
-        self._restore_sync(saved, now_ms)
+        restoring.restore_sync(self, saved, now_ms)
         self.is_confirmed = restarts.is_confirmed(self)
         self._must_announce_role = self.myself.is_replica
         self.gossip.own_ip_is_restored = True
@@ -162,51 +162,6 @@ class ClusterMachine(ClusterCore):
             lease_lengths.honour(self, saved.sync.honoured_lease_ms, now_ms)
             if saved.sync.honoured_lease_ms < self.honoured_lease_ms:
                 self.outbox.mark_changed()
-
-    def _restore_sync(self, saved: SavedState, now_ms: int) -> None:
-        """Load from `saved` where the data was stored, and the state of synchronous replication."""
-        sync = self.sync
-        sync.storage = saved.storage
-        self.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and self.myself.owns_slots
-        if saved.sync is not None:
-            sync.held, sync.won, sync.is_established = saved.sync.held, saved.sync.won, saved.sync.is_established
-            sync.heir = saved.sync.heir
-            sync.records = {record.shard: record for record in saved.sync.records}
-            sync.is_in_use = sync.is_in_use or any(is_synchronous_epoch(record.accepted) for record in saved.sync.records)
-            sync.is_in_use = sync.is_in_use or bool(saved.sync.voters.shards)
-            sync.is_loaded = False
-            self.voters.current, self.voters.ballot = saved.sync.voters, saved.sync.ballot
-            self.voters.taken_ms = now_ms if saved.sync.may_overlap_lease else 0
-            voter_list.refresh(self)
-            if self.myself.is_primary and sync_queries.needs_confirmation(self):
-                sync.stage = SyncStage.PENDING  # No replica may copy from it before it has passed the fence.
-
-    def _restore_node(self, node: SavedNode, now_ms: int) -> None:
-        """Add one saved node to the member table and assign its slots."""
-        flags = int(node.flags)
-        if node.flags & NodeFlag.MYSELF:
-            member = self.myself
-            member.flags = flags & ~FAIL | (0 if node.flags & NodeFlag.REPLICA else PRIMARY)  # The file may name no role.
-            self.refresh_myself()
-        else:
-            member = Member(
-                node.id,
-                node.address,
-                flags,
-                now_ms,
-                shard_id=node.shard_id,
-                hostname=node.hostname,
-                human_nodename=node.human_nodename,
-                client_address=node.client_address,
-                # Saved times come from another run of the clock. Only whether they are set is meaningful.
-                ping_sent_ms=now_ms if node.ping_sent_ms else 0,
-                pong_received_ms=now_ms if node.pong_received_ms else 0,
-                fail_since_ms=now_ms if flags & FAIL else 0,
-                last_pong_sent_ms=now_ms,  # This node may have renewed the member's lease just before it stopped.
-            )
-            self.gossip.members.add(member)
-        member.config_epoch = node.config_epoch
-        self.assign_slots(int.from_bytes(node.slots, "little"), member)
 
     # Steps --------------------------------------------------------------------------------------------------------
 

@@ -56,6 +56,8 @@ class Housekeeping:
         self.is_resting = False
         """Whether the tick that is due may skip the work on keys, memory, files and connections, because none was used."""
         self._owed_full_ticks = self._rest_until_ms = 0
+        self.idle_until_ms = 0
+        """Set by the caller. Before this time, a tick is only for the cluster bus, unless the timer was woken."""
         self._usage = 0
         """The result of `_count_usage` at the last full tick."""
 

@@ -139,8 +139,6 @@ class NodeServer:
         """Set while the data is being loaded at startup."""
         self._housekeeping = Housekeeping(self.node, self.connections)
         self._cron = CronTimer(loop, self._run_cron)
-        self._tasks_due_ms = 0
-        """Before this time, a tick is only for the cluster bus, unless the timer was woken."""
         if self.bus is not None:
             self.bus.on_tick_needed = self._cron.wake
         self._stopped = asyncio.Event()
@@ -536,20 +534,21 @@ class NodeServer:
         """Run the periodic tasks that are due, and log any exception. Return for how many ms none will be due."""
         if self.node.debug.pause_cron:
             return 0
-        bus, now_ms = self.bus, monotonic_ms()  # The timer counts from the start of this tick.
+        bus, housekeeping = self.bus, self._housekeeping
+        now_ms = monotonic_ms()  # The timer counts from the start of this tick.
         self.node.python_entries.record(EntryCause.TIMER)
         try:
-            if self._cron.was_woken or now_ms >= self._tasks_due_ms:
-                self._cron.was_woken, self._tasks_due_ms = False, now_ms
+            if self._cron.was_woken or now_ms >= housekeeping.idle_until_ms:
+                self._cron.was_woken, housekeeping.idle_until_ms = False, now_ms
                 self._run_due_tasks(now_ms)
-                self._tasks_due_ms += self._prepare_sleep(now_ms)
+                housekeeping.idle_until_ms += self._prepare_sleep(now_ms)
             if bus is not None and bus.is_tick_due():
                 bus.tick()
                 self.node.replication.flush()
         except Exception:
             log.exception("Internal error in the node's periodic tasks")
             return 0
-        idle_ms = 0 if self._cron.was_woken else self._tasks_due_ms - now_ms
+        idle_ms = 0 if self._cron.was_woken else housekeeping.idle_until_ms - now_ms
         return min(idle_ms, bus.get_idle_ms(now_ms)) if idle_ms and bus is not None else idle_ms
 
     def _run_due_tasks(self, now_ms: int) -> None:
