@@ -30,7 +30,7 @@ from hashslot.local.messages import LaunchOptions
 from hashslot.local.start_requests import lock_starts
 from hashslot.local.startup import READY_TIMEOUT_S, ClusterStartup
 from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeProgram, NodeSupervisor, SupervisedProcess
-from hashslot.node.assembly.node import preload_commands, warm_command_reply
+from hashslot.node.assembly.node import preload_commands, preload_search, warm_command_reply
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.base.subprocesses import (
     build_node_command,
@@ -95,6 +95,8 @@ class Launcher(NodeSupervisor):
         preload_engine()
         if can_fork_without_exec():
             preload_commands(self.setup.settings)
+            if self.setup.is_clustered:
+                preload_search()
         if self.setup.settings.enable_rehearse_command and self.setup.is_clustered and can_fork_without_exec():
             warm_command_reply(self.setup.settings)  # Tests restart nodes often, and each new client asks for it.
         # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cache
+from importlib import import_module
 from pathlib import Path
 
 from hashslot.cluster.discarded_keys import DiscardCause
@@ -128,6 +129,12 @@ def preload_commands(config: Config) -> None:
     table = _build_command_table(config)
     if table is COMMANDS or table is _get_test_commands():
         prefer_native("preload_commands", lambda table: None)(table)
+
+
+def preload_search() -> None:
+    """Import most of search for the nodes that this process forks. A first query would wait for each shard's imports."""
+    for name in ("search.indexer", "queries.answering", "queries.catalog_exchange", "queries.search.search"):
+        import_module(f"hashslot.node.{name}")
 
 
 def warm_command_reply(config: Config) -> None:

@@ -71,6 +71,8 @@ def print_ratios_to_fakeredis(rounds: int) -> None:
     ):
         ratio = took_ms / fake_ms
         verdict = "held" if ratio <= target else "MISSED"
+        if min(took_ms, fake_ms) <= 0:
+            verdict = "unknown, because the machine is too busy"
         print(f"{what:45} {took_ms:8.2f} ms   {ratio:.2f} of fakeredis, bar {target}: {verdict}")
 
 
