@@ -42,6 +42,7 @@ cdef extern from "store/table.h" nogil:
         uint32_t clock, lfu_factor, lfu_decay
         int touch_on_write
         bint touch_on_lookup
+        size_t table_bytes
     Entry *bucket_entry(uint64_t bucket)
     Table *table_leaf(Table *t, uint64_t *hash)
     Table *table_for_key(const SlotTables *s, const char *key, size_t size)

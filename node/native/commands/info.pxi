@@ -3,16 +3,18 @@
 cdef extern from "bridge/counters.h":
     PyObject *get_attribute "attr_get"(object owner, const ClassLayout *layout, int attr)
     bint has_layout "is_instance_of"(ClassLayout *layout, object value)
-    int CLIENT_QUERY_BYTES, CLIENT_IS_REPLICA, COMMAND_REJECTED, COMMAND_FAILED
+    int CLIENT_QUERY_BYTES, CLIENT_IS_REPLICA
 
 cdef extern from "bridge/python_reply.h":
     bint reply_python_value(Call *call, object value, object encode) except 0
 
-cdef enum:
-    BLOCK_BUCKETS = 32  # a histogram is summed in blocks of this size
-    BLOCKS_MAX = 64
+cdef extern from "bridge/statistics.h":
+    int BLOCK_BUCKETS "HISTOGRAM_BLOCK_BUCKETS"
+    list select_used_commands(tuple commands)
+    uint64_t sum_histogram_blocks(const uint64_t *counts, size_t blocks, uint64_t *before)
 
-cdef object PYTHON_ZERO = 0
+cdef enum:
+    BLOCKS_MAX = 64
 
 
 def encode_large_reply(value, int protocol, encode):
@@ -29,43 +31,17 @@ def encode_large_reply(value, int protocol, encode):
         free(out.data)
 
 
-cdef inline PyObject *borrow_command(tuple commands, Py_ssize_t index) except NULL:
-    """Return one of `commands` without changing its reference count, which would unshare its page after a fork."""
-    cdef PyObject *command = PyTuple_GET_ITEM(commands, index)
-    if not has_layout(&COMMAND_CLASS, <object>command):
-        raise TypeError("expected a Command")
-    return command
-
-
-cdef inline int64_t read_counter(PyObject *command, int attr) noexcept:
-    """Return a counter of `command`. Most are zero."""
-    if get_attribute(<object>command, &COMMAND_CLASS, attr) == <PyObject *>PYTHON_ZERO:
-        return 0
-    return attr_get_int(<object>command, &COMMAND_CLASS, attr)
-
-
 def list_used_commands(tuple commands not None):
     """Return those of `commands` that have statistics, like the function of node/protocol/registry.py."""
-    cdef list used = []
-    cdef PyObject *command
-    cdef Py_ssize_t i
-    for i in range(len(commands)):
-        command = borrow_command(commands, i)
-        if read_counter(command, COMMAND_CALLS) or read_counter(command, COMMAND_REJECTED) or read_counter(command, COMMAND_FAILED):
-            used.append(<object>command)
-    return used
+    return select_used_commands(commands)
 
 
 def sum_call_stats(tuple commands not None):
     """Return the calls and the nanoseconds of `commands` in total, like the function of node/protocol/registry.py."""
     cdef int64_t calls = 0, ns = 0
-    cdef PyObject *command
-    cdef Py_ssize_t i
-    for i in range(len(commands)):
-        command = borrow_command(commands, i)
-        if get_attribute(<object>command, &COMMAND_CLASS, COMMAND_CALLS) != <PyObject *>PYTHON_ZERO:
-            calls += read_counter(command, COMMAND_CALLS)
-            ns += read_counter(command, COMMAND_NSEC)
+    for command in select_used_commands(commands):
+        calls += attr_get_int(command, &COMMAND_CLASS, COMMAND_CALLS)
+        ns += attr_get_int(command, &COMMAND_CLASS, COMMAND_NSEC)
     return calls, ns
 
 
@@ -88,15 +64,12 @@ def find_percentile_buckets(histogram, percentiles):
     cdef const uint64_t *counts = histogram_buckets(histogram)
     cdef Py_ssize_t i, block, size = len(histogram.counts), blocks = size // BLOCK_BUCKETS
     cdef uint64_t[BLOCKS_MAX] before  # the total of all earlier blocks
-    cdef uint64_t total = 0, rank, seen
+    cdef uint64_t total, rank, seen
     cdef double percent
     cdef list indexes = []
     if size % BLOCK_BUCKETS or blocks > BLOCKS_MAX:
         raise ValueError("unexpected number of buckets")
-    for block in range(blocks):
-        before[block] = total
-        for i in range(BLOCK_BUCKETS):
-            total += counts[block * BLOCK_BUCKETS + i]
+    total = sum_histogram_blocks(counts, blocks, before)
     for percent in percentiles if total else ():
         rank, block = max(<uint64_t>1, <uint64_t>(percent / 100 * total + 0.5)), blocks - 1
         while before[block] >= rank:

@@ -538,11 +538,7 @@ cdef class Keyspace(KeyTables):
 
     def __sizeof__(self):
         """Return the size of the tables, not counting the entries."""
-        cdef size_t size = object.__sizeof__(self) + self.slots.count * sizeof(Table)
-        cdef uint32_t slot
-        for slot in range(self.slots.count):
-            size += table_bytes(self.slots.tables + slot)
-        return size
+        return object.__sizeof__(self) + self.slots.count * sizeof(Table) + self.slots.table_bytes
 
     def choose_eviction_candidate(self, int policy, int samples, bytes served):
         """Return the score and key of the best eviction candidate, or None if there is none. See store/eviction.h.

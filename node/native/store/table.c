@@ -117,15 +117,28 @@ uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size) {
     return NULL;
 }
 
+/* Allocate `size` zeroed bytes for buckets or subtables of `s`. Return NULL if out of memory. */
+static void *allocate_table_memory(SlotTables *s, size_t size) {
+    void *block = heap_alloc_zeroed(size);
+    if (block) s->table_bytes += size;
+    return block;
+}
+
+/* Free a block that allocate_table_memory has returned. */
+static void free_table_memory(SlotTables *s, void *block, size_t size) {
+    s->table_bytes -= size;
+    heap_free(block, size);
+}
+
 /* Free the bucket array of a leaf table. */
-static void free_buckets(const Table *t) { heap_free(t->buckets, t->size * sizeof *t->buckets); }
+static void free_buckets(SlotTables *s, const Table *t) { free_table_memory(s, t->buckets, t->size * sizeof *t->buckets); }
 
 /* Reallocate a leaf table with at least `size` buckets. Return false if out of memory.
  *
  * Buckets keep their order, so each goes to its home position or directly after its predecessor. */
-static bool resize(Table *t, uint32_t size) {
+static bool resize(SlotTables *s, Table *t, uint32_t size) {
     for (;; size += size / 16 + 2) {
-        uint64_t *buckets = heap_alloc_zeroed(size * sizeof *buckets);
+        uint64_t *buckets = allocate_table_memory(s, size * sizeof *buckets);
         if (!buckets) return false;
         uint32_t next = 0, i;
         for (i = 0; i < t->size; i++) {
@@ -137,10 +150,10 @@ static bool resize(Table *t, uint32_t size) {
             next = pos + 1;
         }
         if (i < t->size) {
-            heap_free(buckets, size * sizeof *buckets);
+            free_table_memory(s, buckets, size * sizeof *buckets);
             continue;
         }
-        free_buckets(t);
+        free_buckets(s, t);
         t->buckets = buckets;
         t->size = size;
         return true;
@@ -151,9 +164,9 @@ static bool resize(Table *t, uint32_t size) {
 static uint32_t size_for_count(uint32_t count) { return count + count / 4 + 3 + TABLE_TAIL; }
 
 /* Insert the tagged bucket value `bits` into a leaf table, growing it if needed. Return false if out of memory. */
-static bool leaf_insert(Table *t, uint64_t bits) {
+static bool leaf_insert(SlotTables *s, Table *t, uint64_t bits) {
     uint32_t capacity = t->size ? t->size - TABLE_TAIL : 0;
-    if ((t->count + 1) * 8 > capacity * 7 && !resize(t, t->size ? t->size + t->size / 8 + 3 : size_for_count(1)))
+    if ((t->count + 1) * 8 > capacity * 7 && !resize(s, t, t->size ? t->size + t->size / 8 + 3 : size_for_count(1)))
         return false;
     for (;;) {
         uint64_t tag = bits >> 48, *bucket = t->buckets + table_home(tag, t->size), *end;
@@ -165,7 +178,7 @@ static bool leaf_insert(Table *t, uint64_t bits) {
             t->count++;
             return true;
         }
-        if (!resize(t, t->size + t->size / 8 + 3)) return false;
+        if (!resize(s, t, t->size + t->size / 8 + 3)) return false;
     }
 }
 
@@ -173,19 +186,19 @@ static bool leaf_insert(Table *t, uint64_t bits) {
 static uint64_t with_tag(uint64_t bits, uint64_t hash) { return (bits & 0xffffffffffffull) | hash >> 48 << 48; }
 
 /* Free the 16 leaf tables of a directory, but not their entries. */
-static void free_subtables(Table *subtables) {
-    for (int i = 0; i < 16; i++) free_buckets(subtables + i);
-    heap_free(subtables, 16 * sizeof *subtables);
+static void free_subtables(SlotTables *s, Table *subtables) {
+    for (int i = 0; i < 16; i++) free_buckets(s, subtables + i);
+    free_table_memory(s, subtables, 16 * sizeof *subtables);
 }
 
 /* Turn a full leaf table into a directory. `used` is the number of hash bits consumed above it. Return false if out of
  * memory. */
-static bool split_table(Table *t, int used) {
-    Table *subtables = heap_alloc_zeroed(16 * sizeof *subtables);
+static bool split_table(SlotTables *s, Table *t, int used) {
+    Table *subtables = allocate_table_memory(s, 16 * sizeof *subtables);
     if (!subtables) return false;
     for (int i = 0; i < 16; i++)
-        if (!resize(subtables + i, size_for_count(t->count / 16))) {
-            free_subtables(subtables);
+        if (!resize(s, subtables + i, size_for_count(t->count / 16))) {
+            free_subtables(s, subtables);
             return false;
         }
     for (uint32_t i = 0; i < t->size; i++) {
@@ -193,12 +206,12 @@ static bool split_table(Table *t, int used) {
         if (!t->buckets[i]) continue;
         Entry *e = bucket_entry(t->buckets[i]);
         uint64_t hash = hash_bytes(entry_key(e), entry_key_size(e)) << used;
-        if (!leaf_insert(subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) {
-            free_subtables(subtables);
+        if (!leaf_insert(s, subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) {
+            free_subtables(s, subtables);
             return false;
         }
     }
-    free_buckets(t);
+    free_buckets(s, t);
     t->buckets = (uint64_t *)subtables;
     t->size = TABLE_DIRECTORY;
     return true;
@@ -207,11 +220,11 @@ static bool split_table(Table *t, int used) {
 /* Merge a directory with few keys into one leaf table. Its buckets are in hash order already. Does nothing if out of
  * memory, if a subtable is itself a directory, or if the keys would overflow the end. Deleting in hash order leaves such
  * keys, and only a table as large as the original would spread them. Fewer than TABLE_TAIL keys always fit. */
-static void merge_directory(Table *t) {
+static void merge_directory(SlotTables *s, Table *t) {
     Table *subtables = (Table *)t->buckets, merged = {0};
     for (int i = 0; i < 16; i++)
         if (subtables[i].size == TABLE_DIRECTORY) return;
-    if (!resize(&merged, size_for_count(t->count))) return;
+    if (!resize(s, &merged, size_for_count(t->count))) return;
     uint32_t next = 0;
     for (uint64_t part = 0; part < 16; part++)
         for (uint32_t i = 0; i < subtables[part].size; i++) {
@@ -220,13 +233,13 @@ static void merge_directory(Table *t) {
             bits = with_tag(bits, part << 60 | bits >> 52 << 48);
             next = Py_MAX(next, table_home(bits >> 48, merged.size));
             if (next + 1 >= merged.size) {
-                free_buckets(&merged);
+                free_buckets(s, &merged);
                 return;
             }
             merged.buckets[next++] = bits;
             merged.count++;
         }
-    free_subtables(subtables);
+    free_subtables(s, subtables);
     *t = merged;
 }
 
@@ -262,15 +275,16 @@ static uint64_t check_table(Table *root, const Table *t) {
 
 /* Assert that all tables are valid, and that the totals match them. */
 static void check_slots(const SlotTables *s) {
-    uint64_t count = 0, expiring = 0, in_groups = 0;
+    uint64_t count = 0, expiring = 0, in_groups = 0, bytes = 0;
     for (uint32_t slot = 0; slot < s->count; slot++) {
         expiring += check_table(s->tables + slot, s->tables + slot);
         count += s->tables[slot].count;
+        bytes += table_bytes(s->tables + slot);
         if (slot % 128 < 127) continue;
         in_groups += s->group_counts[slot / 128];
         assert(in_groups == count);
     }
-    assert(count == s->key_count && expiring == s->expiring_count);
+    assert(count == s->key_count && expiring == s->expiring_count && bytes == s->table_bytes);
 }
 #endif
 
@@ -282,12 +296,12 @@ bool table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
         uint64_t rest = hash;
         for (Table *ptr = t; ptr != leaf; ptr = subtable_for(ptr, &rest)) used += 4;
         if (used < 48) { /* a tag needs 16 bits, so a table at this depth is never split */
-            if (!split_table(leaf, used)) return false;
+            if (!split_table(s, leaf, used)) return false;
             leaf = subtable_for(leaf, &leaf_hash);
         }
     }
     if (!entry_clock(e)) entry_set_clock(e, s->clock);
-    if (!leaf_insert(leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash)))
+    if (!leaf_insert(s, leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash)))
         return false;
     s->key_count++;
     s->expiring_count += has_expiry;
@@ -336,15 +350,15 @@ void table_remove(SlotTables *s, Table *t, uint64_t hash, uint64_t *bucket) {
     for (; bucket[1] && t->buckets + table_home(bucket[1] >> 48, t->size) <= bucket; bucket++) bucket[0] = bucket[1];
     *bucket = 0;
     if (!t->count) {
-        free_buckets(t);
+        free_buckets(s, t);
         t->buckets = NULL;
         t->size = 0;
     } else if (!(t->count & (t->count - 1)) && t->count * 2 + 2 * TABLE_TAIL < t->size) {
         /* Shrink only at powers of two. Deleting keys in hash order leaves a cluster at the end that may fit no smaller
          * size, so trying on every deletion would waste time. */
-        resize(t, size_for_count(t->count));
+        resize(s, t, size_for_count(t->count));
     }
-    if (to_merge) merge_directory(to_merge);
+    if (to_merge) merge_directory(s, to_merge);
     CHECK_STRUCTURE(check_slots(s), s->key_count + s->count);
 }
 
@@ -356,13 +370,13 @@ size_t table_bytes(const Table *t) {
 }
 
 /* Free a table and its subtables, but not the entries. */
-static void table_free(Table *t) {
+static void table_free(SlotTables *s, Table *t) {
     if (t->size != TABLE_DIRECTORY) {
-        free_buckets(t);
+        free_buckets(s, t);
         return;
     }
-    for (int i = 0; i < 16; i++) table_free((Table *)t->buckets + i);
-    heap_free(t->buckets, 16 * sizeof *t);
+    for (int i = 0; i < 16; i++) table_free(s, (Table *)t->buckets + i);
+    free_table_memory(s, t->buckets, 16 * sizeof *t);
 }
 
 bool slots_init(SlotTables *s, uint32_t count) {
@@ -377,7 +391,7 @@ bool slots_init(SlotTables *s, uint32_t count) {
 void slots_free(SlotTables *s) {
     defrag_unregister(s);
     for (uint32_t slot = 0; s->tables && slot < s->count; slot++)
-        if (s->tables[slot].buckets) table_free(s->tables + slot);
+        if (s->tables[slot].buckets) table_free(s, s->tables + slot);
     PyObject_Free(s->tables);
     PyObject_Free(s->group_counts);
     free(s->eviction_pool);
@@ -455,7 +469,7 @@ static int open_leaf(TableIterator *it) {
 /* Advance the iterator's position to the start of the next leaf. */
 static void close_leaf(TableIterator *it) {
     if (it->frees_tables) {
-        free_buckets(it->leaf);
+        free_buckets(it->slots, it->leaf);
         it->leaf->buckets = NULL;
         it->leaf->size = 0;
     }

@@ -148,6 +148,7 @@ typedef struct SlotTables {
     struct SlotTables *next, *prev;     /* links in the list of all instances (store/defrag.c) */
     int registered;                     /* whether it is in that list; false once it is being freed */
     struct EvictionPool *eviction_pool; /* state of store/eviction.c; NULL until the first eviction */
+    size_t table_bytes;                 /* the sum of table_bytes() over all slots */
     /* If set, defragmentation calls this after it has copied an entry and before it frees the original. */
     void (*on_entry_moved)(struct SlotTables *s, const Entry *from, Entry *to);
 } SlotTables;
