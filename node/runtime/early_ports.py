@@ -14,19 +14,28 @@ from hashslot.node.net.sockets import ClientSockets, ListenError, listen_for_cli
 from hashslot.node.settings.config import Config
 
 
-def open_ports_early(config: Config) -> ClientSockets:
-    """Listen on the TCP and TLS ports of `config`, and return the sockets for `run_node`.
+def open_ports_early(config: Config) -> ClientSockets | None:
+    """Listen on the TCP and TLS ports of `config`, and return the sockets for `run_node`, or None for a daemon.
 
     A port that is unavailable is left out. The node tries it again, and by then has a log in which to report the error.
     """
-    sockets: ClientSockets = {}
     if config.daemonize:  # The command waits for the daemon, which may be a new process that needs the ports itself.
-        return sockets
+        return None
     # A program that sees the port open may send signals. The node has no data to save yet.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     if hasattr(signal, "SIGHUP"):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    sockets: ClientSockets = {}
     with suppress(ListenError):
-        sockets["port"] = listen_for_clients(config, encrypted=False)
-        sockets["tls-port"] = listen_for_clients(config, encrypted=True)
+        open_missing_ports(config, sockets)
     return sockets
+
+
+def open_missing_ports(config: Config, sockets: ClientSockets) -> None:
+    """Listen on the client ports of `config` that `sockets` lack, and add them there.
+
+    Raises: ListenError if one is unavailable.
+    """
+    for name in ("port", "tls-port"):
+        if name not in sockets:
+            sockets[name] = listen_for_clients(config, encrypted=name == "tls-port")

@@ -46,6 +46,7 @@ from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transports import get_bus_port
 from hashslot.node.runtime.configuration import STDIN
 from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
+from hashslot.node.runtime.early_ports import open_missing_ports
 from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.text.encodings import normalize_text
@@ -92,10 +93,10 @@ def run_node(
     pidfile = _get_pidfile_path(config)
     exclude_imports()
     try:
-        server, _nodes_conf_lock = _create_server(config, arguments)
+        server, _nodes_conf_lock = _create_server(config, arguments, early_sockets)
         if config.aclfile:
             server.node.users.load()
-    except (StartError, AclFileError, OSError) as error:
+    except (StartError, ListenError, AclFileError, OSError) as error:
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
@@ -180,13 +181,15 @@ def _change_directory(directory: str) -> str | None:
     return None
 
 
-def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer, IO[str] | None]:
-    """Create the node's server without opening sockets. Return it and the nodes.conf lock (None if standalone).
+def _create_server(
+    config: Config, arguments: Sequence[str], early_sockets: ClientSockets | None
+) -> tuple[NodeServer, IO[str] | None]:
+    """Create the node's server, and complete `early_sockets`. Return it and the nodes.conf lock (None if standalone).
 
     This also locks the AOF, raises the open-file limit and loads nodes.conf. `arguments` is the
     node's command line. The caller must keep a reference to the lock for as long as the node runs.
 
-    Raises: StartError if the node cannot start with this configuration.
+    Raises: StartError if the node cannot start with this configuration. ListenError if a port is unavailable.
     """
     log.log(NOTICE, "oO0OoO0OoO0Oo hashslot is starting oO0OoO0OoO0Oo")
     release = config.redis_release
@@ -197,6 +200,9 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
     _log_target(config)
     set_cpu_affinity(config.server_cpulist)
     _warn_about_unused_aof(config)
+    # Ports come before locks. Of two servers that start together, one could otherwise get each, and both would exit.
+    if early_sockets is not None:
+        open_missing_ports(config, early_sockets)
     _lock_aof(config)
     _fit_maxclients_to_file_limit(config)
     source = random.SystemRandom()

@@ -109,3 +109,24 @@ def test_starting_node_ignores_sighup_and_exits_cleanly_on_sigterm(tmp_path):
         node.stdin.close()
         assert node.wait() == 0
     assert not list(tmp_path.iterdir())
+
+
+def test_server_without_the_port_takes_no_lock_from_the_starting_server_that_has_it(tmp_path):
+    options = ["--port", port := free_port(), "--cluster-enabled", "yes", "--appendonly", "yes"]
+    with start_until_heavy_imports(tmp_path, *options) as first, start_until_heavy_imports(tmp_path, *options) as second:
+        assert "Address already in use" in second.communicate()[0]
+        assert second.returncode == 1
+        assert not list(tmp_path.iterdir())
+        first.stdin.close()
+        with client_of(port) as client:
+            assert client.info()["process_id"] == first.pid
+
+
+def test_port_that_is_freed_during_the_imports_is_used(tmp_path):
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port)) as other, start_until_heavy_imports(tmp_path, "--port", port) as node:
+        other.close()
+        node.stdin.close()
+        assert any(READY in line for line in node.stdout)
+        with client_of(port) as client:
+            assert client.ping()
