@@ -121,9 +121,12 @@ def _skip_assertion_rewriting(config: pytest.Config) -> None:
     """Let the rest of hashslot be imported from its bytecode.
 
     pytest compiles all modules of a plugin's distribution again, to rewrite their assertions. In a new or read-only
-    environment, that takes about as long as starting a cluster. pytest has no public way to exempt a package.
+    environment, that takes about as long as starting a cluster. pytest has no public way to exempt a package, so this
+    does nothing if its internals differ.
     """
-    getattr(config.pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("hashslot")
+    hook = getattr(config.pluginmanager, "rewrite_hook", None)
+    if isinstance(packages := getattr(hook, "_must_rewrite", None), set):
+        packages.discard("hashslot")
 
 
 def _check_target(config: pytest.Config) -> None:

@@ -7,7 +7,6 @@ modules before it starts, and imports them from memory. That is also faster than
 
 from __future__ import annotations
 
-import _imp
 import marshal
 import os
 import struct
@@ -32,9 +31,11 @@ _PYC_HEADER = struct.Struct("<4sIII")
 @cache
 def pin_installation() -> None:
     """Load everything that a node in this process, or in a fork of it, may later need from the installation."""
+    if not os.path.isdir(_LUA_DIRECTORY):  # A zip archive or a frozen program, which has its own importer.
+        return
     finder = PinnedModules()
     for package in PACKAGES:
-        finder.add_package(package, os.path.join(IMPORT_ROOT, *package.split(".")))
+        finder.add_package(package, os.path.join(IMPORT_ROOT, *package.split(".")), import_module(package))
     sys.meta_path.insert(sys.meta_path.index(PathFinder), finder)
     for name in os.listdir(_LUA_DIRECTORY):
         if name.endswith(".lua"):
@@ -58,20 +59,28 @@ class PinnedModules:
         """Start without modules."""
         self._specs: dict[str, ModuleSpec] = {}
 
-    def add_package(self, package: str, directory: str) -> None:
-        """Read the modules and subpackages of `package` from `directory`, except those that have been imported."""
+    def add_package(self, package: str, directory: str, imported: ModuleType | None = None) -> None:
+        """Read the modules and subpackages of `package` from `directory`, except those that have been imported.
+
+        `imported` is the package itself, if it has been imported.
+        """
         entries = {entry.name: entry for entry in os.scandir(directory)}
         if "__init__.py" not in entries:
             return
         pyc_prefix, _, pyc_suffix = cache_from_source(entries["__init__.py"].path).rpartition("__init__")
+        modules = _find_imported_modules(imported) if imported else {}
         for file_name, entry in entries.items():
             stem, _, extension = file_name.partition(".")
             name = package if stem == "__init__" else f"{package}.{stem}"
             if entry.is_dir() and file_name.isidentifier() and file_name != "__pycache__":
-                self.add_package(name, entry.path)
-            elif extension == "py" and name not in sys.modules:
+                self.add_package(name, entry.path, modules.get(name))
+            elif extension == "py" and name not in modules:
                 pyc_path = pyc_prefix + stem + pyc_suffix
-                self._specs[name] = spec = ModuleSpec(name, _PinnedLoader(name, entry.path, pyc_path), origin=entry.path)
+                try:
+                    loader = _PinnedLoader(name, entry.path, pyc_path)
+                except (OSError, SyntaxError):  # It may be a stray file. Otherwise, importing it reports the error.
+                    continue
+                self._specs[name] = spec = ModuleSpec(name, loader, origin=entry.path)
                 spec.has_location, spec.cached = True, pyc_path
                 spec.submodule_search_locations = [directory] if name == package else None
 
@@ -93,14 +102,24 @@ class _PinnedLoader(SourceFileLoader):
         if isinstance(self._code, memoryview):
             code: CodeType = marshal.loads(self._code)
             # The files may have moved since they were compiled, and tracebacks need their present path.
-            _imp._fix_co_filename(code, self.path)  # type: ignore[attr-defined]
-            return code
+            return code if code.co_filename == self.path else _replace_file_name(code, self.path)
         return self._code or super().get_code(fullname)
 
     def exec_module(self, module: ModuleType) -> None:
         """Run the code in `module`, and release it unless that fails."""
         super().exec_module(module)
         self._code = None
+
+
+def _find_imported_modules(package: ModuleType) -> dict[str, ModuleType]:
+    """Return `package` and the modules among its attributes, by name. An import makes each submodule such an attribute."""
+    return {value.__name__: value for value in (package, *vars(package).values()) if isinstance(value, ModuleType)}
+
+
+def _replace_file_name(code: CodeType, path: str) -> CodeType:
+    """Return a copy of `code` in which it and all its functions and classes come from the file `path`."""
+    constants = [_replace_file_name(each, path) if isinstance(each, CodeType) else each for each in code.co_consts]
+    return code.replace(co_filename=path, co_consts=tuple(constants))
 
 
 def _read_bytecode(path: str, pyc_path: str) -> memoryview | None:

@@ -129,11 +129,8 @@ def test_no_module_edits_sys_path_or_sys_modules() -> None:
 
 
 def _code_of(tree: ast.Module) -> str:
-    """Return a module's attribute accesses as text, without its comments, its docstrings and the targets of `not in`."""
-    searched = {
-        node.comparators[0] for node in walk(tree) if isinstance(node, ast.Compare) and type(node.ops[0]) is ast.NotIn
-    }
-    return " ".join(ast.unparse(node) for node in walk(tree) if isinstance(node, ast.Attribute) and node not in searched)
+    """Return a module's attribute accesses as text, without its comments and docstrings."""
+    return " ".join(ast.unparse(node) for node in walk(tree) if isinstance(node, ast.Attribute))
 
 
 def test_hot_modules_have_no_coroutines() -> None:

@@ -7,8 +7,11 @@ import shutil
 import subprocess
 import sys
 from contextlib import contextmanager
+from glob import glob
 from importlib.util import find_spec, module_from_spec
 from pathlib import Path
+from types import ModuleType
+from zipfile import ZipFile
 
 import pytest
 
@@ -129,3 +132,32 @@ def test_module_is_imported_as_it_was_when_it_was_pinned(tmp_path, bytecode):
     spec.loader.exec_module(module)
     assert module.version() == "pinned"
     assert module.__file__ == module.version.__code__.co_filename == str(source)
+
+
+def test_modules_that_have_been_imported_are_not_pinned(tmp_path):
+    for name in ("__init__", "early", "late"):
+        (tmp_path / f"{name}.py").touch()
+    package = ModuleType("example")
+    package.early, package.late = ModuleType("example.early"), ModuleType("another.late")
+    finder = PinnedModules()
+    finder.add_package("example", str(tmp_path), package)
+    assert list(filter(finder.find_spec, ["example", "example.early", "example.late"])) == ["example.late"]
+
+
+def test_stray_files_are_not_pinned(tmp_path):
+    (tmp_path / "__init__.py").touch()
+    (tmp_path / "unfinished.py").write_text("def")
+    (tmp_path / "removed.py").symlink_to("nowhere")
+    finder = PinnedModules()
+    finder.add_package("example", str(tmp_path))
+    assert list(filter(finder.find_spec, ["example", "example.unfinished", "example.removed"])) == ["example"]
+
+
+@pytest.mark.real
+def test_node_starts_from_a_zip_archive(tmp_path):
+    package = Path(find_spec("hashslot").origin).parent
+    with ZipFile(archive := tmp_path / "hashslot.zip", "w") as zipped:
+        for name in glob("hashslot/**/*.py", root_dir=package.parent, recursive=True):
+            zipped.write(package.parent / name, name)
+    with run_server(tmp_path, "-m", "hashslot", "node", PYTHONPATH=str(archive), HASHSLOT_NATIVE="0") as client:
+        assert client.incr("a") == 1
