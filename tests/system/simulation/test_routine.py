@@ -79,6 +79,18 @@ def reconfigure(host, **settings) -> None:
     host.apply_effects(host.cluster.reconfigure(replace(host.cluster.settings, **settings), host.now_ms))
 
 
+def run_operation(host, name: str, *args) -> None:
+    host.apply_effects(getattr(host.cluster.operations, name)(*args, host.now_ms))
+
+
+def make_replica_electable_again(shard: Shard) -> None:
+    """Let a routine begin in which writes need no confirmation, and then end that exemption."""
+    reconfigure(shard.replica, replica_no_failover=True)
+    shard.world.run(TIMEOUT_MS)
+    assert shard.primary.cluster.next_confirmation_request_ms is None
+    reconfigure(shard.replica, replica_no_failover=False)
+
+
 DISTURBANCES = {
     "writes": lambda shard: [shard.write(shard.primary) for _ in range(5)],
     "unacknowledged write": lambda shard: shard.drop_replica(),
@@ -91,6 +103,9 @@ DISTURBANCES = {
     "hostname": lambda shard: reconfigure(shard.replica, announce_hostname="renamed"),
     "timeout": lambda shard: reconfigure(shard.voters[0], node_timeout_ms=TIMEOUT_MS // 2),
     "synchronous mode": lambda shard: reconfigure(shard.primary, sync_eligible=True),
+    "electable replica": make_replica_electable_again,
+    "FORGET": lambda shard: run_operation(shard.voters[0], "forget", shard.replica.cluster.myself.id),
+    "DELSLOTS": lambda shard: run_operation(shard.voters[0], "del_slots", [SLOTS[0]]),
 }
 
 
