@@ -524,6 +524,12 @@ class AofWriter(AofWriterFields):
             self._on_change()
         self.on_progress()
 
+    def is_fsync_due(self, now_ms: int) -> bool:
+        """Return whether it is time to start the once-a-second fsync of `everysec`."""
+        if self.policy != "everysec" or self._sync_job is not None or self.needs_new_base:
+            return False
+        return self.synced < self.written and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
+
     def get_idle_ms(self, now_ms: int) -> int:
         """Return for how long `tick` can wait, even if there are writes."""
         if self.error or self._queue or self._sync_is_late:
@@ -537,14 +543,9 @@ class AofWriter(AofWriterFields):
         if self.error and self.has_base and now_ms - self._last_retry_ms >= _RETRY_MS:
             self._last_retry_ms = now_ms
             self._retry_write()
-        if self._sync_job is None:
-            if (
-                self.synced < self.written
-                and self.policy == "everysec"
-                and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
-            ):
-                self.start_sync()
-        else:
+        if self.is_fsync_due(now_ms):
+            self.start_sync()
+        elif self._sync_job is not None:
             self._hold_replies_if_late(now_ms)
         self.on_progress()
 

@@ -88,12 +88,23 @@ class Housekeeping:
         if now_ms < self._busy_until_ms:
             return True
         if now_ms < self._next_round_ms:
-            return False
+            if not self._should_join_fsync(now_ms):
+                return False
+            self.is_brief = False
+            node.replication.end_period()
         self._next_round_ms = now_ms + ROUND_MS - _EARLY_MS
         if self._has_work_in_progress() or self._is_expiry_near():
             self._busy_until_ms, self._rest_until_ms = self._next_round_ms, 0
         self.is_resting = now_ms < self._rest_until_ms and self._count_usage() == self._usage
         return True
+
+    def _should_join_fsync(self, now_ms: int) -> bool:
+        """Return whether to start the round early, so that it shares a wake-up with each fsync of a long run of writes."""
+        return self._is_in_long_run() and self._node.aof.is_enabled and self._node.aof.writer.is_fsync_due(now_ms)
+
+    def _is_in_long_run(self) -> bool:
+        """Return whether the last tick has seen changes, whose run has lasted for at least a round."""
+        return self._has_changes and self._ticked_ms - self._writing_since_ms >= ROUND_MS
 
     def _count_usage(self) -> int:
         """Return a number that grows when a client connects or gets a reply, or the primary sends data."""
@@ -140,9 +151,12 @@ class Housekeeping:
         """Return whether a write on the fast path must end the sleep of a quiet node, because it may set a short TTL.
 
         In a long run of writes without one, the next round is soon enough, unless a client could be notified of the expiry.
+        A read-only replica wakes only for the first write of a run, which may need an fsync at once.
         """
         node = self._node
-        if not self._has_changes or self._ticked_ms - self._writing_since_ms < ROUND_MS:
+        if self._has_changes and self._is_read_only_replica():
+            return self._has_memory_policy()
+        if not self._is_in_long_run():
             return True
         return bool(node.config.notify_keyspace_events or node.tracking.clients) or self._has_memory_policy()
 
@@ -155,10 +169,14 @@ class Housekeeping:
         config = self._node.config
         return bool(config.maxmemory or config.maxmemory_clients or self._node.flags.mask & _RECORDING_ACCESS)
 
+    def _is_read_only_replica(self) -> bool:
+        """Return whether this node leaves all writes, and so all expiry, to its primary."""
+        return self._node.replication.is_replica and self._node.config.replica_read_only
+
     def _is_expiry_near(self) -> bool:
         """Return whether this node may have to expire a key or hash field soon. A read-only replica does not."""
         node = self._node
-        if node.replication.is_replica and node.config.replica_read_only:
+        if self._is_read_only_replica():
             return False
         horizon_ms = node.now_ms + EXPIRY_HORIZON_MS
         return node.expiry.next_field_expiry_ms < horizon_ms or any(

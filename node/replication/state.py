@@ -608,6 +608,10 @@ class Replication(ReplicationFields):
 
     # Periodic work and connections ------------------------------------------------------------------------------------
 
+    def end_period(self) -> None:
+        """Have the next `tick` do the once-a-second work, because the one after it may be a whole second later."""
+        self._ticked_ms -= _TICK_MS
+
     def tick(self, now_ms: int) -> None:
         """Flush the stream, advance a FAILOVER and expire a writable replica's keys. Called about ten times a second.
 

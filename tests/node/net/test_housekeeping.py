@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -23,7 +24,9 @@ from hashslot.node.net.housekeeping import (
 )
 from hashslot.node.state.stats import RateSampler
 from tests.support.engines.fake_time import CLOCK, START_MS, FakeClockLoop
+from tests.support.fakes import aof_nodes
 from tests.support.harness import Harness
+from tests.support.simulated.world import World
 
 
 class TickedNode:
@@ -89,6 +92,43 @@ def test_run_of_writes_stops_waking_a_node_unless_an_expiry_would_be_published(e
     assert bool(ticked.housekeeping.get_idle_ms(ticked.now_ms)) is not bool(events)
     ticked.count_due(TICK_MS)
     assert ticked.housekeeping.must_wake_on_write()
+
+
+@pytest.mark.parametrize(
+    ("setting", "must_wake"), [("replica-read-only yes", False), ("replica-read-only no", True), ("maxmemory 1gb", True)]
+)
+def test_read_only_replica_without_a_memory_policy_wakes_only_for_the_first_write(setting, must_wake):
+    ticked = TickedNode("REPLICAOF 127.0.0.1 1", f"CONFIG SET {setting}")
+    assert ticked.housekeeping.must_wake_on_write()
+    ticked.node.rdb_saver.unsaved_changes += 1
+    ticked.count_due(TICK_MS)
+    assert ticked.housekeeping.must_wake_on_write() is must_wake
+
+
+@pytest.mark.parametrize("first_write_ms", [3200, 3500, 3900])
+def test_rounds_join_the_fsyncs_of_a_run_of_writes_and_delay_nothing(first_write_ms, tmp_path, monkeypatch, request):
+    request.addfinalizer(aof_nodes.close_all_nodes)
+    world = World()
+    server = aof_nodes.start(tmp_path, world)
+    node, housekeeping = server.node, Housekeeping(server.node, {})
+    rounds, fsyncs, replication_ticks = [], [], []
+    monkeypatch.setattr(node.replication.primary_side, "tick", replication_ticks.append)
+    for elapsed_ms in range(0, 10_000, TICK_MS):
+        for _ in range(TICK_MS):
+            world.step()
+        if elapsed_ms >= first_write_ms:
+            server.run("INCR", "counter")
+        if housekeeping.is_due(world.now_ms):
+            rounds.append(world.now_ms)
+            node.replication.tick(world.now_ms)
+            if not housekeeping.is_brief:
+                housekeeping.on_full_tick()
+        if node.aof.writer.is_fsync_due(world.now_ms):
+            fsyncs.append(world.now_ms)
+        node.aof.tick(world.now_ms, world.now_ms)
+    assert rounds[-5:] == fsyncs[-5:] == replication_ticks[-5:]
+    assert {later - earlier for earlier, later in pairwise(fsyncs[1:])} == {ROUND_MS}
+    assert max(later - earlier for earlier, later in pairwise(replication_ticks)) == ROUND_MS
 
 
 @pytest.mark.parametrize(("request_", "count"), [("PING", FOLLOW_UP_MS // TICK_MS + 1), ("CLIENT PAUSE 100000", 10)])
