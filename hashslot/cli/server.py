@@ -63,8 +63,10 @@ def load_config(arguments: Sequence[str]) -> Config:
 def serve(config: Config, arguments: Sequence[str]) -> NoReturn:
     """Run a node with `config`, which came from `arguments`, and exit with its status. `hashslot status` lists it."""
     from hashslot.node.base.installation import pin_installation
+    from hashslot.node.base.standard_streams import reserve_standard_descriptors
     from hashslot.node.runtime.early_ports import open_ports_early
 
+    reserve_standard_descriptors()
     early_sockets = open_ports_early(config)
     pin_installation()
     from hashslot.local.run_directory import build_node_record, record_running

@@ -18,6 +18,7 @@ import click
 from hashslot.local.errors import LauncherExited, LaunchError, StartInterrupted
 from hashslot.local.run_directory import LocalServerError, has_launcher, read_records, record_running
 from hashslot.node.base.installation import pin_installation
+from hashslot.node.base.standard_streams import reserve_standard_descriptors
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import Address
@@ -31,6 +32,7 @@ _NOT_HEALTHY_STATUS = 1
 
 def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], *, detach: bool, as_json: bool) -> None:
     """Run `hashslot up` with the node `options`. `given` has its own options, and `flags` has them as arguments."""
+    reserve_standard_descriptors()
     directory, arguments = given["directory"], [*flags, *options]
     try:
         if directory and has_launcher(directory):

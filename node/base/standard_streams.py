@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import io
+import os
 import select
 import sys
 from functools import lru_cache
@@ -69,6 +70,15 @@ def write_fully(stream: TextIO | None, data: bytes | bytearray) -> None:
             select.select([], [file], [])
         else:
             unwritten = unwritten[size:]
+
+
+def reserve_standard_descriptors() -> None:
+    """Open the null device in place of each closed standard stream, so that no socket or lock gets its number."""
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) in (0, 1, 2):
+        os.set_inheritable(descriptor, True)
+    os.close(descriptor)
+    sys.stdout = sys.stdout or os.fdopen(1, "w", errors="replace", closefd=False)
+    sys.stderr = sys.stderr or os.fdopen(2, "w", errors="replace", closefd=False)
 
 
 def is_terminal(stream: TextIO | None) -> bool:

@@ -224,3 +224,12 @@ def test_detached_server_keeps_no_file_or_session_of_its_caller():
         assert pipe.read() == b""
     assert os.getsid(pid) == pid
     assert len(list_running()) == 1
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("closed", ["<&-", "<&- >&- 2>&-"])
+def test_server_that_was_detached_with_closed_streams_is_stopped_by_down(closed):
+    port = free_port()
+    subprocess.check_call(["sh", "-c", f'"$0" -m hashslot up --detach --standalone --port {port} {closed}', sys.executable])
+    assert "Stopped" in run("down", "--port", port)
+    assert not is_listening(port)

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 import psutil
 import pytest
 
-from tests.support.processes.ports import free_port
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port, is_listening
 from tests.support.processes.server_run import READY, ServerRun, client_of
 
 pytestmark = pytest.mark.real
@@ -130,3 +131,16 @@ def test_port_that_is_freed_during_the_imports_is_used(tmp_path):
         assert any(READY in line for line in node.stdout)
         with client_of(port) as client:
             assert client.ping()
+
+
+def test_node_with_closed_streams_serves_and_exits_cleanly(tmp_path):
+    port = free_port()
+    command = ["sh", "-c", f'exec "$0" -m hashslot node --port {port} <&- >&- 2>&-', sys.executable]
+    with subprocess.Popen(command, cwd=tmp_path) as node:
+        try:
+            until(lambda: is_listening(port), "listening")
+            with client_of(port) as client:
+                assert client.ping()
+        finally:
+            node.terminate()
+    assert node.returncode == 0
