@@ -18,6 +18,8 @@ CPU, ELAPSED = "CPU time", "elapsed"
 _WORST_ROW_TARGET = 2.0
 _LARGE_TARGET = 1.5
 _PAUSE_S = 1.0
+_PACED = ("10-writes", "100-writes", "mixed", "transactions", "scripts", "blocked-workers", "short-ttls", "replica-reads")
+"""The workloads that send requests at a fixed rate, so that a node sleeps between them."""
 
 Workload = Callable[[WorkloadCluster], None]
 Rows = Mapping[str, tuple[Workload, float]]
@@ -33,6 +35,7 @@ class ClusterTable:
     Attributes:
         options: Settings for all nodes of all servers.
         mean_target: The target for the geometric mean of the ratios.
+        paced_target: The same for the paced rows alone.
         runs_alone: Only one server's cluster exists at a time, because even an idle one takes much of a core.
     """
 
@@ -41,6 +44,7 @@ class ClusterTable:
     size: int = 6
     options: Sequence[str] = ()
     mean_target: float | None = None
+    paced_target: float = 0.85
     runs_alone: bool = False
 
     def measure(self, plan: BenchPlan) -> Comparison:
@@ -62,10 +66,13 @@ class ClusterTable:
         for name in results.samples:
             ratios = results.format_ratio(name, CPU, self.rows[name][1]), results.format_ratio(name, ELAPSED)
             table.rows.append([name, *results.format_medians(name, CPU), *ratios])
-        if len(known := [ratio for name in results.samples if (ratio := results.compute_ratio(name, CPU))]) > 1:
-            mean = statistics.geometric_mean(known)
-            cell = rate_against_target(mean, self.mean_target) if self.mean_target else f"{mean:.2f}"
-            table.rows.append(["geometric mean", *[""] * len(servers), cell, ""])
+        paced = [name for name in results.samples if name.startswith(_PACED)]
+        means = ("geometric mean", results.samples, self.mean_target), ("of the paced rows", paced, self.paced_target)
+        for label, names, target in means:
+            if len(known := [ratio for name in names if (ratio := results.compute_ratio(name, CPU))]) > 1:
+                mean = statistics.geometric_mean(known)
+                cell = rate_against_target(mean, target) if target else f"{mean:.2f}"
+                table.rows.append([label, *[""] * len(servers), cell, ""])
         return [table]
 
 
@@ -82,7 +89,7 @@ def _measure_row(name: str, workload: Workload, clusters: Sequence[WorkloadClust
 
 
 _BASIC: Rows = {
-    "idle": (basic.idle, _WORST_ROW_TARGET),
+    "idle": (basic.idle, 1.0),
     "10-writes": (partial(basic.write_steadily, per_s=10, duration_s=8), _WORST_ROW_TARGET),
     "100-writes": (partial(basic.write_steadily, per_s=100, duration_s=6), _WORST_ROW_TARGET),
     "mixed": (basic.send_mix, 0.9),
@@ -90,7 +97,7 @@ _BASIC: Rows = {
     "messages": (basic.publish, _WORST_ROW_TARGET),
     "new-clients": (basic.connect_clients, 1.1),
     "redirects": (basic.get_redirects, 0.9),
-    "monitoring": (basic.monitor, 1.5),
+    "monitoring": (basic.monitor, 1.3),
     "bulk-load": (basic.load, _WORST_ROW_TARGET),
     "redis-cli-reshard": (basic.reshard_with_redis_cli, _WORST_ROW_TARGET),
     "hashslot-reshard": (basic.reshard_with_hashslot, _WORST_ROW_TARGET),
@@ -121,10 +128,12 @@ TABLES = {
     "cluster-aof": ClusterTable(
         "CPU time of 6 nodes together with the AOF",
         {
-            **_repeat_rows(("idle", "100-writes", "mixed", "set-and-wait"), "aof", 1.0),
+            **_repeat_rows(("idle", "10-writes", "100-writes", "mixed", "set-and-wait"), "aof", 1.0),
+            **{f"{name}-aof": (workload, 1.0) for name, workload in _APPLICATIONS.items() if name in _PACED},
             **_repeat_rows(("bulk-load",), "aof", _WORST_ROW_TARGET),
         },
         options=COMPOSE_OPTIONS,
+        paced_target=0.9,
     ),
     "cluster": ClusterTable("CPU time of 6 nodes together", _BASIC, mean_target=0.9),
     "cluster-apps": ClusterTable(
