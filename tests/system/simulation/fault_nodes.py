@@ -110,7 +110,9 @@ class FaultRunNode(ServingNode):
         super().start(saved)
         self.cluster.is_slot_idle = lambda slot: not (slot in SLOTS and self.values(slot))
         self.replica_of = None
-        self.data_shard = self.data_shard if self.writes else ""
+        is_intact_member = bool(self.cluster.sync.held) and not self.has_lost_data  # Its shard may have no writes yet.
+        if not self.writes and not is_intact_member:
+            self.data_shard = ""
         if self.saved is None:
             self.fault_run.forget(self)
         self.born_ms = self.fault_run.now_ms
