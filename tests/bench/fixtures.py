@@ -128,7 +128,7 @@ def measure_exploration_ms(fixture: str) -> float:
         )
         command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-p", "no:asyncio", "--durations=0"]
         output = subprocess.check_output(command, cwd=directory, text=True)
-    assert "at 10 requests passed." in output, output
+    assert "at 10 requests" in output and " 1 passed in " in output, output
     return float(re.findall(r"([\d.]+)s call", output)[0]) * 1000
 
 
