@@ -1,4 +1,4 @@
-# The manual's site. CONTRIBUTING.md says what belongs in each part.
+# The manual's site, which `python -m deploy.manual.site` builds with Zensical. CONTRIBUTING.md says what belongs in each part.
 site_name: hashslot
 site_description: A Redis-compatible cluster that you can pip install
 
@@ -9,8 +9,6 @@ theme:
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
-
-hooks: [deploy/manual/mkdocs_hooks.py]
 
 plugins:
   - search:

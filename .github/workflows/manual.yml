@@ -29,8 +29,8 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - run: python -m pip install --constraint .ci/constraints.txt mkdocs mkdocs-material
-      - run: python -m mkdocs build --strict
+      - run: python -m pip install --constraint .ci/constraints.txt zensical
+      - run: python -m deploy.manual.site
       - uses: actions/upload-pages-artifact@v4
         with:
           path: site

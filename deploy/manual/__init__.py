@@ -1,1 +1,1 @@
-"""Generates the manual's reference pages from the code, and adapts the Markdown files for MkDocs."""
+"""Generates the manual's reference pages from the code, and builds its site."""

@@ -21,7 +21,7 @@ def escape_text(text: str) -> str:
 def format_code(text: str) -> str:
     """Return `text` as code for a table cell.
 
-    GitHub needs a backslash before a `|` between backticks, and MkDocs would show that backslash. Such text becomes HTML.
+    GitHub needs a backslash before a `|` between backticks, and the site would show that backslash. Such text becomes HTML.
     """
     if "|" not in text:
         return f"`{text}`"

@@ -1,24 +1,27 @@
 """The site builds without a warning, has every page in its navigation, and loads nothing from elsewhere."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 
-from deploy.manual.mkdocs_hooks import convert_links
+from deploy.manual.site import build_site, convert_links, copy_pages
 from tests.support.tools import ROOT
 
 
 @pytest.mark.timeout(300)
 def test_site_builds_strictly_and_needs_no_other_host(tmp_path):
-    command = [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", tmp_path]
-    built = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert built.returncode == 0, built.stderr
-    assert "UNCOMMITTED" in (tmp_path / "search/search_index.json").read_text(encoding="utf-8")
+    assert build_site(tmp_path)
+    index = (tmp_path / "search.json").read_text(encoding="utf-8")
+    assert "UNCOMMITTED" in index and '"location":"overview/' in index and '"location":"internals/' not in index
     remote = re.compile(r"""(?:\bsrc=|<link [^>]*href=|url\(|@import )["']?(?:https?:)?//[^ >]+""")
     files = [*tmp_path.rglob("*.html"), *tmp_path.rglob("*.css")]
     assert [found for path in files for found in remote.findall(path.read_text(encoding="utf-8"))] == []
+
+
+def test_configuration_lists_exactly_the_pages_that_exist(tmp_path):
+    copy_pages(docs := tmp_path / "docs")
+    listed = re.findall(r"^ .* /?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
+    assert sorted(listed) == sorted(page.relative_to(docs).as_posix() for page in docs.rglob("*.md"))
 
 
 @pytest.mark.parametrize(
