@@ -68,18 +68,20 @@ def _compute_checksum(data: bytes) -> int:
 
 
 def admit_loaded_catalog(loaded: Catalog, recorded: Stamp | None, shard_has_slots: bool) -> Catalog:
-    """Return the catalog with which a cluster node starts, if its data files hold `loaded` and nodes.conf has `recorded`.
+    """Return the catalog `loaded` from the data files, reset to version 0 unless this cluster has committed it.
 
-    There is no record if the node has never had an index in this cluster, or an older version wrote nodes.conf.
+    It counts as committed if it is no newer than the stamp `recorded` in nodes.conf. `recorded` is None if the node has
+    never had an index in this cluster, or an older version wrote nodes.conf. `shard_has_slots` then decides.
     """
     is_committed = shard_has_slots if recorded is None else loaded.stamp <= recorded
     return loaded if is_committed else Catalog(0, loaded.data)
 
 
 def choose_catalog_without_slots(own: Catalog, *, is_alone: bool, is_joining_empty: bool) -> Catalog:
-    """Return the catalog that a primary without slots keeps, given its current catalog `own`.
+    """Return the catalog that a primary without slots should use in place of its current catalog `own`.
 
-    A node that `is_alone` may join any cluster. One that `is_joining_empty` has no keys, and knows nodes with slots.
+    `is_alone` means that the node may still join any cluster, so its definitions get version 0. `is_joining_empty` means
+    that it has no keys and knows nodes with slots, so it drops definitions that the cluster has not committed.
     """
     if is_alone:
         return Catalog(0, own.data)
@@ -124,11 +126,14 @@ class CatalogRound:
         return [node for node in voters if node not in self._answers]
 
     def is_disputed(self, node: NodeId) -> bool:
-        """Return whether some answer leaves `node` out of its list of voters, so that `node` may have been replaced."""
+        """Return whether a node that has answered does not regard `node` as a voter. `node` may then have been replaced."""
         return any(answer.voters and node not in answer.voters for answer in self._answers.values())
 
     def choose_newest(self, voters: Collection[NodeId]) -> Catalog | None:
-        """Return the newest catalog that the `voters` have sent, or None if all that hold it may have been replaced."""
+        """Return the newest catalog among the answers of `voters`.
+
+        Returns None if only disputed nodes (`is_disputed`) have sent that catalog, because they may have been replaced.
+        """
         catalogs = {node: answer.catalog for node, answer in self._answers.items() if node in voters}
         newest = max(catalogs.values(), key=lambda catalog: catalog.stamp, default=Catalog())
         holders = [node for node, catalog in catalogs.items() if catalog == newest]

@@ -173,7 +173,10 @@ class ClusterCore:
 
     @property
     def honoured_lease_ms(self) -> int:
-        """For how long this node must assume that a primary which it has answered holds a lease (`lease_lengths.py`)."""
+        """The longest lease that a primary may hold because this node has answered its ping.
+
+        This is normally the node timeout. `lease_lengths.py` says when it is longer.
+        """
         return max(self.settings.node_timeout_ms, self.lease.longer_ms)
 
     @property
@@ -207,9 +210,9 @@ class ClusterCore:
         return max(primaries, key=self.rank_primary, default=None)
 
     def _has_reached_sync_epoch(self, primary: Member, shard: str) -> bool:
-        """Return whether `primary` has won or holds the latest sync epoch of `shard`. Always true in the default mode.
+        """Return whether `primary` has won or holds the latest sync epoch that this node knows for `shard`.
 
-        A TAKEOVER counts as winning it (`sync_epochs.force`).
+        Always true for an asynchronous shard. CLUSTER FAILOVER TAKEOVER counts as winning the epoch (`sync_epochs.force`).
         """
         accepted = self.sync.get_record(shard).accepted
         if not is_synchronous_epoch(accepted) or was_taken_by(accepted, primary.id):
@@ -237,7 +240,10 @@ class ClusterCore:
         self.outbox.mark_changed(update_state=False)
 
     def set_slot_owners(self, bits: int, member: Member | None) -> None:
-        """The part of `assign_slots` that changes the slot map and the members' counts. It requests no save."""
+        """Assign the slots in the bitmask `bits` to `member` in the slot map, and update the members' slot counts.
+
+        None unassigns the slots. Unlike `assign_slots`, this does not request a save of nodes.conf.
+        """
         for node in self.slotmap.assign(bits, None if member is None else member.id):
             self.members[node].slot_count = self.slotmap.count(node)
 
@@ -257,7 +263,10 @@ class ClusterCore:
         self.outbox.mark_changed(durable=not is_unchanged)
 
     def close_moved_slots(self, bits: int, member: Member | None) -> None:
-        """The part of `assign_slots` that ends the migration or import of the slots `bits`. It requests no save."""
+        """Clear the migrating or importing marks that end because the slots in the bitmask `bits` go to `member`.
+
+        Unlike `assign_slots`, this does not request a save of nodes.conf.
+        """
         # A slot stops migrating when it leaves this shard and stops importing when it arrives. A replica mirrors its
         # primary's open slots. It keeps them in a failover, because it may be elected before the successor repeats them.
         is_own_shard = member is not None and member in (self.myself, self.shard_primary(self.myself))

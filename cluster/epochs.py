@@ -79,10 +79,10 @@ def max_known_epoch(core: ClusterCore) -> int:
 
 
 def next_election_epoch(core: ClusterCore) -> int:
-    """Return the epoch for a new election: a multiple of (number of nodes + 1), which no node takes without one.
+    """Return the epoch for a new election: a multiple of `_epoch_stride`, at least one stride above the current epoch.
 
-    It is above every epoch that a node can take next. Otherwise a primary that took one just before it failed, unknown to
-    the others, would return and win its shard back from its successor.
+    Only elections use such multiples. The gap puts the result above any epoch that a node can take next without an
+    election. Otherwise a primary that took an epoch unnoticed, just before it failed, could return and win its slots back.
     """
     stride = _epoch_stride(core)
     return (core.current_epoch + 2 * stride - 1) // stride * stride
@@ -120,9 +120,10 @@ def may_bump(core: ClusterCore, now_ms: int) -> bool:
 
 
 def has_silent_replica(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether a replica that is not marked as failed has stopped answering, and may have replaced this primary.
+    """Return whether one of this primary's replicas has not answered for a node timeout, but is not marked FAIL.
 
-    A lease does not rule that out: Redis renews that of a replaced primary, and names only the new owner of its first slot.
+    Such a replica may have replaced this primary, even if the lease is valid. A Redis node still answers the pings of a
+    replaced primary, and its UPDATE names only the new owner of the first slot.
     """
     since_ms = now_ms - core.settings.node_timeout_ms
     return any(not replica.is_failed and replica.acked_ping_ms < since_ms for replica in core.myself.replicas)

@@ -47,7 +47,10 @@ def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _is_meeting_voters(core: ClusterCore) -> bool:
-    """Return whether this node lacks a majority only because it is new, and has the list of voters before it knows them."""
+    """Return whether this node seems to be still joining: it neither owns slots nor votes, and no known voter is down.
+
+    A new node can receive the voter list before it has met the voters, and lacks a majority until it has.
+    """
     return not core.myself.is_owner_or_voter and not any(voter.is_down for voter in core.list_voters())
 
 

@@ -22,7 +22,10 @@ STEADY_TIMEOUT_DIVISOR = 6
 
 
 def is_waiting(core: ClusterCore) -> bool:
-    """Return whether this node is in any state that a tick may have to end. Makes no pass over the members."""
+    """Return whether this node needs regular ticks, because the cluster is down or an operation is in progress.
+
+    Examples are a failover, a slot handover and the verification of a failure. The cost is the same for any cluster size.
+    """
     slotmap, handovers, gossip, sync = core.slotmap, core.handovers, core.gossip, core.sync
     is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
     has_news = slotmap.news.is_unannounced or slotmap.news.unsaved_since_ms or slotmap.news.receivers
@@ -35,7 +38,7 @@ def is_waiting(core: ClusterCore) -> bool:
 
 
 def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
-    """Return the time until which no tick is needed, given that one has just been processed. 0 if the next one is."""
+    """Return the time until which this node may skip ticks, or 0 if it may skip none. Call this right after a tick."""
     members, timeout_ms = core.gossip.members.all_members, core.settings.node_timeout_ms
     if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _awaits_replica(core):
         return 0
@@ -57,7 +60,7 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
 
 
 def find_steady_tick_ms(core: ClusterCore, now_ms: int) -> int:
-    """Return when an idle and steady node needs its next tick."""
+    """Return the time of an idle node's next tick while gossip is steady: the next round of heartbeats at the latest."""
     gossip = core.gossip
     return min(gossip.next_round_ms, now_ms + STEADY_MAX_IDLE_MS, now_ms + gossip.timeout_ms // STEADY_TIMEOUT_DIVISOR)
 

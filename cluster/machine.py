@@ -191,7 +191,11 @@ class ClusterMachine(ClusterCore):
         return effects
 
     def _receive_while_idle(self, event: MessageReceived, now_ms: int) -> list[Effect] | None:
-        """On an idle node, process a member's ping whose header has no news, and return the effects. Otherwise None."""
+        """Process a member's ping without running all cluster rules, and return the effects.
+
+        Returns None if `event` needs a full step: this node is not idle, the message is not a member's ping, or its header
+        shows a change.
+        """
         link, ping = self.gossip.links.get(event.link), event.message
         if not self._is_idle() or link is None or link.member is None or not isinstance(ping, Ping):
             return None
@@ -209,7 +213,10 @@ class ClusterMachine(ClusterCore):
         return effects
 
     def _finish_routine_tick(self, now_ms: int) -> list[Effect]:
-        """Like `_finish_step`, after `Routine.tick`. That needs a full step only if the lease has ended."""
+        """Complete the step that `Routine.tick` has begun, set `idle_until_ms`, and return the effects.
+
+        The full `_finish_step` runs only if the cluster state needs an update or the lease is being revalidated.
+        """
         outbox = self.outbox
         if outbox.needs_state_update or self.lease.revalidating_since_ms:
             effects = self._finish_step(now_ms)
@@ -288,9 +295,10 @@ class ClusterMachine(ClusterCore):
         return self.idle_until_ms > 0 and not self.sync.is_in_use
 
     def _finish_routine_step(self, now_ms: int) -> list[Effect]:
-        """Like `_finish_step`, after a new offset, an acknowledgement or a ping without news.
+        """Complete the step for a new offset, an acknowledgement or an unchanged ping, and return the effects.
 
-        On an idle node these only affect write confirmation, so `step_count` stays the same.
+        On an idle node, such an event only affects write confirmation, and `step_count` stays the same. On any other node,
+        the full `_finish_step` runs.
         """
         outbox = self.outbox
         if not self._is_idle() or outbox.needs_persist or outbox.needs_state_update or idle.is_waiting(self):
@@ -448,7 +456,10 @@ class ClusterMachine(ClusterCore):
         restarts.on_data_loaded(self, shard)
 
     def on_loading_done(self, sources: Collection[str]) -> None:
-        """Record that the data has been loaded at startup. `sources` has the values of `set_storage` that describe it."""
+        """Record that the data has been loaded at startup.
+
+        `sources` names the files that the data came from, in the form that `set_storage` takes.
+        """
         self.routine = None
         sync_epochs.on_loading_done(self, sources)
 
@@ -465,9 +476,10 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def _get_storage_to_save(self) -> str:
-        """Return the storage name for nodes.conf.
+        """Return the name that nodes.conf should record for the files with this node's data (see `set_storage`).
 
-        It is `NO_STORAGE` unless this node lacks data, is a primary with incomplete files, or holds a sync epoch.
+        The result is `INCOMPLETE_STORAGE` if this node lacks data, or is a primary with incomplete files. Otherwise it is
+        the current name if this node holds a sync epoch, and `NO_STORAGE` if not.
         """
         if self.recovery.lacks_data:
             return INCOMPLETE_STORAGE
@@ -480,7 +492,10 @@ class ClusterMachine(ClusterCore):
         return self._finish_step(now_ms)
 
     def on_sync_link_changed(self, now_ms: int) -> list[Effect]:
-        """Add or remove replicas after `commits.record_ack` has asked for that, or a link has closed. Return the effects."""
+        """Update this primary's in-sync set, and return the effects.
+
+        Call this when `commits.record_ack` has returned True, or a replication link has closed.
+        """
         in_sync_set.update_members(self)
         return self._finish_step(now_ms)
 
@@ -553,7 +568,11 @@ class ClusterMachine(ClusterCore):
     def build_handover_status(
         self, receiver: Member | None, known_digest: int | None, *, is_notice: bool = False
     ) -> HandoverStatus:
-        """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
+        """Return the handover status to include in a ping to `receiver`.
+
+        `known_digest` is the checksum of the receiver's handover numbers, if known. If it differs from this node's, the
+        status includes all handover records.
+        """
         return handovers.build_status(self, receiver, known_digest, is_notice=is_notice)
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
@@ -565,7 +584,10 @@ class ClusterMachine(ClusterCore):
         restarts.check_primary_offset(self, sender, header, now_ms)
 
     def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId) -> None:
-        """Keep this replica from changing shard unnoticed, before `shard_id` is recorded for `primary` and its replicas."""
+        """Choose which node to replicate if `primary` is this replica's primary and has moved to the shard `shard_id`.
+
+        Called before `shard_id` is recorded for `primary` and its replicas, which would move this replica along unnoticed.
+        """
         has_changed = primary is self.myself.primary and primary.shard_id not in (None, shard_id)
         if has_changed and header.message_flags & MessageFlag.HASHSLOT:  # Redis can change a shard's ID in an upgrade.
             roles.on_primary_changed_shard(self, primary, shard_id)

@@ -115,9 +115,9 @@ def _format_extra_vars(state: SavedState) -> str:
 
 
 def _format_sync(sync: SavedSync) -> dict[str, list[str]]:
-    """Return the texts of each variable of synchronous replication.
+    """Return the nodes.conf variables for synchronous replication, each with the list of its formatted values.
 
-    Those of `sync` are `held:won:established`, and `shard:accepted:promised` for each record.
+    The values of the variable `_SYNC` are `held:won:established`, followed by `shard:accepted:promised` for each record.
     """
     records = [f"{record.shard}:{record.accepted}:{record.promised}" for record in sync.records]
     ballot = sync.ballot

@@ -69,7 +69,10 @@ class ClusterOperations:
         return member
 
     def _require_removed_from_voters(self, member: Member) -> None:
-        """Raise ClusterError if the voters may need `member`, which has given up its slots, to agree on its removal."""
+        """Raise ClusterError if `member` has given up its slots, but its shard is still in the voter list.
+
+        The other voters may need its answer to agree on a list without that shard.
+        """
         if voter_list.is_awaiting_removal(self._core, member):
             raise ClusterError(_STILL_VOTING_ERROR.format(member.id))
 
@@ -311,7 +314,9 @@ class ClusterOperations:
         return core.handovers.table.choose_number(bits, is_grant=True) if is_numbered else 0
 
     def grant_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """On a migration's source, begin the handover of `grant`, or accept a claim without one. Return the effects.
+        """On the source of an atomic migration, give the slots of `grant` to the target. Return the effects.
+
+        A grant with a handover number begins a handover. A grant without one only permits the target to claim the slots.
 
         Raises: ClusterError if this node may not give the slots away now.
         """
@@ -341,7 +346,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def request_cancellation(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """Ask the owner of the slots of an import to rule out its `grant`, until `end_migration`. Return the effects."""
+        """On the target of an atomic migration, ask the slots' owner never to issue `grant`. Return the effects.
+
+        The request is repeated until `end_migration` is called.
+        """
         self._core.handovers.cancelling[grant.job] = grant
         handovers.send_requests(self._core)
         return self._finish_step(now_ms)
@@ -422,7 +430,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def record_catalog(self, stamp: Stamp, now_ms: int) -> list[Effect]:
-        """Save `stamp` as that of the last catalog that this node has stored in this cluster."""
+        """Record in nodes.conf the `stamp` of the search index catalog that this node has stored. Return the effects."""
         self._core.catalog_stamp = stamp
         return self.save_config(now_ms)
 

@@ -83,17 +83,18 @@ def _is_from_other_shard(replica: Member, primary: Member) -> bool:
 
 
 def has_left_shard(core: ClusterCore, shard: str | None) -> bool:
-    """Return whether this node must refuse a replica that expects it in `shard`, which is None if the replica does not say.
+    """Return whether this node is no longer in `shard`, the shard that a connecting replica expects. False for None.
 
-    That replica has missed this node's move. It would take the new shard's data for its own, and could be elected with it.
+    Such a replica must be refused. It would take the new shard's data for its own, and could be elected with that data.
     """
     return shard is not None and shard != core.myself.shard_id
 
 
 def on_primary_changed_shard(core: ClusterCore, primary: Member, shard_id: ShardId) -> None:
-    """Choose this replica's shard, now that its `primary` has turned out to lead the shard `shard_id` instead.
+    """Choose which node this replica replicates, now that its `primary` has turned out to lead the shard `shard_id`.
 
-    Its data and sync epochs count only in its own shard. It returns to the primary there, or else gives them up.
+    The replica switches to the primary of its own shard, where its data and sync epochs count. If it knows no such primary,
+    or has no data of its shard, it follows `primary` into the new shard.
     """
     own_shard, primary.shard_id = core.shard_name, shard_id
     own_primary = core.find_shard_primary(own_shard)
@@ -259,11 +260,14 @@ def _was_promoted_in_shard(successor: Member, former: Member) -> bool:
 
 
 def _has_replaced(core: ClusterCore, successor: Member, former: Member) -> bool:
-    """Return whether the primary `successor` leads the shard instead of `former`, which owns no slots.
+    """Return whether `successor` has replaced `former`, a primary without slots, as the primary of their shard.
 
-    The higher config epoch decides. This node may have missed the promotion, or forgotten it in a restart. It then gives
-    up no import for a node without slots, and follows none that may have kept the shard's ID after CLUSTER RESET.
-    A node that lacks the shard's latest sync epoch has been replaced itself, whatever its config epoch.
+    `successor` must have the same shard ID and a higher config epoch. That is enough if it owns slots. Otherwise it must
+    also be in sync, because a node that lacks the latest sync epoch has been replaced itself.
+
+    This node may have missed the promotion of a successor without slots, or forgotten it in a restart. The result is then
+    false if this node is importing slots, or if `successor` lacks handover numbers: such a node may have kept the shard's
+    ID after CLUSTER RESET.
     """
     if not sync_queries.is_in_sync(core, successor) and not successor.owns_slots:
         return False
@@ -276,10 +280,11 @@ def _has_replaced(core: ClusterCore, successor: Member, former: Member) -> bool:
 
 
 def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: int) -> None:
-    """Replicate `sender` if it has replaced the primary of this node's shard, which owns no slots that it could have lost.
+    """In a shard without slots, become a replica of `sender` if it has replaced the shard's primary.
 
-    If `sender` is instead this primary's predecessor, and has taken a higher epoch unheard, outbid it. Otherwise the shard
-    would keep two primaries, and its first slots would go to the one that has not imported their keys.
+    No slot claim reveals such a failover. If instead this node has replaced `sender`, but lacks a higher config epoch, it
+    takes a new epoch. Otherwise the shard would keep two primaries, and its first slots could go to the primary that has
+    not imported their keys.
     """
     myself, status, head = core.myself, sender.sync, core.shard_primary(core.myself)
     if head.slot_count or head is sender or sender.is_replica or sender.shard_id != myself.shard_id:

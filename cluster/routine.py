@@ -28,7 +28,10 @@ _PING, _PONG = MessageType.PING, MessageType.PONG
 
 
 def can_begin(core: ClusterCore) -> bool:
-    """Return whether this node, which a full tick has just left idle, has no other work than heartbeats and its lease."""
+    """Return whether a `Routine` may begin: this node's only work is to exchange heartbeats and extend its lease.
+
+    Call this after a full tick that has left the node idle.
+    """
     gossip, slotmap, myself = core.gossip, core.slotmap, core.myself
     if not gossip.is_steady or gossip.muted or not core.is_confirmed or not core.shard_primary(myself).slot_count:
         return False
@@ -78,12 +81,12 @@ class Routine:
         """For each link, a heartbeat that has passed through all the rules without consequence."""
 
     def _get_data_state(self) -> tuple[bool, ...]:
-        """Return the reports about this node's data on which the rules depend."""
+        """Return the flags about loading and replication that must stay the same for this routine to remain valid."""
         core = self._core
         return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0
 
     def is_current(self) -> bool:
-        """Return whether nothing but the replication offset has changed outside a step."""
+        """Return whether this routine is still valid: no full step has run or is needed, and the data state is the same."""
         outbox = self._outbox
         if outbox.needs_persist or outbox.needs_state_update or self._core.step_count != self._step_count:
             return False
@@ -92,7 +95,7 @@ class Routine:
     # Receiving ----------------------------------------------------------------------------------------------------
 
     def has_news(self, link: BusLink, ping: Ping) -> bool:
-        """Return whether `ping` says anything new about its sender, apart from a further replication offset."""
+        """Return whether `ping` differs from what this node has recorded about its sender, apart from an advanced offset."""
         sender, extensions = link.member, ping.extensions
         if sender is None or sender.verified_header is None or not is_repeated_header(ping.header, sender.verified_header):
             return True
@@ -103,7 +106,11 @@ class Routine:
         return has_changed_extensions(sender, extensions)
 
     def expect(self, link: BusLink, ping: Ping, effects: list[Effect]) -> None:
-        """Accept repetitions of `ping`, which had no news, if it is a heartbeat whose `effects` were at most its answer."""
+        """Remember `ping`, which had no news, so that `receive` can take the shortcut when it is repeated on `link`.
+
+        Only a plain heartbeat is remembered. It must have no gossip entries and come from the sender's known address. The
+        `effects` of processing it must be one reply for a PING, and nothing for a PONG.
+        """
         sender, header = link.member, ping.header
         assert sender is not None
         kind, answers = (_PING, 1) if link.is_inbound else (_PONG, 0)

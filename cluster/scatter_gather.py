@@ -78,7 +78,11 @@ class ShardAnswer(Struct, Generic[T], frozen=True):
 
 
 def select_slots(slotmap: SlotMap, request: ShardRequest) -> int:
-    """Return the slots of `request` that its node, a serving primary with this `slotmap`, can answer for in that role."""
+    """Return the bitmask of the requested slots that `request.node` can answer for, according to its `slotmap`.
+
+    An OWNER answers for its slots that are not migrating, and a SOURCE for those that are migrating to `request.peer`. A
+    TARGET or CONFIRM request is answered for all its slots or for none.
+    """
     owned = slotmap.bits(request.node)
     if request.role is Role.SOURCE:
         assert request.peer is not None
@@ -159,7 +163,11 @@ class Gathering(Generic[T]):
         return requests
 
     def _continue_migrating_slots(self, request: ShardRequest, answer: ShardAnswer[T], now_ms: int) -> list[ShardRequest]:
-        """Handle the `answer` to a TARGET or CONFIRM `request`, which holds for all of its slots or for none."""
+        """Handle the `answer` to a TARGET or CONFIRM `request`, and return the next requests.
+
+        A TARGET answer leads to the CONFIRM request, whose answer completes the slots. If an answer leaves out any slot,
+        all slots of the request start again later.
+        """
         assert request.peer is not None
         results = self._partial_results.pop(request.slots)
         if answer.served != request.slots:

@@ -82,10 +82,9 @@ class SlotGrant(Struct, frozen=True):
 
 
 def name_migration(random_name: str, number: int) -> str:
-    """Return the name of an atomic migration whose grant will have the handover `number`, or no number if that is 0.
+    """Return the name of an atomic migration: `random_name`, changed to end with the handover `number` unless that is 0.
 
-    The name ends with the number. So that reaches the target's replicas and files in Valkey's commands, which have no
-    field for it.
+    Valkey's commands have no field for the number, so the name carries it to the target's replicas and files.
     """
     return f"{random_name[:24]}{_NUMBER_MARK}{number:08x}" if number else random_name
 

@@ -278,9 +278,9 @@ def _check_zones(observed: ObservedCluster) -> list[Problem]:
 
 
 def find_zone_problems(primaries: Sequence[ObservedNode], shards: Sequence[ShardZones]) -> list[Problem]:
-    """Return warnings for the zones whose loss would take a shard or the majority of `primaries`, which own the slots.
+    """Return a warning for each zone that holds a whole shard, and for each that the majority of primaries depends on.
 
-    `shards` has the zones of the nodes of each primary's shard.
+    `primaries` are the primaries that own slots. `shards[i]` has the zones of the nodes in the shard of `primaries[i]`.
     """
     problems = []
     for risk in find_zone_risks(shards):

@@ -40,9 +40,10 @@ class DiscardedListing(Struct, frozen=True):
 
 
 def sort_for_restore(sets: Sequence[StoredSet]) -> list[StoredSet]:
-    """Return `sets` with the newest data first, because the first set that has a key decides its value.
+    """Return `sets` with the newest data first, because a restore takes each key from the first set that has it.
 
-    Nodes of one shard save at different times, and a restarted one may have the oldest data. So offsets rank their sets.
+    The shard with the most recent set comes first. The sets of one shard are ordered by replication offset and not by time,
+    because a restarted node may save the oldest data last.
     """
     latest_ms: dict[str, int] = {}
     for record in (each.record for each in sets):

@@ -38,10 +38,11 @@ class CommandTimes(Struct, frozen=True):
 
     @property
     def missed_us(self) -> int:
-        """An estimate of the time that is charged to no slot.
+        """An estimate of the command time that CLUSTER SLOT-STATS has not counted for any slot.
 
-        A script's commands are in both totals, so only the larger total is certain. But a script takes longer than its
-        commands, so slots that were charged for the scripts would exceed `commands_us`.
+        The commands inside a script count in both `scripts_us` and `commands_us`, so the estimate starts from the larger of
+        the two and not from their sum. If the slots' total does not exceed `commands_us`, and the node is not known to
+        count scripts, all of `scripts_us` is taken as missed: a script takes longer than its commands.
         """
         if not self.charges_scripts and self.slots_us <= self.commands_us:
             return max(self.scripts_us, self.commands_us - self.slots_us)

@@ -36,7 +36,9 @@ _MIN_RELIABILITY = 0.2
 
 
 def cap_spikes(costs: Sequence[float], previous: Sequence[float], node_count: int) -> list[float]:
-    """Return `costs` with each slot limited to twice its `previous` cost, plus a small part of a node's load.
+    """Return the slots' `costs` with sudden increases capped.
+
+    A slot's cap is twice its cost in the `previous` sample, plus `_SPIKE_ALLOWANCE` times the mean load of a node.
 
     Servers measure a command's CPU time with the wall clock, so one preemption can outweigh all other work in a sample.
     A real increase passes one sample later.
@@ -81,7 +83,11 @@ class LoadHistory:
             self._node_shares.popleft()
 
     def has_shifted(self, min_change: float) -> bool:
-        """Return whether a node's share in the latest samples differs from before, by `min_change` and beyond noise."""
+        """Return whether the load has shifted between nodes during the last `MIN_SAMPLES` samples.
+
+        For some node, all of these samples must lie above its earlier median share, or all below. The difference must
+        exceed both `min_change` and three standard deviations.
+        """
         if len(self) <= MIN_SAMPLES:
             return False
         for node, deviation in self._estimate_deviations().items():
@@ -101,10 +107,10 @@ class LoadHistory:
         return {node: share - standard_errors * deviations[node] / math.sqrt(len(self)) for node, share in shares.items()}
 
     def _estimate_deviations(self) -> dict[NodeId, float]:
-        """Return the standard deviation of each node's share in one sample.
+        """Return, for each node, the standard deviation of its share of the load from sample to sample.
 
-        The median step between successive samples is not misled by a shift. A node's own few steps may be small by
-        chance, so the result is at least that of all loaded nodes together.
+        The estimate uses the median difference between successive samples, which a lasting shift of the load does not
+        distort. One node's differences may be small by chance, so the median over all loaded nodes is a lower limit.
         """
         steps = {node: [abs(new[node] - old[node]) for old, new in pairwise(self._node_shares)] for node in self._slots}
         pooled = median([step for own in steps.values() if any(own) for step in own] or [0.0])
@@ -131,7 +137,11 @@ class LoadHistory:
 
 
 def _shrink_to_mean(slots: Sequence[int], costs: list[float], noise: Sequence[float]) -> None:
-    """Move the `costs` of `slots` towards their mean, by the part of their variance that their `noise` variance explains."""
+    """Move the `costs` of `slots` towards their mean, in place, to remove differences that are only noise.
+
+    `noise` has the variance of each slot's measurement. The more of the variance between the slots it explains, the closer
+    to the mean the costs end up.
+    """
     if not slots:
         return
     mean = fmean(costs[slot] for slot in slots)

@@ -114,7 +114,10 @@ def plan_by_load(
 
 
 def truncate_plan(plan: LoadPlan, costs: Sequence[float], max_slots: int) -> LoadPlan:
-    """Return the part of `plan` that helps most within `max_slots` slots, and makes no node busier than the busiest."""
+    """Return `plan` cut down to at most `max_slots` slots, keeping the slots with the highest `costs`.
+
+    If the plan must be cut, a slot is also skipped if its target would become as busy as the busiest node is now.
+    """
     pending = [(slot, move.source, move.target) for move in plan.moves for slot in move.slots]
     if len(pending) <= max_slots:
         return plan
@@ -152,7 +155,7 @@ class _Problem:
     """The slots, costs and weights to plan for. Nodes are identified by their index."""
 
     def __init__(self, slots: Sequence[Sequence[int]], costs: Sequence[float], weights: list[float]) -> None:
-        """Sort each node's `slots` by cost, and pin the cheapest to the node."""
+        """Prepare to plan for nodes that own `slots`. Each node's cheapest slot is *pinned*: it never moves."""
         self.costs = costs
         self.weights = weights
         self.nodes = range(len(weights))
@@ -167,9 +170,10 @@ class _Problem:
         self.mean = (sum(self.pinned) + sum(sums[-1] for sums in self.sums)) / len(weights)
 
     def find_best_placement(self, tolerance: float) -> tuple[float, _Placement]:
-        """Return the lowest load per unit of weight found for the busiest node, and where it puts the heavy slots.
+        """Search for the placement of the heavy slots that minimizes the load of the busiest node.
 
-        Slots up to `tolerance` times the mean load count as divisible.
+        Returns that node's load per unit of weight, and the placement. A slot is heavy if it costs more than `tolerance`
+        times the mean load. The light slots are assumed to spread evenly.
         """
         light_cost = tolerance * self.mean
         loads = list(self.pinned)
@@ -217,10 +221,11 @@ class _Packing:
         """Where the heavy slots are now."""
         self.heavy = sorted(self.homes, key=lambda slot: (-costs[slot], slot))
 
-    def _count_shed(self, node: int, load: float, placed: int) -> int:
-        """Return how many more slots `node` must give away to stay within its capacity.
+    def _count_slots_to_give_away(self, node: int, load: float, placed: int) -> int:
+        """Return how many more slots `node` must give away, most expensive first, to stay within its capacity.
 
-        The first `placed` of its slots have been decided already, and `load` is what it has received so far.
+        The first `placed` of its movable slots already have a node. `load` is the cost of the slots placed on `node` so
+        far.
         """
         sums = self._problem.sums[node]
         needed = load + sums[-1] - self._capacities[node]
@@ -233,7 +238,7 @@ class _Packing:
         """
         overflow = max(0.0, load - self._capacities[node]) / self._problem.mean
         # The square makes it worthwhile to spread an overflow, which smaller slots can then resolve.
-        return _OVERFLOW_PENALTY * (overflow + overflow**2) + self._count_shed(node, load, self._heavy_counts[node])
+        return _OVERFLOW_PENALTY * (overflow + overflow**2) + self._count_slots_to_give_away(node, load, self._heavy_counts[node])
 
     def improve(self, start: _Placement) -> _Placement | None:
         """Move and swap heavy slots, beginning at `start`, while that helps. Return None if a node stays overloaded."""
@@ -288,9 +293,10 @@ class _Packing:
         return best_step
 
     def search(self, known: _Placement | None, first: bool = False) -> _Placement | None:
-        """Search by branch and bound for a placement with fewer moves than `known`, or with `first` for any that fits.
+        """Search by branch and bound for a placement of the heavy slots that needs fewer moves than `known`.
 
-        Returns None if there is none, or if the search is too large.
+        If `first` is true, the search stops at the first placement that overloads no node. Returns None if there are too
+        many heavy slots, or if no such placement is found within the limit on steps.
         """
         problem, heavy = self._problem, self.heavy
         if len(heavy) > _MAX_EXHAUSTIVE_SLOTS:
@@ -305,7 +311,7 @@ class _Packing:
             """Try each node for `heavy[index]`, given that `moves` of the slots before it have left their node."""
             nonlocal fewest, found, steps
             steps += len(loads)
-            bound = moves + sum(self._count_shed(node, loads[node], placed[node]) for node in problem.nodes)
+            bound = moves + sum(self._count_slots_to_give_away(node, loads[node], placed[node]) for node in problem.nodes)
             if bound >= fewest:
                 return
             if index == len(heavy):
@@ -329,7 +335,7 @@ class _Packing:
     def _count_moves(self, placement: _Placement) -> int:
         """Return how many slots, heavy and light, must move for `placement`."""
         loads = self._problem.sum_loads(placement)
-        light = sum(self._count_shed(node, load, self._heavy_counts[node]) for node, load in enumerate(loads))
+        light = sum(self._count_slots_to_give_away(node, load, self._heavy_counts[node]) for node, load in enumerate(loads))
         return light + sum(node != self.homes[slot] for slot, node in placement.items())
 
     def add_light_slots(self, placement: _Placement) -> _Placement:
@@ -338,7 +344,7 @@ class _Packing:
         loads = problem.sum_loads(placement)
         leaving: list[int] = []
         for node, first in enumerate(self._heavy_counts):
-            end = first + self._count_shed(node, loads[node], first)
+            end = first + self._count_slots_to_give_away(node, loads[node], first)
             leaving += sorted(problem.movable[node][first:end])
             loads[node] += problem.sums[node][-1] - problem.sums[node][end]
         target = None

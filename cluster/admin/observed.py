@@ -203,7 +203,10 @@ class ObservedNode(Struct, frozen=True):
 
     @property
     def may_hold_replies(self) -> bool:
-        """Whether it is a synchronous node that waits for others or for its disk. It still answers INFO and CLUSTER."""
+        """Whether the node may withhold replies, because it is synchronous and waits for other nodes or its AOF.
+
+        Such a node still answers INFO and CLUSTER.
+        """
         return bool(self.sync_waiting_for or (self.sync_state and self.has_aof_error))
 
     @property
@@ -369,7 +372,10 @@ class ObservedCluster(Struct, frozen=True, dict=True):
 
 
 def _is_short_hostname(text: str, member: ObservedNode) -> bool:
-    """Return whether `text`, which is HOST or HOST:PORT, has the first labels of the hostname of `member`, and its port."""
+    """Return whether `text` abbreviates the hostname of `member`, as "node-0" does "node-0.example.com".
+
+    `text` is HOST or HOST:PORT. A port must match too.
+    """
     name, colon, port = text.lower().partition(":")
     if not name or (colon and port != str(member.host.port)):
         return False

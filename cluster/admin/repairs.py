@@ -255,7 +255,10 @@ class _RepairPlanner:
 
 
 def describe_surviving_replica(observed: ObservedCluster, primary: NodeId) -> str:
-    """Return how to keep the keys of the unreachable `primary`, to follow its name. Return "" if no replica answers."""
+    """Return advice on recovering the unreachable `primary` through a replica, or "" if no replica answers.
+
+    The text continues a sentence that starts with the primary's name.
+    """
     for replica in observed.replicas_of(primary):
         if replica.is_reachable:
             return (

@@ -46,9 +46,11 @@ def find_zone_risks(shards: Sequence[ShardZones]) -> list[ZoneRisk]:
 def rank_shard_for_replica(shard: ShardZones, zone: str, all_zones: Collection[str]) -> tuple[int, ...]:
     """Return a sort key that is lowest for the shard that most needs a new replica in `zone`.
 
-    A shard that lies in a single other zone comes first, then the one with the fewest nodes, then the one with the
-    fewest in `zone`. Ties go to the primary in the next of `all_zones`, cyclically: if each zone chose the first other
-    one, the last replica could be left with the primary of its own zone.
+    A shard whose nodes are all in one other zone comes first. Then shards are ordered by their number of nodes, and then by
+    their number of nodes in `zone`.
+
+    On a tie, the shard wins whose primary's zone follows `zone` most closely in the sorted, circular list of `all_zones`.
+    If all zones preferred the same primary, the last new replica could be left with a primary in its own zone.
     """
     if not zone:
         return (len(shard),)

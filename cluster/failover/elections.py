@@ -90,10 +90,10 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
 
 
 def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
-    """Return whether this replica has a sibling, and too few voters answer for it to win itself.
+    """Return whether this replica reaches too few voters to win, while another replica of `primary` is electable.
 
-    It would then only bind the votes that the sibling needs, while a restarted `primary` waits for a limited time. For a
-    sibling that is known to be Redis or Valkey, that primary may mute itself, and still votes.
+    Its request would only use up votes that the other replica needs, and a restarted `primary` waits only for a limited
+    time. If the other replica is Redis or Valkey, `primary` may ignore pings on purpose, so it counts as reachable.
     """
     siblings = _eligible_siblings(core, primary)
     may_be_muted = any(sync_queries.is_foreign(sibling) for sibling in siblings)
@@ -318,7 +318,9 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_lost_manual_election(core: ClusterCore) -> bool:
-    """Return whether this manual election's votes are overdue, and a replica of another shard has won or split them.
+    """Return whether this replica should retry its manual election at once, because it has clashed with another.
+
+    In a clash, another node has won the same epoch, or the two have split the votes.
 
     Writes are paused meanwhile, so the next attempt does not wait for the usual delay. After a split, the replicas try
     again one tick apart, in the order of their IDs.

@@ -21,7 +21,11 @@ SILENCE_DIVISOR = 4
 
 
 def is_possible(core: ClusterCore, maybe_replaced: list[Member], now_ms: int) -> bool:
-    """Return whether the successors of the primaries in `maybe_replaced` could form a majority with the silent voters."""
+    """Return whether the nodes that this voter cannot reach could form a majority of their own.
+
+    The count includes the failed and the silent voters, and a successor for each primary in `maybe_replaced`. The result is
+    false if `maybe_replaced` is empty.
+    """
     if not maybe_replaced or not lease.is_needed(core):
         return False
     silent = [voter for voter in lease.other_voters(core) if voter.is_failed or is_silent(core, voter, now_ms)]

@@ -70,7 +70,9 @@ def _reaches_majority(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether this synchronous replica reaches a majority of the voters, one of which reports `primary` as stalled.
+    """Return whether a voter reports `primary` as stalled, and this replica reaches a majority of the voters.
+
+    Always false in an asynchronous shard.
 
     Only established voters count for the majority. Without them, this replica could stall as well after its election, and
     the two nodes would replace each other for as long as the partition lasts.

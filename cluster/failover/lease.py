@@ -85,19 +85,25 @@ def _list_unchallenged_voters(core: ClusterCore) -> list[Member]:
 
 
 def _renews_lease(core: ClusterCore, voter: Member) -> bool:
-    """Return whether the last answer of `voter` counts for this primary's lease. It does not if `voter` had a newer list."""
+    """Return whether the last PONG from `voter` counts toward this primary's lease.
+
+    It does not count if `voter` refuses to renew leases, or had a newer voter list than this node has.
+    """
     return not voter.withholds_leases and voter.acked_list_number <= core.voters.current.number
 
 
 def _find_renewed_until_ms(core: ClusterCore, voters: list[Member]) -> int:
-    """Return until when enough of `voters` to form a majority with this node have renewed its lease, or 0."""
+    """Return when this primary's lease expires if only the answers of `voters` count, or 0 if they are too few."""
     timeout_ms = core.settings.node_timeout_ms
     times = [voter.acked_ping_ms + (voter.lease_ms or timeout_ms) for voter in voters if _renews_lease(core, voter)]
     return _find_majority_time(core, times)
 
 
 def _find_majority_time(core: ClusterCore, times: list[int]) -> int:
-    """Return the latest time that a majority with this node has reached, given the `times` of other voters. Or 0."""
+    """Return the latest time T such that the voters whose time is T or later form a majority with this node.
+
+    `times` has one time for each other voter. Returns 0 if there are too few for a majority.
+    """
     others_needed = count_others_needed(core)
     return sorted(times, reverse=True)[others_needed - 1] if len(times) >= others_needed else 0
 
@@ -167,11 +173,14 @@ def may_have_successor(core: ClusterCore, now_ms: int) -> bool:
 
 
 def may_vote_in_other_shards(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary is sure enough that it has no successor, which would vote as well.
+    """Return whether this primary may vote in another shard's election.
 
-    Without a majority, it can still know that from its replicas, the only possible successors.
-    One of two primaries may repeat the vote that has just ended its lease, since no successor wins without its own vote.
-    With more primaries, the winner of that vote could have helped to elect one.
+    It must be sure that no replica has replaced it, or its shard would vote twice. It is sure if a majority has answered it
+    recently, or if all other nodes of its shard have recently answered as its replicas.
+
+    The replicas' answers are not enough while a vote of this node has an unknown outcome, because the winner could have
+    helped to elect a successor. The exception is a cluster with two voters, in which no successor wins without this node's
+    vote. There, this node may repeat the vote that has just ended its lease.
     """
     if not may_have_been_replaced(core, now_ms):
         return True
@@ -208,7 +217,10 @@ def serves_until_ms(core: ClusterCore) -> int | None:
 
 
 def end_handover_if_serving(core: ClusterCore) -> None:
-    """Stop holding clients once the winner of a manual failover serves. A later outage then gives them CLUSTERDOWN."""
+    """Stop keeping clients on hold after a manual failover, if this new primary's cluster state has become ok.
+
+    In a later outage, clients then get CLUSTERDOWN instead of waiting.
+    """
     if core.ok:
         core.lease.handover_until_ms = 0
 
@@ -249,9 +261,10 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
 
 
 def extend(core: ClusterCore, voters: list[Member], now_ms: int) -> bool:
-    """Do the work of `check_and_renew` on a node in a routine (`routine.py`) that has just pinged all other `voters`.
+    """Extend this primary's lease from the latest answers of `voters`, and return whether that has worked.
 
-    Returns False, and changes nothing, if the lease may have ended or still rests on a grant.
+    This is the shortcut for `check_and_renew` in `routine.py`, which has just pinged all other voters. It returns False and
+    changes nothing if the lease may have expired, or if a granted lease, as after an election, outlasts the answers.
     """
     lease, wall_ahead_ms = core.lease, core.gossip.wall_ahead_ms
     if lease.until_ms is not None:

@@ -38,13 +38,19 @@ def _list_working_voters(core: ClusterCore) -> list[Member]:
 
 
 def honour(core: ClusterCore, lease_ms: int, now_ms: int) -> None:
-    """Make this node wait out leases of the length `lease_ms` that have begun until now, even if its timeout is shorter."""
+    """Record that a primary may hold a lease of length `lease_ms`, so that this node waits that long for it to end.
+
+    Does nothing unless `lease_ms` exceeds this node's own node timeout.
+    """
     if lease_ms > core.settings.node_timeout_ms:
         core.lease.longer_ms, core.lease.longer_since_ms = max(lease_ms, core.lease.longer_ms), now_ms
 
 
 def on_timeout_changed(core: ClusterCore, previous_ms: int, now_ms: int) -> None:
-    """Honour the `previous_ms` node timeout, and shorten this node's own lease to the new one."""
+    """Adjust the lease lengths after `cluster-node-timeout` has changed from `previous_ms`.
+
+    This node keeps assuming the previous length for other primaries' leases, and limits its own lease to the new timeout.
+    """
     honour(core, previous_ms, now_ms)
     for member in core.gossip.members.others():
         member.lease_ms = min(member.lease_ms, core.settings.node_timeout_ms)
@@ -64,8 +70,9 @@ def end_longer_leases(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_reported_short_lease(core: ClusterCore, primary: Member) -> bool:
-    """Return whether `primary` has answered a ping since this node began to honour more, and has no longer timeout.
+    """Return whether `primary` has confirmed that its node timeout is at most this node's.
 
-    Any other message may have been sent before `primary` raised its timeout.
+    It must have answered a ping sent after this node began to honour a longer lease. Any other message may have been sent
+    before `primary` raised its timeout.
     """
     return primary.acked_ping_ms > core.lease.longer_since_ms and primary.timeout_ms <= core.settings.node_timeout_ms

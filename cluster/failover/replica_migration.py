@@ -62,7 +62,11 @@ def _track_orphans(core: ClusterCore, primaries: list[Member], now_ms: int) -> l
 
 
 def _is_chosen_to_move(core: ClusterCore, own_primary: Member, primaries: list[Member]) -> bool:
-    """Return whether `own_primary` can spare this replica, and it has the lowest ID among those of the fullest shards."""
+    """Return whether this replica is the one that should move to an orphaned primary.
+
+    `own_primary` must have more working replicas than `cluster-migration-barrier`, and at least two. Among the working
+    replicas of the `primaries` that have the most, this replica must have the lowest ID.
+    """
     count = _count_working_replicas(own_primary)
     if own_primary not in primaries or count <= max(core.settings.migration_barrier, 1):
         return False

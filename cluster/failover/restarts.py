@@ -160,7 +160,11 @@ def _start_waiting(core: ClusterCore, reason: str, now_ms: int) -> None:
 
 
 def _mute_if_needed(core: ClusterCore, ahead: Member, now_ms: int) -> None:
-    """Stop answering pings after `MUTE_AFTER_MS` if the replica `ahead` takes over only from a primary that has failed."""
+    """Make this restarted primary ignore pings if `ahead`, the replica with more data, is a Redis or Valkey node.
+
+    Such a replica takes over only from a primary that has failed. The silence begins after `MUTE_AFTER_MS` of waiting, and
+    ends once a successor has been seen.
+    """
     recovery = core.recovery
     core.gossip.muted = not ahead.is_hashslot and now_ms - recovery.since_ms > MUTE_AFTER_MS and not recovery.successor_seen
 
@@ -344,7 +348,7 @@ def _abandon_failover(core: ClusterCore) -> None:
 
 
 def ping_awaited_node(core: ClusterCore, now_ms: int) -> None:
-    """Ping the node that this new primary is waiting for, if any answer of it could end the wait. Called on every tick."""
+    """Ping the node that this new primary waits for, if the wait is only to learn its role. Called on every tick."""
     node = core.succession.former_primary
     member = None if node is None else core.members.get(node)
     if member is not None and _may_have_missed_promotion(core, member):
@@ -389,7 +393,10 @@ def _may_still_serve(core: ClusterCore, former: Member) -> bool:
 
 
 def _may_have_missed_promotion(core: ClusterCore, member: Member) -> bool:
-    """Return whether this new primary must hear from `member` before it relies on the role that it has recorded for it."""
+    """Return whether `member` may have been promoted earlier without this new primary learning of it.
+
+    The doubt ends when `member` answers a ping sent after this node's own promotion and start.
+    """
     succession = core.succession
     has_answered = member.acked_ping_ms >= max(succession.promoted_ms, core.started_ms)
     return succession.may_inherit_wait and member.id != succession.predecessor and not has_answered

@@ -250,7 +250,10 @@ def _end_handover_if_over(core: ClusterCore, now_ms: int) -> None:
 
 
 def _extend_open_votes(core: ClusterCore, now_ms: int) -> None:
-    """Keep blocking the leases of the primaries whose successors may serve beyond a partition."""
+    """Extend this node's votes with an unknown outcome, if their candidates may have a majority beyond a partition.
+
+    This node then keeps ignoring the pings of the primaries that it voted to replace, for another `EXTENSION_MS`.
+    """
     primaries = _list_maybe_replaced(core, now_ms)
     if not hidden_majority.is_possible(core, primaries, now_ms):
         return

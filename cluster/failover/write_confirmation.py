@@ -143,9 +143,10 @@ def next_request_ms(core: ClusterCore) -> int | None:
 
 
 def postponed_request_ms(core: ClusterCore) -> int | None:
-    """Return when to send the GETACK for writes that came too soon after the last one, or None if there are none.
+    """Return when to send a postponed GETACK, or None if all writes are confirmed or a GETACK is still unanswered.
 
-    A later write usually sends it first. Otherwise it leaves just early enough to spare the pings to other voters.
+    A GETACK is postponed if a write comes too soon after the previous GETACK. A later write usually triggers it before the
+    returned time, which is just early enough to avoid pinging other voters.
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None or confirmation.required_offset is not None:
@@ -200,7 +201,11 @@ def delegate(core: ClusterCore) -> tuple[int, int]:
 
 
 def end_delegation(core: ClusterCore, oldest_ms: int, getack_sent_ms: int, now_ms: int) -> None:
-    """Take back the writes that the caller has not seen acknowledged. The oldest ran at `oldest_ms`, which is 0 if none."""
+    """Resume tracking unconfirmed writes in the state machine, after `delegate` has left that to the caller.
+
+    `oldest_ms` is the time of the oldest unacknowledged write, or 0 if there is none. `getack_sent_ms` is the time of the
+    caller's last GETACK.
+    """
     confirmation = core.confirmation
     confirmation.is_delegated, confirmation.getack_sent_ms = False, max(confirmation.getack_sent_ms, getack_sent_ms)
     if oldest_ms and is_needed(core, now_ms):

@@ -50,7 +50,10 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
 
 
 def _is_valid_claim(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
-    """Return whether `header` is a primary's, and was not sent before an epoch of `sender` that this node already knows."""
+    """Return whether the slots in `header` count as a claim: it is a primary's header, with a plausible epoch.
+
+    A header does not count if its epochs are below the config epoch already recorded for `sender`, since it is outdated.
+    """
     is_overtaken = max(header.current_epoch, header.config_epoch) < sender.config_epoch  # By an UPDATE, for example.
     return header.primary is None and not is_overtaken and epochs.is_plausible(core, header.config_epoch)
 
@@ -136,18 +139,21 @@ def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, 
 
 
 def _may_concern_previous_shard(core: ClusterCore, sender: Member, subject: Member, epoch: int, link: BusLink) -> bool:
-    """Return whether an UPDATE from `sender` may be about an `epoch` that `subject` won before it joined its shard.
+    """Return whether an UPDATE about the replica `subject` may date from before `subject` joined its current shard.
 
-    The replica `subject` may have been elected in its previous shard, just as that handed its last slots to this one.
+    `subject` may have won `epoch` in its previous shard, just as that shard handed over its last slots. This is suspected
+    only if `sender`, which sent the UPDATE on `link`, has other handover numbers than this node.
     """
     return _has_other_numbers(core, sender, link) and subject.is_replica and epoch <= subject.joined_epoch
 
 
 def _may_have_left_shard(core: ClusterCore, sender: Member, subject: Member, claimed: int, link: BusLink) -> bool:
-    """Return whether this replica's sibling `subject` may have received the slots `claimed` as the primary of a new shard.
+    """Return whether `subject`, known as another replica of this shard, may have become the primary of a new shard.
 
-    An UPDATE names no shard, so that would look like a failover. It is ruled out once the primary is down, and `sender`
-    knows of no further handover. A primary cannot wait like this, because the next PONG would renew its lease.
+    An UPDATE names no shard, so a move of the slots `claimed` to such a node would look like a failover. This is suspected
+    if `claimed` lacks some of the primary's slots, unless the primary is down and `sender` knows of no further handover.
+
+    Always false on a primary. It cannot wait for certainty, because the next PONG would renew its lease.
     """
     primary = core.myself.primary
     if primary is None or subject is primary or core.get_shard_name(subject) != core.shard_name:
@@ -162,7 +168,7 @@ def _has_other_numbers(core: ClusterCore, sender: Member, link: BusLink) -> bool
 
 
 def _is_known_first_hand(member: Member, epoch: int) -> bool:
-    """Return whether this node has had the claim of `member` in `epoch` from that primary itself, and can ask it again.
+    """Return whether `member` is reachable, and its own last ping claimed slots as a primary in the config `epoch`.
 
     DELSLOTS and ADDSLOTS change a claim without a new epoch, so an UPDATE in that epoch may repeat an older one. Redis
     ignores every such UPDATE. This node believes it only if `member` does not answer.
@@ -182,9 +188,11 @@ def _learn_epoch(core: ClusterCore, member: Member, epoch: int, claimed: int) ->
 
 
 def _settle_dispute(core: ClusterCore, sender: Member, subject: Member, epoch: int, disputed: int, now_ms: int) -> None:
-    """React to an UPDATE that assigns this shard's slots `disputed` to `subject`, and that this node has not believed.
+    """React to a rejected UPDATE from `sender`, which says that `subject` owns this shard's slots `disputed`.
 
-    A `sender` without numbers believes only a higher epoch. In any other case, `subject` itself is asked.
+    Normally this node pings `subject` to learn its real claim. But a `sender` without handover numbers is corrected only by
+    a higher config epoch. So if `subject` is in another shard, a primary takes an epoch above `epoch`, unless one of its
+    replicas is silent, and a replica remembers the disputed slots.
     """
     if not sender.lacks_numbers or core.get_shard_name(subject) == core.shard_name:
         verification.request_verification(core.gossip, subject, now_ms)
@@ -217,7 +225,11 @@ def on_replicated_claim(core: ClusterCore, claimant: NodeId, epoch: int, records
 
 
 def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
-    """Take the slots `bits`, for which this node and `sender` redirect to each other, as after a missed override."""
+    """Make this primary the owner of the slots in the bitmask `bits`, which `sender` says belong to this node.
+
+    Otherwise the two nodes would redirect clients to each other, as after a missed override. Only a confirmed primary that
+    already owns slots does this.
+    """
     if bits and core.myself.owns_slots and core.is_confirmed:
         core.outbox.log(Level.NOTICE, f"Taking {bits.bit_count()} slot(s) that {sender.display_name} has lost to this shard")
         transfers.transfer_slots(core, bits, core.myself)
@@ -239,9 +251,11 @@ def _find_disowned_bits(core: ClusterCore, owner: Member, link: BusLink) -> int:
 
 
 def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link: BusLink) -> int:
-    """Return the bitmask of the slots that an UPDATE from `sender` about `subject` may take from other shards.
+    """Return the bitmask of the slots that an UPDATE from `sender` may move from other shards to `subject`.
 
-    Only a digest from the same `link` counts, because a restart can take the sender back to older numbers.
+    These are all slots if `sender` has the same handover numbers as this node. Otherwise only moves that involve a node
+    without numbers can count. The sender's numbers must have arrived on the same `link`, because a restart can take the
+    sender back to older numbers.
     """
     slotmap, state = core.slotmap, core.handovers
     if not state.digest or link.peer_digest == state.digest:
@@ -266,7 +280,7 @@ def apply_claim(
     held = slotmap.bits(claimant.id)
     is_new_epoch = _is_new_epoch(claimant, epoch)
     if is_complete:
-        _compare_with_held_slots(core, claimant, claimed, current, is_new_epoch=is_new_epoch)
+        _update_claimed_flags(core, claimant, claimed, current, is_new_epoch=is_new_epoch)
     slotmap.hinted &= ~(held & claimed)
     won = claimed & current & ~held & ~_find_bits_claimed_since(core, epoch)
     # An UPDATE names no shard, so its subject may have left this one, and lead the unknown shard that has received a slot.
@@ -286,10 +300,11 @@ def apply_claim(
     roles.follow_new_primary(core)
 
 
-def _compare_with_held_slots(core: ClusterCore, claimant: Member, claimed: int, current: int, *, is_new_epoch: bool) -> None:
-    """Record which of the slots that are assigned to `claimant` its complete claim confirms, and which it leaves out.
+def _update_claimed_flags(core: ClusterCore, claimant: Member, claimed: int, current: int, *, is_new_epoch: bool) -> None:
+    """Flag each slot that is assigned to `claimant` as claimed or unclaimed, according to its complete claim `claimed`.
 
-    If the claim `is_new_epoch`, all that this node knows about those slots predates that epoch.
+    Only the slots in `current` change, for which the claimant has this node's handover numbers. If `is_new_epoch` is true,
+    every slot that the claim omits becomes unclaimed, because this node's knowledge of it predates the new epoch.
     """
     slotmap = core.slotmap
     held = slotmap.bits(claimant.id)
@@ -324,7 +339,11 @@ def _find_inherited_bits(core: ClusterCore, claimant: Member, epoch: int, claime
 
 
 def _refuse_slots(core: ClusterCore, claimant: Member, epoch: int, bits: int, now_ms: int, *, is_failover: bool) -> int:
-    """Return those of the slots `bits` that `claimant` may not take despite its `epoch`. Outbid it for this node's own."""
+    """Return the bitmask of the slots among `bits` that `claimant` may not take, even with its higher config `epoch`.
+
+    A deposed primary takes no owned slot, and a newcomer no protected slot. If this node owns a refused slot, it also takes
+    an epoch above `epoch`, provided that this will end the claim.
+    """
     slotmap = core.slotmap
     is_deposed = sync_queries.is_deposed(core, claimant)
     if is_failover and _is_returning_predecessor(core, claimant, now_ms):
@@ -347,9 +366,10 @@ def _is_returning_predecessor(core: ClusterCore, claimant: Member, now_ms: int) 
 
 
 def _will_newcomer_yield(newcomer: Member) -> bool:
-    """Return whether `newcomer` gives up its slots to a higher epoch.
+    """Return whether `newcomer` would give up its claim if this node took a higher config epoch.
 
-    One that serves its own cluster protects its slots as this node does, and would outbid this node in turn.
+    A hashslot node that serves a cluster of its own would not. It protects its slots too, and would raise its epoch in
+    turn.
     """
     header = newcomer.verified_header
     return newcomer.lacks_numbers or (header is not None and not header.cluster_ok)

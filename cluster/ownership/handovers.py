@@ -84,9 +84,10 @@ def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms
 
 
 def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record], current: int, now_ms: int) -> None:
-    """Hand `sender` the empty slots that it asks for, and rule out the imports that it wants to cancel.
+    """Act on the `requests` of `sender`: hand it empty slots, or cancel the grants of atomic migrations.
 
-    `current` is the bitmask of the slots for which `sender` has this node's numbers.
+    A request without a number asks for slots. A request with a number cancels the grant with that number. Only the slots in
+    the bitmask `current` are affected, for which `sender` has this node's handover numbers.
     """
     # A sender that has just changed shard repeats its request when this node has learned that.
     requests = [request for request in requests if request.shard == core.get_shard_name(sender)]
@@ -122,7 +123,10 @@ def _can_give_slot(core: ClusterCore, slot: int, target: Member) -> bool:
 
 
 def _rule_out_grant(core: ClusterCore, bits: int, grant_number: int, now_ms: int) -> None:
-    """Raise the number of this node's slots among `bits` above `grant_number`, by a handover to its own shard."""
+    """Make it impossible to grant this node's slots among `bits` under the handover number `grant_number`.
+
+    This node hands the slots to its own shard under the next number. Slots with a pending handover are left alone.
+    """
     bits &= core.slotmap.bits(core.myself.id) & ~core.handovers.pending_bits
     if bits and may_hand_over(core, bits, grant_number + 1):
         begin_handover(core, bits, grant_number + 1, core.shard_name, now_ms)
@@ -132,7 +136,11 @@ def _rule_out_grant(core: ClusterCore, bits: int, grant_number: int, now_ms: int
 
 
 def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
-    """Commit those pending handovers of this primary that none of its successors can miss, and offer those that are due."""
+    """Commit each pending handover that all electable replicas of this primary have acknowledged.
+
+    A handover that only unreachable replicas lack is offered to the voters instead (`_may_skip`). If no other voter could
+    accept an offer, it is committed too. Nothing is committed or offered unless `_may_commit` is true.
+    """
     state = core.handovers
     previous_offers, state.offers = state.offers, ()
     if not _may_commit(core, now_ms):
@@ -156,7 +164,11 @@ def _may_commit(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _classify_pending(core: ClusterCore, now_ms: int) -> tuple[list[Record], list[Record]]:
-    """Return the pending handovers that are ready to be committed, and those that may skip the replicas that lack them."""
+    """Return two lists of the pending handovers that can proceed.
+
+    The handovers in the first list are ready to be committed. Those in the second still lack a replica's acknowledgement,
+    but need not wait for it any longer (`_may_skip`).
+    """
     state = core.handovers
     uninformed = _find_uninformed_replicas(core, now_ms)
     undecided_shards = {shard for shard in {record.shard for record in state.pending} if _is_target_undecided(core, shard)}
@@ -187,7 +199,7 @@ def _offer(core: ClusterCore, records: list[Record], previous_offers: Sequence[R
 def _commit(core: ClusterCore, records: list[Record], now_ms: int) -> None:
     """Store the pending handovers `records`, give up their slots, and have that saved and announced."""
     slotmap = core.slotmap
-    _apply_records(core, _select_news(core, _mask_departed(core, records), slotmap.bits(core.myself.id)), now_ms)
+    _apply_records(core, _select_newer_records(core, _mask_departed(core, records), slotmap.bits(core.myself.id)), now_ms)
     for record in records:
         core.handovers.pending.pop(record, None)
         if (target := core.find_shard_primary(record.shard)) is not None:
@@ -240,11 +252,13 @@ def _list_possible_successors(core: ClusterCore, now_ms: int) -> Sequence[Member
 
 
 def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: int) -> bool:
-    """Return whether a handover that has been pending `since_ms` may go on without `replicas`, which do not know of it.
+    """Return whether a handover may proceed without the acknowledgement of `replicas`. It began at `since_ms`.
 
-    In the default mode it may if they are unreachable, and a majority has answered since. This node then only *offers*
-    it to the voters, and the first that accepts commits it. A record that only the source knew would take the slot from its
-    successor at any later time, whereas voters send theirs before their votes (`voting.py`).
+    In a synchronous shard it never may. Otherwise the replicas must be disconnected or have had `REPLICA_WAIT_MS` to
+    answer, and a majority must have answered a later ping. This function sends those pings if necessary.
+
+    The handover is then only *offered* to the voters, and the first that accepts commits it. Voters send their records
+    before their votes (`voting.py`), so a skipped replica learns of the handover before it can serve the slot.
     """
     if core.sync.stage is SyncStage.ACTIVE:
         return False
@@ -323,7 +337,10 @@ def send_requests(core: ClusterCore) -> None:
 
 
 def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now_ms: int) -> int:
-    """Apply the newer records in the verified `status`. Return the bitmask of the slots for which `sender` is up to date."""
+    """Apply the handover records in the verified `status` of `sender` that are newer than this node's.
+
+    Returns the bitmask of the slots for which both nodes are now known to have the same handover number.
+    """
     state = core.handovers
     sender.handovers = HandoverStatus(status.digest, (), status.pending, status.requests, status.offers)
     if status.digest == state.digest:
@@ -332,7 +349,7 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
         return 0  # This node's numbers have changed since the sender last saw their digest.
     allowed = ~transfers.get_protected_bits(core, sender)
     other = set(status.records)
-    _apply_records(core, _select_news(core, other.difference(state.table.records), allowed), now_ms)
+    _apply_records(core, _select_newer_records(core, other.difference(state.table.records), allowed), now_ms)
     if status.digest == state.digest:
         return ALL_SLOTS
     own = set(state.table.records)
@@ -342,10 +359,11 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
     return ALL_SLOTS & ~records_to_bits(postponed + unknown_to_sender)
 
 
-def _select_news(core: ClusterCore, records: Iterable[Record], bits: int) -> list[Record]:
-    """Return the parts of `records` that concern the slots `bits`, and are newer than this node's.
+def _select_newer_records(core: ClusterCore, records: Iterable[Record], bits: int) -> list[Record]:
+    """Return the parts of `records` that lie in the slot bitmask `bits` and have a greater number than this node knows.
 
-    A record of an unknown shard is left for later, because its slots would be free for an outdated claim.
+    A record is left out until this node knows a primary of its shard. Applying it earlier would leave its slots without an
+    owner, so that an outdated claim could take them.
     """
     news = core.handovers.table.list_news(records)
     shards = {record.shard for record in news}
@@ -354,9 +372,10 @@ def _select_news(core: ClusterCore, records: Iterable[Record], bits: int) -> lis
 
 
 def _keep_as_pending(core: ClusterCore, postponed: list[Record], allowed: int, now_ms: int) -> None:
-    """On a replica, treat the records `postponed` as pending handovers, where they concern its shard's slots in `allowed`.
+    """On a replica, store the records that it cannot apply yet (`postponed`) as pending handovers of its shard.
 
-    A replica that its primary has skipped may not know the target yet. It must not serve those slots if it is elected.
+    Only its primary's slots in the bitmask `allowed` are affected. A replica that missed a handover may not know the target
+    yet, but must not serve the slots if it is elected.
     """
     primary, state = core.myself.primary, core.handovers
     if primary is not None:
@@ -377,7 +396,11 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
 
 
 def _mirror_pending(core: ClusterCore, primary: Member, stated: Sequence[Record], current: int, now_ms: int) -> None:
-    """Replace this replica's pending handovers by those that its `primary` has `stated`, and acknowledge the new ones."""
+    """Copy `stated`, the pending handovers of `primary`, to this replica. Save and acknowledge any new handover.
+
+    A handover that is no longer stated is dropped once its slots are in `current`, the bitmask of the slots for which both
+    nodes have the same handover numbers.
+    """
     state = core.handovers
     if not stated and not state.pending:
         return
@@ -403,7 +426,7 @@ def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], 
     """Commit the handovers that `source` offers, unless this node has voted for a successor of it, or knows of one."""
     if not core.myself.is_voter or source.lease_blocked_until_ms:
         return
-    if accepted := _select_news(core, offers, core.slotmap.bits(source.id) & current):
+    if accepted := _select_newer_records(core, offers, core.slotmap.bits(source.id) & current):
         _apply_records(core, accepted, now_ms)
         core.outbox.mark_changed()  # No other voter may have the record.
         core.slotmap.news.receivers.add(source.id)
@@ -414,7 +437,7 @@ def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], 
 
 def apply_newer_records(core: ClusterCore, records: Iterable[Record], now_ms: int) -> None:
     """Apply those parts of the committed `records` that are newer than this node's."""
-    _apply_records(core, _select_news(core, records, ALL_SLOTS), now_ms)
+    _apply_records(core, _select_newer_records(core, records, ALL_SLOTS), now_ms)
 
 
 def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> None:
@@ -431,7 +454,10 @@ def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> Non
 
 
 def _give_to_shard(core: ClusterCore, bits: int, shard: str, now_ms: int, *, has_grant: bool) -> None:
-    """Assign the slots `bits` to the primary of `shard`, as their records say. With a grant, both shards save at once."""
+    """Assign the slots in the bitmask `bits` to the primary of `shard`, or unassign them if no primary is known.
+
+    `has_grant` means that they move by an atomic migration. The nodes of both shards then save nodes.conf without delay.
+    """
     owner = core.find_shard_primary(shard)
     if owner is None:
         transfers.transfer_slots(core, bits, None)
@@ -474,7 +500,10 @@ def take_owed_epoch(core: ClusterCore, now_ms: int) -> None:
 
 
 def record_override(core: ClusterCore, bits: int, owner: Member) -> None:
-    """Name the shard of `owner` in the records of the slots `bits`, which it has won without a handover."""
+    """Update the handover records of the slots `bits` to name the shard of `owner`, keeping their numbers.
+
+    Call this when `owner` has won the slots without a handover, for example by a higher config epoch.
+    """
     state, shard = core.handovers, core.get_shard_name(owner)
     if not state.digest:
         return

@@ -138,7 +138,7 @@ class Handovers(Struct):
 
     @property
     def has_requests(self) -> bool:
-        """Whether this node asks another for a slot, or to rule out an import."""
+        """Whether this node is asking an owner to hand over a slot, or to cancel the grant of an atomic migration."""
         return bool(self.wanted or self.cancelling)
 
     @property

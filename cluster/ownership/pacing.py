@@ -34,7 +34,7 @@ def _list_owners(core: ClusterCore, bits: int) -> list[Member]:
 
 
 def _keeps_voters(core: ClusterCore, bits: int, new_owner: Member) -> bool:
-    """Return whether the slots `bits` come from nodes that keep other slots, and `new_owner` already has some."""
+    """Return whether the same primaries would own slots, and so vote, after the slots `bits` have moved to `new_owner`."""
     owners = _list_owners(core, bits)
     if not owners or not new_owner.slot_count:
         return False
@@ -57,10 +57,11 @@ def record_foreign_move(core: ClusterCore, bits: int, new_owner: Member, now_ms:
 
 
 def is_expected_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
-    """Return whether this node may forget that its shard has given or received the slots `bits` by a key-by-key handover.
+    """Return whether this node may delay saving that its shard has given or received the slots `bits`.
 
-    The source's primary has saved the record, and repeats it. Until then, a restarted target keeps its keys because of its
-    importing mark, and the source's replica has the pending handover. A replica deletes no keys by itself.
+    It may if it expects the key-by-key handover to `new_owner` (`_get_expected_bits`), the voters stay the same, and it has
+    no atomic import. After a crash, the source's primary would send the record again. Until then, a restarted target keeps
+    its keys because of its importing mark, and the source's replica has the pending handover.
     """
     if core.slotmap.imports or bits & ~_get_expected_bits(core, new_owner):
         return False
@@ -68,7 +69,11 @@ def is_expected_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
 
 
 def _get_expected_bits(core: ClusterCore, new_owner: Member) -> int:
-    """Return the bitmask of the slots for which this node is prepared to learn that they have gone to `new_owner`."""
+    """Return the bitmask of the slots whose move to `new_owner` this node could safely forget in a crash.
+
+    In the target's shard, these are the importing slots, or all slots on a replica that stores no writes. On a replica of
+    the source, they are the slots with a pending handover.
+    """
     myself = core.myself
     if new_owner is not core.shard_primary(myself):
         return core.handovers.pending_bits if myself.is_replica else 0
@@ -91,10 +96,10 @@ def record_expected_move(core: ClusterCore, bits: int, new_owner: Member, now_ms
 
 
 def may_save_mark_later(core: ClusterCore, *, is_migrating: bool) -> bool:
-    """Return whether a change of a migrating or importing mark may wait for `save_later`.
+    """Return whether this node may delay saving a changed migrating or importing mark to nodes.conf.
 
-    It may if a crash would also undo the changes of keys that follow it, and another node of the shard has the mark.
-    A source's primary saves at once, because its mark leads clients to keys that the target still has.
+    Two conditions must hold: a crash would also undo the writes made after the change, and another node of the shard has
+    the mark. A primary saves a migrating mark at once, because that mark leads clients to keys that have already moved.
     """
     myself = core.myself
     if _stores_writes(core):
@@ -105,7 +110,10 @@ def may_save_mark_later(core: ClusterCore, *, is_migrating: bool) -> bool:
 
 
 def announce_if_due(core: ClusterCore, now_ms: int) -> None:
-    """Notify the nodes that wait for this one, and announce its moves to all others unless they can wait for more."""
+    """Send this node's handover status to the nodes that are waiting for it (`SlotNews.receivers`).
+
+    If an announcement of this node's slot moves is due, send the status to all other nodes too.
+    """
     news = core.slotmap.news
     if not (news.receivers or news.is_unannounced):
         return

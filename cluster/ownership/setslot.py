@@ -118,7 +118,7 @@ def _choose_for_mark(core: ClusterCore, request: SetSlotRequest) -> Procedure:
 
 
 def _build_ownership_error(slot: int, *, is_owner: bool) -> ClusterError:
-    """Return Redis's error for a mark that this node cannot set, because it `is_owner` of `slot` or is not."""
+    """Return Redis's SETSLOT error that this node already owns `slot` (if `is_owner`), or that it does not."""
     if is_owner:
         return ClusterError(f"ERR I'm already the owner of hash slot {slot}")
     return ClusterError(f"ERR I'm not the owner of hash slot {slot}")
@@ -193,14 +193,18 @@ def _find_primary(core: ClusterCore, request: SetSlotRequest, error: str) -> Mem
 
 
 def is_hint_propagated(core: ClusterCore) -> bool:
-    """Return whether replicas need a `Procedure.HINT` in their stream. Among nodes with numbers, the record follows soon."""
+    """Return whether to replicate a SETSLOT NODE that only changes this primary's redirects (`Procedure.HINT`).
+
+    This is needed only if some node lacks handover numbers. Otherwise the replicas soon get the handover record by gossip.
+    """
     return any(member.lacks_numbers for member in core.members.values())
 
 
 def find_target_to_close_first(core: ClusterCore, request: SetSlotRequest) -> NodeId | None:
-    """Return the live target of a migration that `request` would end or redirect on a synchronous source.
+    """Return the node that must stop importing the slot before this node carries out `request`, or None.
 
-    That target must close the slot first. A client that has been sent ASK could otherwise write there too.
+    This applies if a synchronous source ends a migration or changes its target, and the old target has not failed. A client
+    that has been sent ASK could otherwise write to the old target too.
     """
     target = core.members.get(core.slotmap.migrating.get(request.slot, NodeId("")))
     if request.from_primary or not core.settings.sync_eligible:
@@ -225,9 +229,10 @@ def find_target_to_open_first(core: ClusterCore, request: SetSlotRequest, proced
 
 
 def may_reopen_slot(core: ClusterCore, request: SetSlotRequest) -> bool:
-    """Return whether `request` has this synchronous primary import a slot that it may have owned before.
+    """Return whether `request` is a SETSLOT IMPORTING on a synchronous primary, for a slot that has moved before.
 
-    The deletion of the slot's old keys must then be in the AOFs of the in-sync set before the mark is in any nodes.conf.
+    This shard may still have old keys in that slot. Their deletion must be in the AOFs of the in-sync set before the
+    importing mark is in any nodes.conf.
     """
     is_import = request.action is SlotAction.IMPORTING and not request.from_primary
     return is_import and core.sync.stage is SyncStage.ACTIVE and core.handovers.table.get_number(request.slot) > 0
@@ -292,7 +297,7 @@ def _open_slot(core: ClusterCore, slot: int, peer: Member, now_ms: int, *, is_mi
 
 
 def _postpone_mark(core: ClusterCore, request: SetSlotRequest) -> None:
-    """Replace the mark of the slot of `request` by one that waits until this node knows its peer."""
+    """Clear the slot's migrating or importing mark, and remember the mark of `request` until its peer node is known."""
     core.slotmap.close_slot(request.slot)
     is_migrating = request.action is SlotAction.MIGRATING
     core.slotmap.postponed_marks[request.slot] = PostponedMark(NodeId(request.node), is_migrating)
@@ -326,9 +331,9 @@ def get_awaited_bits(core: ClusterCore) -> int:
 
 
 def end_wait(core: ClusterCore, request: SetSlotRequest, *, is_last: bool = True) -> str:
-    """Return the error reply to the SETSLOT NODE `request`, or "" if the slot has moved.
+    """End the wait for the handover of the SETSLOT NODE `request`. Return "" if the slot has moved, or else the error.
 
-    Also stops asking for the slot if the request `is_last` of those that wait for it.
+    `is_last` means that no other request waits for the slot, so this node stops asking the owner for it.
     """
     slot, owner, member = request.slot, core.slot_owner(request.slot), core.members.get(NodeId(request.node))
     if is_last:

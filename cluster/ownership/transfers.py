@@ -60,7 +60,7 @@ def outbid(core: ClusterCore, epoch: int, reason: str, now_ms: int) -> None:
 
 
 def get_protected_bits(core: ClusterCore, sender: Member) -> int:
-    """Return the bitmask of the slots that no message of `sender` takes from their owners, because it is a newcomer.
+    """Return the bitmask of the slots that `sender` may not take from their owners. It is 0 except for a newcomer.
 
     A newcomer's shard owns no slots, and it has neither been promoted nor been seen to join empty. So its epoch and its
     numbers prove nothing, and may be those of another cluster. It can only get slots that are unowned, that their owner

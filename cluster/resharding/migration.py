@@ -292,9 +292,10 @@ class ImportJob(MigrationJob):
             self._give_up(Stage.FAILED, f"Slots {reason}", now_ms)
 
     def _settle(self, status: OwnershipStatus, now_ms: int, failure: str = "") -> None:
-        """Complete the import if `status` shows that the slots were granted, and abort it if the grant is ruled out.
+        """End the import if `status` shows its outcome: success if the slots were granted, failure if they never can be.
 
-        While neither is known, the import goes on, unless `failure` gives a reason to give up.
+        While the outcome is unknown, the import continues. If the reason `failure` is given, it is given up instead
+        (`_give_up`).
         """
         if status.taken_bits:
             self._log(Level.NOTICE, "completed successfully. This node is now the owner of the slots")

@@ -69,8 +69,8 @@ def get_committed_offset(core: ClusterCore) -> int:
 def is_synchronous(core: ClusterCore) -> bool:
     """Return whether this node's replies must wait for the committed offset.
 
-    Those of a new shard without slots do not, until its first sync epoch is confirmed and it can have an in-sync set. Its
-    primary must accept the cluster's functions before it joins, and answer the CLUSTER REPLICATE NO ONE that has created it.
+    A new primary without slots is exempt until its first sync epoch is confirmed, because it has no in-sync set yet. It
+    must accept the cluster's functions before it joins, and answer the CLUSTER REPLICATE NO ONE that has created it.
     """
     sync = core.sync
     if core.myself.is_primary:
@@ -87,7 +87,10 @@ def can_commit(core: ClusterCore, now_ms: int) -> bool:
 
 
 def is_settled(core: ClusterCore) -> bool:
-    """Return whether this primary has replicas to wait for, and an offset on a known link cannot change their set."""
+    """Return whether this synchronous primary is serving, and waits for at least one replica but none that is joining.
+
+    A further acknowledgement on a known link then cannot change the in-sync set.
+    """
     members = core.sync.counted.values()
     is_active = core.ok and core.sync.stage is SyncStage.ACTIVE and core.myself.is_primary and bool(members)
     return is_active and all(member.membership is not Membership.JOINING for member in members)
@@ -206,7 +209,10 @@ def may_sync_from_primary(core: ClusterCore) -> bool:
 
 
 def on_sync_accepted(core: ClusterCore, *, is_full: bool) -> None:
-    """Forget the previous link, and the sync epoch if this sync replaces the data (`is_full`) or is from a new primary."""
+    """Reset this replica's link name and committed offset, because it is about to resync with its primary.
+
+    The replica also gives up its sync epoch if this is a full sync (`is_full`), or if another primary won that epoch.
+    """
     sync, primary = core.sync, core.myself.primary
     sync.has_stream, sync.link, sync.committed = False, 0, 0
     if sync.held and (is_full or primary is None or not sync_state.was_taken_by(sync.held, primary.id)):
@@ -221,7 +227,10 @@ def name_link(core: ClusterCore) -> None:
 
 
 def on_primary_status(core: ClusterCore, status: SyncStatus) -> None:
-    """Take the committed offset from the `status` of this replica's primary, and its sync epoch if it names this link."""
+    """Update this replica's committed offset and sync epoch from its primary's `status`.
+
+    The offset is taken only if `status` lists this replica's link, and the epoch only if that link is in the in-sync set.
+    """
     sync = core.sync
     if sync.link in status.links:
         sync.committed = max(sync.committed, status.committed)

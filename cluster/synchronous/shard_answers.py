@@ -53,7 +53,7 @@ def is_majority(core: ClusterCore, agreeing: Collection[str]) -> bool:
 
 
 def list_agreeing_shards(core: ClusterCore, answers: Mapping[NodeId, SyncStatus]) -> list[str]:
-    """Return the voting shards for which `answers`, which include this node's own, count as an answer."""
+    """Return the names of the voting shards that have agreed, given the `answers` of single nodes, including this one."""
     return [shard for shard, nodes in group_by_shard(core).items() if _has_shard_agreed(shard, nodes, answers)]
 
 

@@ -73,7 +73,10 @@ def _has_lost_primary(core: ClusterCore) -> bool:
 
 
 def needs_records(core: ClusterCore, receiver: Member) -> bool:
-    """Return whether a status for `receiver` must have this node's records: it asks for them, or has yet to inherit them."""
+    """Return whether a status for `receiver` must include this node's records of all shards' sync epochs.
+
+    It must if `receiver` asks for them, or is this node's successor and is not established yet.
+    """
     status = receiver.sync
     return status is not None and (status.wants_records or (receiver.id == core.sync.heir and not status.is_established))
 
@@ -121,7 +124,10 @@ def _may_confirm(record: ShardRecord, epoch: int) -> bool:
 
 
 def _passes_fence(record: ShardRecord, held: int) -> bool:
-    """Return whether a node that holds the sync epoch `held` has all acknowledged writes, as far as `record` shows."""
+    """Return whether a node that holds the sync epoch `held` may lead the shard of `record`.
+
+    In a synchronous shard it must hold the last accepted epoch or a later one, or it could lack acknowledged writes.
+    """
     return not is_synchronous_epoch(record.accepted) or held >= record.accepted
 
 
@@ -184,8 +190,8 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 def _may_ignore_fence(core: ClusterCore) -> bool:
     """Return whether this primary may take a sync epoch without holding the previous one.
 
-    It may if an operator has forced it, or if its shard has no writes to lose: this node neither owns nor receives slots,
-    and has no successor that could.
+    It may if an operator has forced it. It also may if no writes can be lost: this node neither owns nor imports slots, and
+    no other node may have succeeded it.
     """
     return core.sync.is_forced or not (sync_queries.may_have_keys(core) or _may_have_successor(core))
 
@@ -235,10 +241,10 @@ def _update_stage(core: ClusterCore) -> None:
 
 
 def _is_first_round_blocked(core: ClusterCore) -> bool:
-    """Return whether only failed nodes keep the mode from being turned on, in a cluster where it has never been on.
+    """Return whether the cluster's very first round for a sync epoch is waiting only for nodes that are down.
 
-    The first round that a cluster completes needs all nodes of a majority of the shards. If a node from each shard of
-    another majority knows of no sync epoch, there has been no such round, and no promise that waiting would keep.
+    A first round needs all nodes of a majority of the shards. So if nodes from a majority have answered, and none knows of
+    a sync epoch, no round has ever completed. No write has then been acknowledged synchronously, and waiting protects none.
     """
     sync = core.sync
     if sync.phase is not RoundPhase.ELECTION or _knows_of_epoch(core):
@@ -279,7 +285,7 @@ def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _open_round(core: ClusterCore) -> None:
-    """Start the election for a sync epoch above all that this node knows of, and promise it to itself."""
+    """Start an election for a new sync epoch, above all known epochs of this shard, and record this node's own promise."""
     sync, shard = core.sync, core.shard_name
     assert sync.is_loaded and not sync.asked and not sync.answers, "a round starts with the data loaded, and no answers"
     above = max(sync.get_record(shard).promised, sync.won, sync.held)
@@ -289,7 +295,10 @@ def _open_round(core: ClusterCore) -> None:
 
 
 def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None:
-    """Learn from the records in `status`, and keep it as the answer of `sender` if it agrees with the open round."""
+    """Count `status` as the answer of `sender` if it agrees with the current phase of this primary's round.
+
+    Also merges the sender's record of this shard. A primary that is not established merges the records of all shards.
+    """
     sync, shard = core.sync, core.shard_name
     for record in status.records:
         if record.shard == shard or not sync.is_established:
@@ -315,7 +324,10 @@ def _learn_record(core: ClusterCore, record: ShardRecord) -> None:
 
 
 def _advance_round(core: ClusterCore, now_ms: int) -> bool:
-    """Give up the open round if it has been outbid, or end its phase if a majority agrees. Return whether it ended."""
+    """Complete the current phase of the open round if a majority agrees, and return whether it was completed.
+
+    If a higher sync epoch has been won or promised, the round is abandoned instead, and retried after a random delay.
+    """
     sync = core.sync
     if sync.won > sync.asked or not _may_confirm(sync.get_record(core.shard_name), sync.asked):
         sync.close_round()
@@ -404,9 +416,10 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
 
 
 def _wait_for_former_primary(core: ClusterCore, now_ms: int) -> None:
-    """Make this newly confirmed primary wait out its predecessor's lease, if its election may not have ended that.
+    """Make this newly confirmed primary wait for a whole lease, if an earlier primary of its shard may still serve.
 
-    Only now does every majority that could renew that lease include a node that knows of this primary.
+    The wait starts now and not at the election. Only now does every majority that could renew the earlier primary's lease
+    include a node that knows of this primary.
     """
     succession = core.succession
     if succession.former_primary is None and core.voters.taken_ms:
@@ -438,7 +451,10 @@ def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
 
 
 def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
-    """Return whether the sender of `status` names this primary as its heir, and no other primary came between the two."""
+    """Return whether this primary may become established by taking over from its predecessor, which has sent `status`.
+
+    `status` must name this node as the heir and include the records. No other primary may have led the shard in between.
+    """
     sync = core.sync
     is_offered = status.heir == core.myself.id and status.shard == core.shard_name and bool(status.records)
     return (
@@ -447,9 +463,10 @@ def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
 
 
 def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
-    """Return whether this primary knows of no sync epoch of its shard after `epoch`, apart from one that it has just won.
+    """Return whether this primary directly follows the primary that won the sync `epoch`.
 
-    A node that has inherited in `epoch` before, and may have passed that standing on, is not a successor again.
+    It does if it knows of no later epoch of its shard, apart from one that it has just won itself. A node that has already
+    inherited in `epoch` does not count again, because it may have passed the standing on since.
     """
     sync, accepted = core.sync, core.sync.get_record(core.shard_name).accepted
     if sync.preceding and accepted == sync.won:
@@ -458,15 +475,15 @@ def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
 
 
 def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
-    """Take over the records in `status`, which is from this primary's predecessor, and answer for the shard in its place."""
+    """Merge the records in the `status` of this primary's predecessor, and become established in its place."""
     learn_records(core, status)
     establish(core, status.won)
 
 
 def establish(core: ClusterCore, epoch: int) -> None:
-    """Make this primary established, so that its answer alone counts for its shard.
+    """Mark this primary as established: in rounds, its answer alone counts as the answer of its shard.
 
-    That lasts until its shard wins a sync epoch that is later than both `epoch` and this node's own last one.
+    Also raises the last sync epoch that it has won to `epoch`. It stays established until its shard has a later epoch.
     """
     sync = core.sync
     assert core.myself.is_primary, "only a primary answers for its shard"

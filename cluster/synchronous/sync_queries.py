@@ -18,7 +18,10 @@ def may_have_keys(core: ClusterCore) -> bool:
 
 
 def needs_confirmation(core: ClusterCore) -> bool:
-    """Return whether this node, as a primary, must pass the fence before it serves: it or its shard is synchronous."""
+    """Return whether this node needs a confirmed sync epoch before it serves as a primary.
+
+    It does if its settings ask for synchronous replication, or if its shard's last sync epoch was synchronous.
+    """
     return is_wanted(core) or is_synchronous_epoch(core.sync.get_record(core.shard_name).accepted)
 
 
@@ -53,7 +56,10 @@ def is_deposed(core: ClusterCore, member: Member) -> bool:
 
 
 def _was_named_in(core: ClusterCore, member: Member, epoch: int) -> bool:
-    """Return whether this primary has `member` in its set of the sync `epoch`. The member's last status may be older."""
+    """Return whether `epoch` is this primary's confirmed sync epoch, and it has admitted `member` to the in-sync set.
+
+    The last status from `member` may not show that yet.
+    """
     replica = core.sync.counted.get(member.id)
     return replica is not None and replica.membership is not Membership.JOINING and core.sync.confirmed == epoch
 

@@ -24,7 +24,11 @@ def get_state_name(core: ClusterCore) -> str:
 
 
 def list_awaited_nodes(core: ClusterCore) -> list[Member]:
-    """Return the nodes that this node waits for, because they may have data that it lacks or have yet to confirm it."""
+    """Return the nodes that keep this node or its synchronous shard from serving until they answer.
+
+    A fenced primary waits for the nodes of its shard that may have all acknowledged writes. So does a replica outside the
+    in-sync set whose primary has failed. A primary whose round is overdue waits for the nodes that have not answered.
+    """
     sync, primary = core.sync, core.myself.primary
     others = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
     with_data = [

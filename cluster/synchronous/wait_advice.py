@@ -8,7 +8,9 @@ _TAKEOVER = "run CLUSTER FAILOVER TAKEOVER"
 
 
 def explain_wait(state: str, awaited: Sequence[str]) -> tuple[str, str] | None:
-    """Return the text that follows a waiting node's name in a message, and the remedy. None if the node does not wait.
+    """Return (why a synchronous node waits, what the operator can do), or None if the node does not wait.
+
+    The first text continues a sentence that starts with the node's name.
 
     `state` is the node's `sync_state` in INFO replication, and `awaited` has the names of the nodes in `sync_waiting_for`.
     """

@@ -38,22 +38,26 @@ from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, VoterList, Vot
 
 
 def build_status(core: ClusterCore, *, with_shards: bool) -> VoterStatus:
-    """Return what this node knows about the voters. Without `with_shards`, the list is only identified."""
+    """Return the voter status for this node's pings: the list's version, a checksum of the owners, and the ballot.
+
+    The names of the listed shards are included only if `with_shards` is true.
+    """
     state, current = core.voters, core.voters.current
     shards = current.shards if with_shards else None
     return VoterStatus(current.generation, current.number, shards, digest_owners(core), state.ballot)
 
 
 def digest_owners(core: ClusterCore) -> int:
-    """Return a checksum of the shards that should be listed, in this node's view. 0 if there must be no list."""
+    """Return a checksum of the shards that this node thinks belong in the voter list, or 0 if the list should be empty."""
     owners = core.voters.owners
     return crc32("".join(sorted({*owners, *list_unmet_shards(core)})).encode()) if owners else 0
 
 
 def list_unmet_shards(core: ClusterCore) -> set[str]:
-    """Return the listed shards of which this node knows no node, and that may own the slots that it has not assigned.
+    """Return the shards in the voter list that this node has not met, except those that an operator has abandoned.
 
-    A node that joins while a whole shard is down cannot meet that shard.
+    A node that joins while a whole shard is down cannot meet that shard. The result is empty if every slot has a known
+    owner, because an unmet shard then owns nothing.
     """
     if core.slotmap.assigned_count == SLOT_COUNT:
         return set()
@@ -78,9 +82,10 @@ def get_status(member: Member) -> VoterStatus | None:
 
 
 def should_take(core: ClusterCore, offered: VoterList, sender_shard: str) -> bool:
-    """Return whether the list `offered`, from a node in `sender_shard`, replaces this node's.
+    """Return whether this node should replace its voter list with `offered`, which a node of `sender_shard` has sent.
 
-    A node that was used before may bring a list of another cluster, so another generation must fit this cluster's owners.
+    Within one generation, the higher number wins. A list of another generation may come from another cluster, through a
+    reused node. It is refused if `sender_shard` owns no slots here, or if it names only shards without slots.
     """
     current = core.voters.current
     if offered.generation == current.generation:
@@ -92,7 +97,7 @@ def should_take(core: ClusterCore, offered: VoterList, sender_shard: str) -> boo
 
 
 def _is_defunct(voters: VoterList, owners: Collection[str]) -> bool:
-    """Return whether `voters` lists shards, but none of the `owners`."""
+    """Return whether the voter list `voters` is not empty, but contains none of the slot-owning shards `owners`."""
     return bool(voters.shards) and set(voters.shards).isdisjoint(owners)
 
 
@@ -134,7 +139,11 @@ def forget(core: ClusterCore) -> None:
 
 
 def end_recency(core: ClusterCore, now_ms: int) -> None:
-    """Clear `taken_ms` if all leases from before it have ended, unless this primary has yet to be confirmed."""
+    """Stop treating the voter list as recently changed, once all leases renewed under the previous list have expired.
+
+    This clears `VoterState.taken_ms`. A primary keeps that time until its sync epoch is confirmed, because it then needs
+    the time to decide whether to wait for its predecessor's lease.
+    """
     is_unconfirmed = core.myself.is_primary and not core.sync.confirmed
     if not is_unconfirmed and now_ms > core.voters.taken_ms + lease_lengths.find_longest_ms(core):
         core.voters.taken_ms = 0
@@ -187,7 +196,7 @@ def has_working_majority(core: ClusterCore, shards: Collection[str]) -> bool:
 
 
 def must_stay(core: ClusterCore, shard: str) -> bool:
-    """Return whether `shard` is listed, or may be in a list that this node has yet to learn."""
+    """Return whether `shard` must keep voting: it is in the voter list, or in a proposed list that may be in force."""
     state = core.voters
     return shard in state.current.shards or (bool(state.owners) and shard in state.ballot.proposal.shards)
 
@@ -211,9 +220,9 @@ def is_spreading(core: ClusterCore) -> bool:
 
 
 def abandon_forgotten_shard(core: ClusterCore, forgotten: Member) -> None:
-    """Record that an operator has given up the listed shard of the `forgotten` node, if that has no other known node.
+    """After CLUSTER FORGET of the last known node of a voting shard, mark that shard as abandoned by the operator.
 
-    Other shards without a known node are not given up, because this node may have yet to meet them.
+    Other shards without a known node are not marked, because this node may have yet to meet them.
     """
     known = {core.get_shard_name(member) for member in core.members.values() if member is not forgotten}
     for shard in set(core.voters.current.shards) - known:
@@ -223,15 +232,20 @@ def abandon_forgotten_shard(core: ClusterCore, forgotten: Member) -> None:
 
 
 def abandon_silent_shards(core: ClusterCore, now_ms: int) -> None:
-    """Record that an operator, who has just assigned slots to this node, gives up the listed shards that stay silent.
+    """Mark all other shards in the voter list as abandoned, because an operator has just assigned slots to this node.
 
-    They may not be suspected yet, and this node may have yet to learn that other nodes have taken their remaining slots.
+    The mark ends when a shard's primary answers a later ping, so only silent shards keep it. This node may not suspect them
+    yet, or know that other nodes have taken their remaining slots.
     """
     core.voters.abandoned.update(dict.fromkeys(set(core.voters.current.shards) - {core.shard_name}, now_ms))
 
 
 def unlist_abandoned_shards(core: ClusterCore, now_ms: int) -> None:
-    """Unlist the abandoned shards that are down and own no slots, if no majority is left to agree on that."""
+    """Remove the abandoned shards that are down and own no slots from the voter list, without the others' agreement.
+
+    This happens only if too few voters work to agree on a new list. A shard whose primary has answered since the operator
+    abandoned it is no longer abandoned.
+    """
     state, listed = core.voters, core.voters.current.shards
     for member in core.gossip.members.others():
         shard = core.get_shard_name(member)
@@ -254,7 +268,7 @@ def _has_other_node_a_majority(core: ClusterCore) -> bool:
 
 
 def force(core: ClusterCore, now_ms: int) -> bool:
-    """List the owners instead, if no majority is left to agree on that. Return whether this has changed the list."""
+    """Replace the voter list with the shards that own slots, if the list is stuck (`is_stuck`). Return whether it was."""
     if not is_stuck(core):
         return False
     _override(core, core.voters.owners, now_ms)

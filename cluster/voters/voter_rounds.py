@@ -37,7 +37,11 @@ RETRY_MS = 200
 
 
 def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int) -> None:
-    """Take a newer list from the verified `status` of `sender`, answer the round in it, and count its answer."""
+    """Process what the verified `status` of `sender` says about the voter list.
+
+    This node adopts a newer list. If both nodes then have the same list, it adopts a higher promise or a later proposal,
+    and counts `status` as an answer if it agrees with this node's open round.
+    """
     state, theirs = core.voters, status.voters
     if theirs is None:
         return
@@ -56,7 +60,7 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int
 
 
 def _take_over_records(core: ClusterCore, status: SyncStatus) -> None:
-    """Take over the sync records that have come with a list, among which are those of the voters that have left."""
+    """Merge the sync records that came with a new voter list, so that the records of removed voters are not lost."""
     sync_epochs.learn_records(core, status)
 
 
@@ -103,7 +107,10 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
 
 def _leave_emptied_shard(core: ClusterCore) -> None:
-    """Replicate the shard that has taken this shard's last slot, unless this shard has new slots or is receiving some."""
+    """Make this node a replica in the shard that took its shard's last slot, now that its shard no longer votes.
+
+    Nothing changes if its own shard has since received slots or begun to import some.
+    """
     state, slotmap = core.voters, core.slotmap
     assert state.leaves_for is not None
     new_owner, state.leaves_for = core.members.get(state.leaves_for), None
@@ -135,7 +142,11 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _advance(core: ClusterCore, now_ms: int) -> bool:
-    """Open a round when it is due, end its phase if enough shards agree, or give it up. Return whether to go on."""
+    """Take the next step toward a new voter list, and return whether another step may follow at once.
+
+    A step opens a round, proposes a list once enough shards have promised, or adopts the list once enough have saved it.
+    The round is abandoned if a higher ballot appears, or if this node may no longer propose.
+    """
     state = core.voters
     may_propose = core.myself.is_voter and core.sync.is_established and bool(state.owners)
     if state.phase is RoundPhase.IDLE:
@@ -155,7 +166,7 @@ def _advance(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _close_round(core: ClusterCore) -> bool:
-    """Give up this node's round or its turn to open one. Return False, because nothing follows from that."""
+    """Cancel this node's open or scheduled round. Always returns False, which `_advance` passes on as its result."""
     core.sync.must_announce |= core.voters.phase is not RoundPhase.IDLE
     core.voters.close_round()
     return False
@@ -175,7 +186,7 @@ def _open_round_if_due(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _find_turn_ms(core: ClusterCore) -> int:
-    """Return for how long this voter leaves a change to the working voters with lower IDs."""
+    """Return how long this voter waits before it opens a round: `TURN_MS` for each working voter with a lower ID."""
     return TURN_MS * sum(voter.id < core.myself.id and not voter.is_down for voter in core.list_voters())
 
 
@@ -223,9 +234,10 @@ def _choose_proposal(core: ClusterCore) -> VoterList | None:
 
 
 def _must_repeat_proposal(core: ClusterCore) -> bool:
-    """Return whether this node knows of a proposal that may be in force.
+    """Return whether this node must propose an earlier round's list again, because a majority may have saved it.
 
-    A first list whose shards are no longer the owners may lack a majority. A later generation replaces it instead.
+    The exception is a proposal for the first list whose shards are no longer the slot owners. Such a list may never have a
+    working majority, so a later generation replaces it.
     """
     state = core.voters
     return bool(state.ballot.accepted) and (bool(state.current.shards) or state.ballot.proposal.shards == state.owners)
@@ -246,9 +258,10 @@ def _is_view_shared(core: ClusterCore) -> bool:
 
 
 def _choose_next_shards(core: ClusterCore) -> set[str] | None:
-    """Return the listed shards with one owner more or, if none is to come, one emptied shard less. None if both must wait.
+    """Return the shards of the next voter list, or None if no change is possible now.
 
-    No change may leave the list without a majority that can answer.
+    The next list adds one working shard that owns slots, once its primary is established. If there is no shard to add, it
+    removes one shard without slots, provided that a majority of the remaining shards works.
     """
     listed, owners = set(core.voters.current.shards), set(core.voters.owners)
     working = voter_list.list_working_shards(core)

@@ -62,10 +62,10 @@ class ExploreCommands:
             case b"END", [] if run is not None and (open_block := self._block) is not None:
                 self._end_block()
                 if not open_block.recording.requests and not run.result.plan.injections:
-                    self._fail(NO_REQUESTS)
+                    self._record_failure(NO_REQUESTS)
                 return len(open_block.recording.fired)
             case (b"FAIL" | b"ERROR") as name, [message] if run is not None:
-                self._fail(message.decode(errors="replace"), is_from_client=name == b"ERROR")
+                self._record_failure(message.decode(errors="replace"), is_from_client=name == b"ERROR")
             case b"RESULT", [] if explorer is not None and explorer.plan is None:
                 findings = explorer.findings
                 if findings.raised and not (findings.passed or findings.failures) and _UNCHECKED not in findings.notes:
@@ -84,7 +84,7 @@ class ExploreCommands:
         try:
             return self._block is not None and self._block.poll()
         except Exception as error:  # It must not take the supervisor, and so the cluster, down.
-            self._fail(f"Cannot inject the fault: {error}")
+            self._record_failure(f"Cannot inject the fault: {error}")
             return False
 
     def cancel(self) -> None:
@@ -108,8 +108,12 @@ class ExploreCommands:
         if block is not None:
             block.end()
 
-    def _fail(self, message: str, *, is_from_client: bool = False) -> None:
-        """Record the first failure of the current run. It replaces a client's error, after which a test may go on."""
+    def _record_failure(self, message: str, *, is_from_client: bool = False) -> None:
+        """Record `message` as the error of the current run, unless the run has already failed.
+
+        `is_from_client` marks an error that the Redis client has raised. A test may continue after such an error if it
+        follows a fault, so a later failure replaces it.
+        """
         if self._run is None:
             return
         result = self._run.result

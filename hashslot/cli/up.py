@@ -31,7 +31,11 @@ _NOT_HEALTHY_STATUS = 1
 
 
 def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], *, detach: bool, as_json: bool) -> None:
-    """Run `hashslot up` with the node `options`. `given` has its own options, and `flags` has them as arguments."""
+    """Run `hashslot up`: start the cluster, or only its missing nodes if it is already running.
+
+    `given` has the parsed values of the command's own options, such as --port, and `flags` has the same options as
+    command-line arguments. `options` are the arguments that are passed on to each node.
+    """
     reserve_standard_descriptors()
     directory, arguments = given["directory"], [*flags, *options]
     try:
@@ -57,7 +61,7 @@ def _fail(error: Exception) -> NoReturn:
 def _build_launch_options(
     options: Sequence[str], *, sync: bool, standalone: bool, rehearse: bool, control_port: int | None, **given: Any
 ) -> LaunchOptions:
-    """Return the launcher's form of the node `options` and the command's own."""
+    """Return the `LaunchOptions` for the parsed options of `hashslot up`. `options` are the arguments for each node."""
     from hashslot.local.messages import LaunchOptions
     from hashslot.local.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
 
@@ -142,8 +146,8 @@ def _run_detached(
 ) -> None:
     """Start `hashslot up` with `arguments` in the background, and print its output once its nodes are ready.
 
-    If it `may_be_running`, a background cluster that has the same arguments is reported instead. `run_attached` runs
-    the command with `--json` and without `--detach`.
+    If `may_be_running` is true and a background cluster already has the same arguments, that cluster is reported and none
+    is started. `run_attached` runs the command with `--json` and without `--detach`.
     """
     from hashslot.local.detached import find_started_with, start_detached
 
@@ -214,9 +218,9 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
 
 
 def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], detach: bool, as_json: bool) -> None:
-    """Report that all nodes of `setup` are running. That is a success only for `--detach` and a healthy cluster.
+    """Report that the cluster of `setup` is already running with all its nodes.
 
-    Raises: LaunchError otherwise, or if `arguments` ask for more than the running launcher is known to do.
+    Raises: LaunchError without `detach`, if the cluster is unhealthy, or if it may not match `arguments`.
     """
     from hashslot.local.detached import find_started_with
     from hashslot.local.startup import judge_started_cluster

@@ -46,9 +46,9 @@ class DocumentedArgument(NamedTuple):
             yield from part.list_tokens()
 
     def count_values(self, typed: Sequence[str]) -> int:
-        """Return how many of the `typed` arguments one use of this argument takes, or 0 if they do not start with it.
+        """Return how many tokens at the start of `typed` belong to this argument, or 0 if they do not match it.
 
-        The result exceeds their number if that use is incomplete.
+        The result exceeds `len(typed)` if the user has not finished typing the argument.
         """
         if self.token and typed and typed[0].upper() != self.token.upper():
             return 0
@@ -153,7 +153,7 @@ class CommandDocs:
 
 
 def fetch_command_docs(session: ConsoleSession) -> CommandDocs:
-    """Ask the current node, on another connection, in case `session` is in a transaction.
+    """Fetch COMMAND DOCS from the current node. This uses a new connection, because `session` may be in a transaction.
 
     Raises: ConsoleError if connecting fails.
     """

@@ -43,7 +43,10 @@ def find_local_endpoints(options: ConsoleOptions) -> list[Endpoint]:
 
 
 def _list_endpoints(record: dict[str, Any], host: str, port: int | None) -> list[Endpoint]:
-    """Return the nodes in the run directory's `record` that have `host` and `port`, if given, or its control port."""
+    """Return the endpoints of the cluster or server in `record` that match `host` and `port`.
+
+    An empty `host` or a `port` of None matches any. The control port is included only if `port` names it.
+    """
     if record["url"].startswith("unix://"):
         return [] if port else [(record["url"].removeprefix("unix://"), 0)]
     listeners = [*record["nodes"], record["control"]] if port and record.get("control") else record["nodes"]

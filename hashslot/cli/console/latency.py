@@ -55,7 +55,9 @@ def report_latency(session: ConsoleSession) -> int:
 
 
 def _time_ping(session: ConsoleSession) -> int:
-    """Return how often the clock's millisecond changes during a PING. On average, that is the exact duration.
+    """Send a PING, and return its round-trip time in whole milliseconds.
+
+    Both clock readings are rounded down, so the mean of many results is accurate even below one millisecond.
 
     Raises: ConsoleError if the connection fails or, except in redis-cli, if the server requires a password.
     """

@@ -182,7 +182,7 @@ class ConsoleSession:
         """Send `command`, follow any redirects, and return the reply. Raises: ConsoleError if a connection fails."""
         reply = self._exchange(command)
         for _ in range(_MAX_REDIRECTS):
-            if reply.kind != ERROR or not reply.text.startswith((b"MOVED ", b"ASK ")) or not self._follow(reply, command):
+            if reply.kind != ERROR or not reply.text.startswith((b"MOVED ", b"ASK ")) or not self._follow_redirect(reply, command):
                 break
             reply = self._exchange(command)
         self._track_state(command, reply)
@@ -197,10 +197,11 @@ class ConsoleSession:
                 write_output(format_reply(reply, self.options))
         return reply
 
-    def _follow(self, redirect: TypedReply, command: Sequence[bytes]) -> bool:
-        """Connect to the node that the `redirect` of `command` names, unless it is not followed. Return whether it is.
+    def _follow_redirect(self, redirect: TypedReply, command: Sequence[bytes]) -> bool:
+        """Switch to the node named in `redirect`, the MOVED or ASK reply to `command`. Return whether it has switched.
 
-        Queued commands and WATCH cannot move to another node. redis-cli drops them, and runs the command by itself.
+        It does not switch if redirects are turned off, or for EXEC, after WATCH or with queued commands, because a
+        transaction cannot move to another node. redis-cli drops the transaction instead, and runs the command by itself.
         """
         if not self.options.follows_redirects or self.queued or self._is_watching or command[0].lower() == b"exec":
             return False

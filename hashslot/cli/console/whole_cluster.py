@@ -81,7 +81,10 @@ class MonitoredNode:
     """The lines of one node's MONITOR that have not been printed. A script's commands stay together with the script."""
 
     def __init__(self, node_addresses: Collection[bytes]) -> None:
-        """Leave out the lines whose client is one of `node_addresses`, which is how a replica shows its primary."""
+        """Start with no lines. `node_addresses` are the addresses of the cluster's nodes.
+
+        A line whose client has such an address is a replicated write, and is dropped.
+        """
         self._node_addresses = node_addresses
         self.held: list[TypedReply] = []
         self.last_input_s = 0.0

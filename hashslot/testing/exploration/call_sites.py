@@ -115,9 +115,10 @@ def _encode_argument(arg: object) -> bytes:
 
 
 def _describe_stack(frame: FrameType | None) -> tuple[str, int]:
-    """Return `Call.site` and `Call.stack_id` for the stack that ends in `frame`.
+    """Return the source location that has called the client (`Call.site`), and a hash of the stack (`Call.stack_id`).
 
-    A subclass's `execute_command` is the same line for all requests, so it is named only if no caller can be.
+    `frame` is the innermost frame. A subclass's `execute_command` is the same line for all requests, so it is used as the
+    location only if the stack has no other application or library code.
     """
     positions, own, library, override = [], "", "", ""
     while frame is not None:

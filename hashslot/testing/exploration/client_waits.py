@@ -36,8 +36,8 @@ class _Read:
             self.task = asyncio.current_task()
         self._earlier_timers = [] if self.task is None else _list_timers(self.task.get_loop())
 
-    def has_started(self, timer: Any) -> bool:
-        """Return whether `timer` is this read's own timeout."""
+    def is_own_timeout(self, timer: Any) -> bool:
+        """Return whether `timer` is the asyncio timer that implements this read's timeout."""
         return self.task is not None and _is_timeout_of(timer, self.task) and timer not in self._earlier_timers
 
 
@@ -45,7 +45,7 @@ class EarlyTimeout:
     """Lets one read of the thread that has created this object time out early."""
 
     def __init__(self, remaining_s: float) -> None:
-        """Start without reads. The block may go on for `remaining_s` after a timeout."""
+        """Prepare to watch the current thread's reads. `remaining_s` is how long the block may run after a timeout."""
         self._thread_id, self._remaining_s = threading.get_ident(), remaining_s
         self._reads: list[_Read] = []
         self._is_armed = False
@@ -67,7 +67,11 @@ class EarlyTimeout:
         return self._is_armed
 
     def _may_end_early(self, read: _Read) -> bool:
-        """Return whether `read` has a timeout whose wait no timer would notice."""
+        """Return whether `read` can time out at once without changing what the test does.
+
+        The read must have a timeout. With asyncio, no other timer may be due before that timeout and the rest of the block
+        would have passed.
+        """
         if read.timeout_s is None or read.task is None:
             return read.timeout_s is not None
         loop = read.task.get_loop()
@@ -79,10 +83,13 @@ class EarlyTimeout:
     def _list_other_timers(self, loop: Any) -> list[Any]:
         """Return the timers of `loop`, earliest first, except those with which the reads implement their own timeouts."""
         reads = list(self._reads)
-        return sorted(timer for timer in _list_timers(loop) if not any(read.has_started(timer) for read in reads))
+        return sorted(timer for timer in _list_timers(loop) if not any(read.is_own_timeout(timer) for read in reads))
 
     def expire_callers_timeout(self, within_s: float) -> None:
-        """Let an asyncio timeout around the only read expire now, if it is due `within_s` and long before other timers."""
+        """Make the application's `asyncio.timeout` or `wait_for` around the current read expire now, if that is safe.
+
+        The timeout must be due within `within_s` seconds. `_expire_first_timer` has the other conditions.
+        """
         for read in self._reads[:1]:
             if read.task is not None:
                 loop = read.task.get_loop()
@@ -90,7 +97,11 @@ class EarlyTimeout:
                     loop.call_soon_threadsafe(loop.call_soon, self._expire_first_timer, read, within_s)
 
     def _expire_first_timer(self, read: _Read, within_s: float) -> None:
-        """Perform `expire_callers_timeout` in the loop of `read`, if that is idle. asyncio has no public way."""
+        """Fire the event loop's earliest timer now, if it is a timeout for the task of `read` and due within `within_s`.
+
+        The loop must be idle, no other task may be reading, and no other timer may be due during the rest of the block.
+        This runs in the loop's thread, and uses private attributes because asyncio has no public API for it.
+        """
         loop = read.task.get_loop()
         is_only_reader = read in self._reads and all(other.task is read.task for other in self._reads)
         if self._has_expired or not is_only_reader or getattr(loop, "_ready", True):
@@ -109,19 +120,19 @@ class EarlyTimeout:
 
         def read(connection: object, /, *args: Any, **kwargs: Any) -> Any:
             """Read a reply."""
-            with self._track(package, _get_timeout_s(connection, kwargs)):
+            with self._track_read(package, _get_timeout_s(connection, kwargs)):
                 return original(connection, *args, **kwargs)
 
         async def read_async(connection: object, /, *args: Any, **kwargs: Any) -> Any:
             """Read a reply in an event loop."""
-            with self._track(package, _get_timeout_s(connection, kwargs)):
+            with self._track_read(package, _get_timeout_s(connection, kwargs)):
                 return await original(connection, *args, **kwargs)
 
         return read_async if inspect.iscoroutinefunction(original) else read
 
     @contextmanager
-    def _track(self, package: str, timeout_s: float | None) -> Iterator[None]:
-        """Note a read for the context, and replace its connection error if `arm` has asked for that."""
+    def _track_read(self, package: str, timeout_s: float | None) -> Iterator[None]:
+        """Register a read for the duration of the context. After `arm`, turn its ConnectionError into a TimeoutError."""
         if threading.get_ident() != self._thread_id:
             yield
             return

@@ -15,7 +15,7 @@ from hashslot.testing.exploration.recording import Request
 
 
 def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usual: Sequence[Request]) -> Request | None:
-    """Return the one of `requests` that has applied the write `first` again, or None.
+    """Return the request among `requests` that has applied the write `first` a second time, or None.
 
     `at` is the breakpoint of `first`, and `usual` holds the requests of the run without faults. An identical request is
     harmless if it changes no value, as SET does, or restores the first result, as in a repeated pipeline of DEL and RPUSH.
@@ -37,21 +37,24 @@ def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usu
         if later.digests is not None and later.digests.request == first.digests.request:
             is_retry = max(extra_writes) > 0 or (first.call is not None and later.call is first.call)
             has_changed_more = later.digests.after not in (later.digests.before, first.digests.after)
-            return later if is_retry and (has_changed_more or _adds_to(first, later, requests, names)) else None
+            return later if is_retry and (has_changed_more or _duplicates_effect(first, later, requests, names)) else None
     written = {earlier.arrived.key for earlier in requests[: first.index + 1] if earlier.has_effect}
     for is_related, extra in zip(kinships, extra_writes, strict=True):
         related = list(filter(is_related, following)) if extra > 0 else []
-        repeats = [later for later in related if _adds_to(first, later, requests, names)]
+        repeats = [later for later in related if _duplicates_effect(first, later, requests, names)]
         overwrites = [later for later in related if later.arrived.key in written and later not in repeats]
         if repeats and extra > len(overwrites):
             return repeats[0]
     return None
 
 
-def _adds_to(first: Request, later: Request, requests: Sequence[Request], names: KeyGeneralizer) -> bool:
-    """Return whether `later` has continued a change of `first`, or has created a second key with a similar name."""
+def _duplicates_effect(first: Request, later: Request, requests: Sequence[Request], names: KeyGeneralizer) -> bool:
+    """Return whether the write `later` has duplicated the effect of the write `first`.
+
+    It has if it changes the same quantity again, such as a counter, or creates a second key with a similar name.
+    """
     earlier = {change.subject: change for change in first.changes}
-    if any(change.subject in earlier and _continues(earlier[change.subject], change) for change in later.changes):
+    if any(change.subject in earlier and _repeats_change(earlier[change.subject], change) for change in later.changes):
         return True
     since = requests[first.index : later.index + 1]
     deleted = {state.key for request in since for state in request.keys if not state.exists}
@@ -62,8 +65,12 @@ def _adds_to(first: Request, later: Request, requests: Sequence[Request], names:
     )
 
 
-def _continues(first: Change, later: Change) -> bool:
-    """Return whether `later` has moved a quantity further. A number must take the same step, which a timestamp does not."""
+def _repeats_change(first: Change, later: Change) -> bool:
+    """Return whether the change `later` repeats the change `first`, as a second INCRBY or RPUSH does.
+
+    A stored number must change by the same amount again, which rules out timestamps. Any other quantity, such as a length,
+    must only change in the same direction.
+    """
     first_step, later_step = first.after - first.before, later.after - later.before
     if later.after == first.after:
         return False

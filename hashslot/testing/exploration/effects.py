@@ -31,7 +31,10 @@ class SideEffect:
 
     @property
     def causes(self) -> tuple[Request, ...]:
-        """The requests whose lines identify this finding. One write can be followed by different lines that set a TTL."""
+        """The requests that identify this warning: the write and, for a missing TTL, the request that should set the TTL.
+
+        The second is needed because different lines may set the TTL after the same write.
+        """
         return (self.request, self.other) if self.kind == "missing TTL" else (self.request,)
 
 
@@ -55,7 +58,9 @@ class Baseline:
 
 
 def has_asserted_repeated_delete(run: RunResult) -> bool:
-    """Return whether `run` has failed an assertion in the line of the test whose DEL or UNLINK was sent again.
+    """Return whether `run` has failed an assertion on the result of a DEL or UNLINK that the client has retried.
+
+    The assertion must be on the line of the test that made the call.
 
     The keys are gone as intended, and only the count in the reply differs. That is true of every client that retries.
     """

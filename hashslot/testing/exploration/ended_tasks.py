@@ -59,7 +59,10 @@ def record_ended_tasks(recording: Recording) -> Iterator[None]:
 
 @contextmanager
 def _record_ended_threads(recording: Recording) -> Iterator[None]:
-    """Add the threads that end inside the context to `recording`. Only at its end are all fired faults known."""
+    """Add to `recording.ended_tasks` the threads that the injected error ends inside the context.
+
+    They are added when the context exits, because only then are all fired faults known.
+    """
     original = threading.excepthook
     endings: list[tuple[str, BaseException]] = []
 
@@ -76,7 +79,7 @@ def _record_ended_threads(recording: Recording) -> Iterator[None]:
         if threading.excepthook is record_and_report:
             threading.excepthook = original
         for name, error in endings:
-            _record(recording, f"thread {name}", error)
+            _record_if_injected(recording, f"thread {name}", error)
 
 
 def _record_task(recording: Recording, task: asyncio.Task[Any]) -> None:
@@ -84,11 +87,11 @@ def _record_task(recording: Recording, task: asyncio.Task[Any]) -> None:
     error = getattr(task, "_exception", None)  # `exception()` would silence asyncio's own log entry.
     code = getattr(task.get_coro(), "cr_code", None)
     if error is not None and error.__traceback__ is not None and code and error.__traceback__.tb_frame.f_code is code:
-        _record(recording, f"task {code.co_name}()", error)
+        _record_if_injected(recording, f"task {code.co_name}()", error)
 
 
-def _record(recording: Recording, subject: str, error: BaseException) -> None:
-    """Add a sentence on `subject` to `recording`, if its faults explain `error`."""
+def _record_if_injected(recording: Recording, subject: str, error: BaseException) -> None:
+    """Note in `recording` that the task or thread `subject` has ended with `error`, if an injected fault explains it."""
     faults = [fired.fault for fired in recording.fired]
     chains = (tuple(map(type, list_causes(chain))) for chain in list_chains(error))
     if all(is_explained(causes, faults, recording.options.allow) for causes in chains):

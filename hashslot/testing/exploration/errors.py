@@ -38,9 +38,9 @@ def list_chains(error: BaseException, outer: tuple[BaseException, ...] = ()) -> 
 
 
 def list_causes(chain: tuple[BaseException, ...]) -> list[BaseException]:
-    """Return the exceptions that are responsible for `chain`. The first is the one to report.
+    """Return the exceptions in `chain` that may be the reason for the failure, starting with the one to report.
 
-    A failed assertion or a hang stands alone, even if cleaning up after it has met the fault.
+    If the chain has a failed assertion or a hang, only that is returned, even if the cleanup then ran into the fault.
     """
     for error in chain:
         is_unwinding = isinstance(error, Exception | BaseExceptionGroup | GeneratorExit | asyncio.CancelledError)
@@ -56,7 +56,10 @@ def list_causes(chain: tuple[BaseException, ...]) -> list[BaseException]:
 
 
 def is_explained(causes: ErrorTypes, faults: Collection[Fault], allow: ErrorTypes = ()) -> bool:
-    """Return whether one of `causes`, the types of a chain, is allowed or is what a client raises after `faults`."""
+    """Return whether any exception type in `causes` is expected after the injected `faults`.
+
+    A type is expected if clients raise it after one of the faults, or if it is in `allow`. Without faults, none is.
+    """
     return any(
         issubclass(kind, Exception) and (issubclass(kind, allow) or _is_injected(kind, fault))
         for kind in causes

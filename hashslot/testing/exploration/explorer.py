@@ -102,7 +102,7 @@ class Findings:
     is_cut_short: bool = False
 
     def add_unstable(self, failed: RunResult | None, effects: Iterable[SideEffect] = ()) -> None:
-        """Add the failure of the run `failed`, and the warnings about `effects`, none of which has repeated."""
+        """Record the failed run `failed`, if any, and the warnings `effects` as unstable: a repeat did not show them."""
         self.unstable = self.unstable or Findings()
         if failed is not None and failed.error is not None:
             self.unstable.failures.setdefault((failed.error.kind, failed.error.location), []).append(failed)
@@ -142,7 +142,7 @@ class Explorer:
         """Run `plan`. Unless it fails, a run without faults follows, because a warning needs that comparison."""
         result = yield plan
         self.findings.requests = len(plan.injections)
-        _judge(self.findings, result, plan, is_poll=False)
+        _count_outcome(self.findings, result, plan, is_poll=False)
         if len(plan.injections) == 1 and result.has_fired and not self.findings.failures:
             usual = yield RunPlan()
             if usual.error is not None:
@@ -181,7 +181,10 @@ def run_without_faults(findings: Findings) -> Generator[RunPlan, RunResult, RunR
 
 
 def list_blocks(findings: Findings, known: KnownFindings, first: RunResult, second: RunResult) -> Iterator[BlockExplorer]:
-    """Yield the explorer of each block of two runs without faults. Its results go to `findings`."""
+    """Yield a `BlockExplorer` for each block that occurs in both `first` and `second`, the two runs without faults.
+
+    The explorers add their results to `findings`. A block that cannot be explored is noted in `findings.gaps`.
+    """
     findings.accepts_all = known.accepts_all
     if first.blocks.keys() != second.blocks.keys():
         findings.gaps.append("Two runs without faults entered different blocks.")
@@ -194,8 +197,12 @@ def list_blocks(findings: Findings, known: KnownFindings, first: RunResult, seco
             yield BlockExplorer(findings, known, name, first.blocks[name], recording)
 
 
-def _judge(findings: Findings, result: RunResult, place: Hashable, *, is_poll: bool) -> bool:
-    """Add `result`, whose faults were planned for `place`, to `findings`. Return whether it has passed."""
+def _count_outcome(findings: Findings, result: RunResult, place: Hashable, *, is_poll: bool) -> bool:
+    """Count the outcome of the run `result` in `findings`. Return True if its faults fired and the test passed.
+
+    `place` identifies where the faults were injected, and groups the failures. `is_poll` means that the request is not sent
+    in every run, so that a fault that did not fire is not reported as a gap.
+    """
     if result.has_raised_injected_error:
         findings.raised += 1
         findings.unretried += not result.recording.options.retry
@@ -223,8 +230,10 @@ def _list_effects(baseline: Baseline, result: RunResult) -> list[SideEffect]:
     return list(baseline.compare(result)) if not _has_failed(result) or result.recording.options.counts_errors else []
 
 
-def _count_rounds(runs: list[RunResult], *, is_unstable: bool) -> int:
-    """Return how often the finding that all `runs` have shown must repeat. `is_unstable` is about their test.
+def _count_required_repeats(runs: list[RunResult], *, is_unstable: bool) -> int:
+    """Return how many times a finding must be reproduced before it is reported.
+
+    `runs` are the runs that have shown it so far. `is_unstable` means that another finding of the test did not reproduce.
 
     A test that compares times in whole seconds fails whenever a new second begins during its run. A fault makes the run
     longer, so among hundreds of runs, that can happen three times in a row while the runs without faults pass.
@@ -321,7 +330,10 @@ class BlockExplorer:
     def _add_trials(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], earlier_place: Hashable, follows_poll: bool
     ) -> None:
-        """Add each fault at each sampled request of `sequence` to `pending`, to follow the faults `earlier`."""
+        """Add a trial to `pending` for each sampled request of `sequence`, and each fault that applies to the request.
+
+        For pairs of faults, `earlier` has the faults that each trial injects first.
+        """
         sampled = sequence.sample(self._patterns)
         if not earlier and (omitted := len(sequence.explored) - len(sampled)):
             self._note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
@@ -358,8 +370,8 @@ class BlockExplorer:
                 f"nothing to delete. With `strict`, they fail: {request.place}"
             )
             return
-        counts = yield from self._sort_findings(result)
-        has_passed = counts and _judge(self._findings, result, trial.place, is_poll=is_poll or trial.follows_poll)
+        counts = yield from self._classify_findings(result)
+        has_passed = counts and _count_outcome(self._findings, result, trial.place, is_poll=is_poll or trial.follows_poll)
         never_retries = not options.retry and request.call and request.call.retries == 0
         if fault in REPLY_FAULTS and request.has_effect and never_retries:
             self._note(_NO_RETRIES)
@@ -367,7 +379,7 @@ class BlockExplorer:
             self._add_trials(self._get_remainder(result.recording), result.plan.injections, trial.place, is_poll)
 
     def _report_limit(self) -> None:
-        """Add the gap that `max_runs` has caused, or bring its count up to date."""
+        """Note in the findings how many runs `max_runs` has left out, replacing any previous such note."""
         if self._limit_gap:
             self._findings.gaps.remove(self._limit_gap)
         self._limit_gap = (
@@ -376,8 +388,12 @@ class BlockExplorer:
         )
         self._findings.gaps.append(self._limit_gap)
 
-    def _sort_findings(self, result: RunResult) -> Generator[RunPlan, RunResult, bool]:
-        """Record each warning of `result` as accepted, unstable or new. Return False if its failure is not a new finding."""
+    def _classify_findings(self, result: RunResult) -> Generator[RunPlan, RunResult, bool]:
+        """Classify the warnings and the failure of the run `result` as accepted, unstable or new, and record them.
+
+        Yields the plans of the runs that are needed to reproduce them. Returns whether the caller should still count the
+        run: True if it has not failed, or if its failure has been reproduced and is not accepted.
+        """
         findings, known = self._findings, self._known
         effects = [(known.sources.identify_effect(effect), effect) for effect in _list_effects(self._baseline, result)]
         warnings, failure = {identity for identity, _ in effects}, known.sources.identify_failure(result)
@@ -405,9 +421,12 @@ class BlockExplorer:
         return known.has(failure)
 
     def _confirm(self, result: RunResult, doubtful: set[FindingId]) -> Generator[RunPlan, RunResult, set[FindingId]]:
-        """Return those of the findings `doubtful` that each repeat of `result` shows, each after a run without faults."""
+        """Repeat the run `result`, and return the findings among `doubtful` that appear in every repeat.
+
+        Yields the plans to run. A run without faults precedes each repeat. If such a run fails, no finding is confirmed.
+        """
         findings, sources, runs = self._findings, self._known.sources, [result]
-        while doubtful and len(runs) <= _count_rounds(runs, is_unstable=findings.unstable is not None):
+        while doubtful and len(runs) <= _count_required_repeats(runs, is_unstable=findings.unstable is not None):
             usual = yield from run_without_faults(findings)
             if usual.error is not None:
                 return set()
@@ -420,7 +439,7 @@ class BlockExplorer:
     def _run_fault(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], request: Request, fault: Fault
     ) -> Generator[RunPlan, RunResult, tuple[RunResult, bool]]:
-        """Run `fault` at `request`. Return the result, and whether timing decides if a run reaches that request.
+        """Run the test with `fault` at `request`. Return the result, and whether only some runs send that request.
 
         A key that was the same in two runs can still change, as one with the current minute does. If the run has the same
         commands without that key, it is repeated with the request identified by its command alone.
@@ -469,7 +488,10 @@ class BlockExplorer:
         return ""
 
     def get_timeout(self, request: Request) -> float | None:
-        """Return the timeout of the client of `request`, as `Call.timeout_s` defines it."""
+        """Return the timeout in seconds of the client that sent `request`: infinite for none, and None if unknown.
+
+        The exploration's `timeout` option takes precedence.
+        """
         return self._options.timeout_s or (request.call.timeout_s if request.call else None)
 
     def _note(self, text: str) -> None:

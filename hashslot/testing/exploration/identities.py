@@ -71,7 +71,10 @@ def classify_fault(fault: Fault, request: Request) -> Fault:
 
 
 def has_wrong_result(run: RunResult) -> bool:
-    """Return whether the test has noticed the failure of `run`. Each test does so with its own line and exception."""
+    """Return whether `run` has failed a check of the test, as opposed to hanging or crashing in the application.
+
+    Any AssertionError counts, and so does any other exception whose location is a test file or is unknown.
+    """
     if run.error is None or has_hung(run):
         return False
     name = Path(run.error.location.rpartition(":")[0]).name

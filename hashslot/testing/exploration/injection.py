@@ -289,7 +289,10 @@ class TracedBlock:
             self._repairs.callback(cluster.move_slot, key, source)
 
     def _acknowledge_write(self, stop: _Stop) -> Generator[None, None, _Stop | None]:
-        """Run the write at `stop` after a checkpoint. Return the stop of the next request, or None at the block's end."""
+        """Take a checkpoint on the node, and let the client continue from `stop` until a write has taken effect.
+
+        Returns the stop at which the next request waits, or None if the block ends first.
+        """
         self._send(stop.node, "REHEARSE", "CHECKPOINT")
         waiting: _Stop | None = stop
         while waiting is not None and not any(later.has_effect for later in self.recording.requests[stop.request.index :]):
@@ -324,7 +327,11 @@ class TracedBlock:
         return True
 
     def _may_skip_wait(self, request: Request) -> bool:
-        """Return whether the block's own thread waits for the reply to `request`, and no node would notice the wait."""
+        """Return whether the client of `request` may be made to time out at once, instead of after its real timeout.
+
+        The request must come from the block's own thread, and no key may expire before the timeout and the rest of the
+        block would have passed. A timeout that the test has given as an option is never skipped.
+        """
         call, recording = request.call, self.recording
         if call is None or call.timeout_s is None or recording.options.timeout_s is not None:
             return False

@@ -17,7 +17,10 @@ import pytest
 
 
 def collect_garbage(*, is_first: bool) -> None:
-    """Destroy the objects of the run that has ended. Their complaints, as about a broken connection, are ignored."""
+    """Garbage-collect the objects of the previous run, ignoring the warnings and errors of their destructors.
+
+    If `is_first` is true, the surviving objects are frozen (`gc.freeze`), which speeds up later collections.
+    """
     hook, sys.unraisablehook = sys.unraisablehook, lambda unraisable: None
     try:
         with warnings.catch_warnings(action="ignore"):
@@ -32,7 +35,10 @@ def collect_garbage(*, is_first: bool) -> None:
 
 @contextmanager
 def contain_runs() -> Iterator[None]:
-    """Inside the context, detach threads and discard non-fatal warnings. Then undo the freeze of `collect_garbage`."""
+    """Keep the threads and non-fatal warnings of the runs inside the context from affecting the pytest session.
+
+    On exit, this also undoes the `gc.freeze` of `collect_garbage`.
+    """
     try:
         with warnings.catch_warnings(record=True), _detach_threads():
             yield

@@ -32,7 +32,7 @@ class _KeyHistory:
 
     @property
     def source(self) -> tuple[str, str]:
-        """The command of the first write, and its line or ""."""
+        """The command that first wrote the key, and the source location that sent it ("" if unknown)."""
         return self.first.arrived.command, self.first.call.site if self.first.call else ""
 
     def add(self, write: Request, state: KeyState) -> None:
@@ -57,9 +57,9 @@ class UsualTtls:
         self._patterns = KeyGeneralizer(key for _, key in self._histories)
 
     def find_missing(self, recording: Recording) -> Iterator[tuple[Request, Request, bytes]]:
-        """Yield the write, the request that usually sets the TTL, and the key, for each TTL that `recording` lacks.
+        """Yield (write, request that usually sets the TTL, key) for each key that `recording` leaves without its TTL.
 
-        If the block is a whole test, a key is left out that one of its lines writes and another gives a TTL.
+        If the block is a whole test, a key is skipped if different lines of the test write it and set its TTL.
         """
         histories = _collect_histories(recording)
         renamed = self._pair_random_keys(histories, recording.fired[0].request)
@@ -74,9 +74,10 @@ class UsualTtls:
                 yield write, setter, name[1]
 
     def _pair_random_keys(self, histories: dict[_Name, _KeyHistory], faulty: Request) -> dict[_Name, _KeyHistory]:
-        """Return the counterparts of the keys with new names that were written up to the request `faulty`.
+        """Match the randomly named keys in `histories` with the corresponding keys of the run without faults.
 
-        Until then both runs do the same, so each line writes its keys in the same order.
+        Returns the history of each corresponding key, by the name in `histories`. Only keys that were first written up to
+        the request `faulty` are matched. Until then both runs do the same, so each line writes its keys in the same order.
         """
         unpaired = {name: usual for name, usual in self._histories.items() if name not in histories}
         pairs = {}
@@ -88,7 +89,11 @@ class UsualTtls:
         return pairs
 
     def _find_similar_key(self, name: _Name, history: _KeyHistory) -> _KeyHistory | None:
-        """Return a key with a name like `name`, if all such keys get a TTL. Those from the same line take precedence."""
+        """Return the history of a key in the run without faults whose name resembles `name`.
+
+        Keys written by the same command and source line as `history` are preferred. Returns None if there is no similar
+        key, or if some of them get no TTL.
+        """
         similar = [self._histories[other] for other in self._filter_similar(name, self._histories)]
         peers = [usual for usual in similar if usual.source == history.source]
         if not peers and self._patterns.choose(name[1]) != b"*":
@@ -114,7 +119,10 @@ def _collect_histories(recording: Recording) -> dict[_Name, _KeyHistory]:
 
 
 def _find_interrupted_pair(history: _KeyHistory, usual: _KeyHistory) -> tuple[Request, Request] | None:
-    """Return the last write of `history` that still waits for the TTL that follows it in `usual`, with that request."""
+    """Return the last write in `history` that lacks its TTL, and the request that should have set the TTL, or None.
+
+    That request is taken from `usual`, the key's history in the run without faults.
+    """
     setters = {(write.place, _get_test_line(write)): setter for write, setter in reversed(usual.protected)}
     for write in reversed(history.unprotected):
         if setter := setters.get((write.place, _get_test_line(write))):

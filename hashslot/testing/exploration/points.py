@@ -57,16 +57,17 @@ class RequestSequence:
         return Counter(request.arrived.command for request in self.explored if (request in self.polls) == polls)
 
     def count_writes(self) -> Counter[str]:
-        """Count the requests that every run must have, and that have an effect."""
+        """Count, by command, the explored requests that have changed or published something and are not polls."""
         return Counter(
             request.arrived.command for request in self.explored if request.has_effect and request not in self.polls
         )
 
     def sample(self, patterns: KeyGeneralizer) -> list[tuple[Request, Hashable]]:
-        """Return the requests to explore in order, each with the identity of its loop.
+        """Return the requests that get faults, in order, each with a value that identifies the loop that sent it.
 
-        Of a loop, these are the first, the middle and the last. A loop is one stack of the application or, if that is
-        unknown, one command on keys that differ only in numbers and random parts. Different scripts are never repeats.
+        Only the first, the middle and the last request of a loop are returned. Requests form a loop if they have the same
+        command, script, outcome and call stack. If the stack is unknown, their keys may differ only in numbers and random
+        parts.
         """
         loops: dict[Hashable, list[Request]] = {}
         for request in self.explored:
@@ -78,7 +79,11 @@ class RequestSequence:
         return sorted(chosen.items(), key=lambda item: item[0].index)
 
     def locate(self, request: Request, pattern: bytes, at_reply: bool) -> tuple[Breakpoint, bool]:
-        """Return the breakpoint for `request`, or for its reply, and whether timing decides if a run reaches it."""
+        """Return the breakpoint that finds `request` in another run, and whether a run may miss it because of timing.
+
+        `pattern` is the glob pattern for its key. If `at_reply` is true, the breakpoint stops the reply and not the
+        request.
+        """
         at = Breakpoint(request.arrived.command, pattern, 1, request.outcome if at_reply else None)
         matches = [
             other

@@ -58,7 +58,10 @@ class BudgetedSuite:
     """The tests that share a budget."""
 
     def __init__(self, budget_s: float, known: KnownFindings, claim: Callable[[LineFault], bool]) -> None:
-        """Start without tests. `claim` is for `Schedule`."""
+        """Create an empty suite with a budget of `budget_s` seconds.
+
+        `claim` reserves a combination of line and fault for this process, and returns False if another worker has it.
+        """
         self._budget_s, self._known, self._schedule = budget_s, known, Schedule(budget_s, claim)
         self._members: dict[str, _Member] = {}
         self._attempted: set[LineFault] = set()
@@ -95,7 +98,10 @@ class BudgetedSuite:
         show_progress(sys.stdout, None)
 
     def perform_chosen(self) -> None:
-        """Perform the run that `spend` has chosen, or first the second run of its test without faults."""
+        """Perform the run that `spend` has chosen.
+
+        If its test has run only once so far, run the test again without faults instead, and plan its runs anew.
+        """
         assert self._candidate is not None
         member = self._members[self._candidate.test]
         if error := tear_down_fixtures(member.test.item.session, member.test.item):
@@ -147,7 +153,7 @@ class BudgetedSuite:
         self._plan_runs(member, result, member.findings)
 
     def _plan_runs(self, member: _Member, second: RunResult, findings: Findings) -> None:
-        """Add the runs that follow from the test's first run and `second` to the schedule."""
+        """Schedule the runs with faults for the test of `member`, based on its first run and the fault-free run `second`."""
         self._schedule.usual_s[member.test.item.nodeid] = member.test.usual_s
         for block in list_blocks(findings, self._known, member.test.first_run.result, second):
             self._take_trials(member, block)
@@ -225,7 +231,10 @@ class BudgetedSuite:
 
 
 def _name_command(request: Request) -> str:
-    """Return the command of `request` with what it runs, because one line may send different scripts or transactions."""
+    """Return the command name of `request`, extended by a checksum for EVAL and FCALL, or by any queued commands.
+
+    This distinguishes the different scripts or transactions that one line may send.
+    """
     arrived = request.arrived
     if arrived.command in ("eval", "fcall"):
         return f"{arrived.command}:{zlib.crc32(b''.join(arrived.args[1:2])):08x}"

@@ -47,7 +47,10 @@ class RepeatedTest:
     """A pytest test that can run several times."""
 
     def __init__(self, item: pytest.Item, plan: RunPlan, timeout: Any) -> None:
-        """Begin with the run `plan`, which is in progress. `timeout` has the settings of pytest-timeout, or is None."""
+        """Wrap the test `item`, whose first run is already in progress with the faults of `plan`.
+
+        `timeout` has the settings of pytest-timeout, or is None.
+        """
         self.item, self._options, self._timeout = item, read_options(item.config, item), timeout
         self.run = self.first_run = Run(plan)
         self.servers: SessionServers | None = None
@@ -70,7 +73,10 @@ class RepeatedTest:
             self._begin_blocks(session)
 
     def _begin_blocks(self, session: SessionServers) -> ExitStack:
-        """Begin a block on all running servers, unless the test is left out. Return `run.whole_body`, which ends them."""
+        """Start tracing the test's body on each running server fixture, and return the `ExitStack` that ends the traces.
+
+        Nothing is traced if the test's whole body is not explored, or if it has `explore()` blocks of its own.
+        """
         for servers, fixture in session.running.items():
             if self._options.body is not None and not self.run.has_own_blocks:
                 block = self.run.create_block(servers.exploration_target, self._options.body, fixture)
@@ -93,7 +99,7 @@ class RepeatedTest:
         return [list(statement) for statement in set(map(sources.find_statement, requests))]
 
     def describe_stop(self, reason: str) -> str:
-        """Return the run in which the exploration has ended for `reason`, and its replay command."""
+        """Return the message that the current run has stopped for `reason`, with a replay command if the run has faults."""
         plan = self.run.result.plan
         if not plan.injections:
             return f"Stopped in the run without faults: {reason}"
@@ -114,7 +120,11 @@ class RepeatedTest:
             hooks.pytest_timeout_set_timer(item=item, settings=self._timeout)
 
     def begin_run(self, plan: RunPlan, *, is_first: bool = False, has_short_limit: bool = False) -> None:
-        """Set the test up, and call it with the faults of `plan`. `is_first` is for `collect_garbage`."""
+        """Set the test up, and call it with the faults of `plan`.
+
+        `is_first` marks the first repeat, in which long-lived objects are frozen (`collect_garbage`). `has_short_limit`
+        ends the call as soon as it probably hangs (`choose_short_limit_s`).
+        """
         self.run, self.elapsed_s = Run(plan), 0.0
         self.may_hang |= bool(plan.injections)
         self._renew_item()

@@ -31,7 +31,10 @@ class ExploredTest(RepeatedTest):
     """The exploration of one pytest test."""
 
     def __init__(self, item: pytest.Item, suite: ExploredSuite | None, timeout: Any) -> None:
-        """Begin with the run of `item` that is in progress. `timeout` is as for `RepeatedTest`."""
+        """Start exploring the test `item`, whose first run is already in progress.
+
+        `timeout` has the settings of pytest-timeout, or is None.
+        """
         self._format_replay, self._budget = partial(format_replay, item), suite.budget if suite else None
         self._replay = item.config.getoption("hashslot_replay", None)
         self._known = replace(suite.known, confirmed=set()) if suite else KnownFindings()

@@ -187,7 +187,7 @@ class ExploredSuite:
     def _report_accepted(self, file: AcceptedFile, *, is_complete: bool) -> None:
         """Count the entries of `file` that have occurred, name those that are gone, and update it if that is wanted."""
         seen = {parse_entry(line) for outcome in self.outcomes.values() for line in outcome["identities"]}
-        gone = {entry for entry in file.entries - seen if is_complete and self._is_gone(entry)}
+        gone = {entry for entry in file.entries - seen if is_complete and self._is_obsolete(entry)}
         self.lines += [f"No longer occurs: {entry}" for entry in sorted(gone)]
         if not self._options.updates:
             self.lines.append(
@@ -206,8 +206,11 @@ class ExploredSuite:
             except OSError as error:
                 self._errors.append(f"cannot write {file.path}: {error.strerror}.")
 
-    def _is_gone(self, entry: FindingId) -> bool:
-        """Return whether the statement of `entry` has been removed, or has had every run that could show the finding."""
+    def _is_obsolete(self, entry: FindingId) -> bool:
+        """Return whether the accepted finding `entry`, which this session has not shown, can be removed from the file.
+
+        It can if its statement is no longer in the source, or if all tests that reach the statement were fully explored.
+        """
         if self.known.sources.is_removed(entry.statement):
             return True
         options = read_options(self._config, None).body

@@ -139,7 +139,11 @@ def _format_entries(outcomes: Mapping[str, ExplorationOutcome], kind: str) -> It
 
 
 def _format_omissions(lines_by_test: Mapping[str, Sequence[str]], label: str) -> Iterator[str]:
-    """Yield each kind of sentence in `lines_by_test` once. Those that differ only in their details are of one kind."""
+    """Yield one line, starting with `label`, for each group of similar messages in `lines_by_test`.
+
+    Messages are similar if they differ only in numbers, paths or the text after a colon. The line shows the first message
+    and its test, and counts the other tests.
+    """
     examples, tests = dict[str, str](), dict[str, dict[str, None]]()
     for test, lines in lines_by_test.items():
         for line in lines:

@@ -51,7 +51,7 @@ class Request:
 
     @property
     def place(self) -> str:
-        """The application's line that has sent it or, if that is unknown, its command and its key without numbers."""
+        """The source location that sent this request or, if that is unknown, its command and key with numbers masked."""
         if self.call is not None and self.call.site:
             return self.call.site
         return f"{self.arrived.command} {_NUMBERED_TOKEN.sub('*', (self.arrived.key or b'').decode(errors='replace'))}"
@@ -128,9 +128,10 @@ class RunResult:
 
     @property
     def has_raised_injected_error(self) -> bool:
-        """Whether it has ended in an error that its faults explain, and that is no failure.
+        """Whether the run has ended in the error that its faults cause in a client, and does not count as failed for it.
 
-        No client can hide downtime, so its error is never a failure.
+        This applies with the option `counts_errors`, after downtime, which no client can hide, and to an error that the
+        test has reported as the client's.
         """
         options, faults = self.recording.options, [fired.fault for fired in self.recording.fired]
         if self.error is not None and self.error.is_from_client:
@@ -171,7 +172,7 @@ class TraceReader:
                     self._scripts[sha] = len(self._requests), event.body
 
     def list_unused_scripts(self, before: Request, failed: Container[Request]) -> list[bytes]:
-        """Return the scripts that the block has loaded, and has not called since then and `before` this request.
+        """Return the source of each script that the block has loaded, but not yet called before the request `before`.
 
         The calls in `failed` do not count, because their clients are still retrying them.
         """

@@ -42,7 +42,11 @@ class Run:
     """One run of a test. As a context manager, it records a failure instead of raising it, unless `raises` is true."""
 
     def __init__(self, plan: RunPlan, *, raises: bool = False, limit_s: float = 0, earlier: Findings | None = None) -> None:
-        """Prepare a run with the faults of `plan`. A context lasts at most `limit_s`, and prints `earlier` if it stops."""
+        """Prepare a run with the faults of `plan`.
+
+        `limit_s` is the time limit of its `with` block. `earlier` has the findings of the previous runs, which are printed
+        if this run stops the exploration.
+        """
         self.result, self._raises, self._limit_s, self._earlier = RunResult(plan), raises, limit_s, earlier
         self._signals = ExitStack()
         self.has_own_blocks = False

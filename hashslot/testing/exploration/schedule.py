@@ -55,7 +55,10 @@ class Candidate:
 
     @property
     def group(self) -> LineFault:
-        """Equal for the runs that probably show the same finding."""
+        """A key shared by the candidates with the same line, the same command and a similar fault.
+
+        Their runs probably show the same finding.
+        """
         return self.combination._replace(fault=self.similar)
 
 
@@ -92,7 +95,7 @@ class Schedule:
         if not has_reached:  # Timing decides whether the request is sent, so its line loses its priority.
             self._group_runs[candidate.group] += 1
             return
-        self._cover(candidate)
+        self._mark_covered(candidate)
         if not self._is_slow(candidate.test):
             self._quick_places.add(candidate.combination.place)
 
@@ -113,12 +116,12 @@ class Schedule:
             if self._rank(candidate) <= rank:
                 if candidate.combination in self._covered or self._claim(candidate.combination):
                     return candidate
-                self._cover(candidate)
+                self._mark_covered(candidate)
             self.add(candidate)
         return suspect
 
-    def _cover(self, candidate: Candidate) -> None:
-        """Note that the combination of `candidate` is no longer new."""
+    def _mark_covered(self, candidate: Candidate) -> None:
+        """Mark the line, command and fault of `candidate` as covered, and count one more run for its group."""
         self._covered.add(candidate.combination)
         self._group_runs[candidate.group] += 1
 

@@ -92,7 +92,7 @@ class ExplorableServers(ResettableServers):
 
     @property
     def exploration_target(self) -> ExplorationTarget:
-        """These servers as the exploration's own modules need them."""
+        """An `ExplorationTarget` for these servers, which exposes the internal operations that fault injection needs."""
         from hashslot.testing.exploration.injection import ExplorationTarget
 
         return ExplorationTarget(
