@@ -186,14 +186,20 @@ class LinkDecoder:
         self._ping: Ping | None = None
 
     def decode(self, frame: bytes) -> Message:
-        """Like the function `decode`."""
+        """Decode `frame`. If it is a short ping without gossip, remember it for `recognize`.
+
+        Raises: CodecError if the frame is invalid.
+        """
         message = decode(frame)
         if isinstance(message, Ping) and not message.gossip and len(frame) < 2 * HEADER_BYTES:
             self._frame, self._ping = frame, message
         return message
 
     def recognize(self, data: bytes) -> Ping | None:
-        """Return what `decode` would, if `data` differs from that ping at most in its replication offset. Otherwise None."""
+        """Return the ping in `data` without a full decode if it repeats the remembered ping, and otherwise None.
+
+        A repetition may differ only in its replication offset.
+        """
         known, ping = self._frame, self._ping
         if ping is None or len(data) != len(known):
             return None
@@ -216,7 +222,7 @@ class LinkEncoder:
         self._ping: Ping | None = None
 
     def encode(self, ping: Ping) -> bytes:
-        """Like the function `encode`."""
+        """Encode `ping`, reusing the previous frame if at most the replication offset has changed."""
         if ping is self._ping:
             return self._frame
         if self._ping is not None and is_repeated_ping(ping, self._ping):
@@ -430,9 +436,10 @@ def encode_light_messages(messages: Iterable[ChannelMessage], sharded: bool) -> 
 
 
 def decode_light_messages(data: bytes) -> tuple[list[ChannelMessage], bool, int]:
-    """Decode the complete and valid frames with a light header, all of one type, with which `data` begins.
+    """Decode the run of pub/sub frames with Valkey's light header at the start of `data`.
 
-    Returns: Their messages, whether they are sharded, and their size. `decode` must see whatever follows.
+    Returns (the messages, whether they are sharded, the number of bytes consumed). Decoding stops at the first frame that
+    is incomplete, invalid or of another type. The caller must pass that frame to `decode`.
     """
     unpack, messages, start = _LIGHT_PUBLISH.unpack_from, [], 0
     sharded = data[13:14] == _SHARDED_TYPE_BYTE

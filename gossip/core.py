@@ -241,7 +241,8 @@ class GossipCore:
     def notify(self, member: Member, now_ms: int) -> None:
         """Send this node's state to `member` by the quickest way, without asking for an answer.
 
-        That is a notice on the link that `push_state` uses if possible, and otherwise a PONG.
+        A hashslot node gets a PING that is marked as a notice, on the link that it opened, where it trusts the message at
+        once. Any other node, or one without such a link, gets a PONG.
         """
         if member.is_hashslot and member.inbound_link is not None:
             self.send_ping(member.inbound_link, MessageType.PING, now_ms, with_gossip=False, is_notice=True)

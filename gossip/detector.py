@@ -61,14 +61,20 @@ def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int,
 
 
 def is_own_primary_reported(member: Member, myself: Member, voters: int, now_ms: int, timeout_ms: int) -> bool:
-    """Return whether `member` is the primary of `myself`, and a majority has reported it within the node timeout."""
+    """Return whether `member` is the primary of `myself`, and a majority of the voters reports it as down.
+
+    `voters` is the number of voters. Only reports from the last node timeout, `timeout_ms`, count.
+    """
     if member is not myself.primary:
         return False
     return sum(now_ms - at_ms <= timeout_ms for at_ms in member.failure_reports.values()) >= quorum(voters)
 
 
 def has_recovered_for_majority(member: Member, voters: int) -> bool:
-    """Return whether the failed voter `member` forms a majority with the voters that reach it again."""
+    """Return whether `member` is a voter that a majority of the voters, counting itself, can reach again.
+
+    `voters` is the number of voters.
+    """
     return member.is_voter and 1 + len(member.reached_by) >= quorum(voters)
 
 

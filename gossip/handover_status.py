@@ -60,7 +60,10 @@ _DECODER = msgpack.Decoder(tuple[Annotated[int, Meta(ge=0)], _Packed, _Packed, _
 
 
 def encode_handover_status(status: HandoverStatus) -> bytes:
-    """Encode `status` as MessagePack after its length, because an extension is padded. A record takes eight bytes."""
+    """Encode `status` as a length followed by MessagePack. Each record takes eight bytes.
+
+    The length lets the decoder ignore the padding of the ping extension.
+    """
     parts = (status.records, status.pending, status.requests, status.offers)
     packed = msgpack.encode((status.digest, *[_pack(part) if part else {} for part in parts], status.is_notice))
     return len(packed).to_bytes(_LENGTH_BYTES, "big") + packed

@@ -61,9 +61,10 @@ def abandon_handshake(gossip: GossipCore, member: Member, now_ms: int) -> None:
 
 
 def postpone_meet(gossip: GossipCore, member: Member, ban_ends_ms: int) -> None:
-    """Let the removed `member`, which was met during its ban, return with a PING after `ban_ends_ms`.
+    """Postpone the CLUSTER MEET of `member`, which was forgotten recently, until its ban ends at `ban_ends_ms`.
 
-    It waits for one more handshake timeout, because the bans on other nodes end at slightly different times.
+    A later PING from that node then restarts the handshake. One handshake timeout is added to the wait, because the bans on
+    other nodes end at slightly different times.
     """
     gossip.postponed_meets[member.id] = ban_ends_ms + gossip.handshake_timeout_ms
     gossip.outbox.log(Level.NOTICE, f"Node {member.display_name} was forgotten recently, and will join when its ban ends.")
@@ -80,7 +81,10 @@ def on_ping_from_unknown(gossip: GossipCore, link: BusLink, header: BusHeader, n
 
 
 def on_connected_back(gossip: GossipCore, member: Member, now_ms: int) -> None:
-    """Stop resending MEET to `member`, which has opened a link to this node, if its own handshake cannot have timed out."""
+    """Stop resending MEET to `member`, which has just opened a link to this node, if it has done so promptly.
+
+    Promptly means within half a handshake timeout of the MEET. Any later, the member's own handshake might time out.
+    """
     if now_ms - member.meet_sent_ms < gossip.handshake_timeout_ms // 2:
         member.meet_sent_ms = 0
 

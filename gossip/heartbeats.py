@@ -63,7 +63,7 @@ def find_watched(gossip: GossipCore) -> set[Member]:
 
 
 def send_round(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
-    """Ping the watched members, and the others whose turn is nearest to this round."""
+    """Send one round of heartbeats to the members that `begin_round` chooses."""
     due, asked = begin_round(gossip, list(gossip.members.others()), find_watched(gossip), period_ms, now_ms)
     for member, link in due:
         gossip.send_ping(link, MessageType.PING, now_ms, with_gossip=member is asked or not member.is_hashslot)
@@ -72,7 +72,10 @@ def send_round(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
 def begin_round(
     gossip: GossipCore, others: list[Member], watched: set[Member], period_ms: int, now_ms: int
 ) -> tuple[list[tuple[Member, BusLink]], Member | None]:
-    """Schedule the next round. Return those of `others` to ping now with their links, and the one to ask for gossip, if any.
+    """Choose the members to ping in this round of heartbeats, and schedule the next round.
+
+    Returns the (member, link) pairs to ping, and the one member to ask for gossip, or None. `others` are all members except
+    this node. The `watched` members are pinged in every round, and the rest about every half node timeout.
 
     Rounds fall on multiples of `period_ms`. Voters whose clocks agree thus time a silent primary from the same moment, and
     its failure does not wait for the last of them.

@@ -109,9 +109,10 @@ def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms:
 
 
 def _is_being_replaced(member: Member, now_ms: int) -> bool:
-    """Return whether this node has voted to replace `member`, or cannot do so while it renews that primary's lease.
+    """Return whether this node must not renew the lease of the primary `member`, because of an election to replace it.
 
-    A failed primary that accepts no connections can still open them, and would hold its lease for ever.
+    Either this node has already voted, or `member` has failed and a vote waits for its lease to expire. A failed primary
+    that accepts no connections can still open them, and would otherwise hold its lease for ever.
     """
     if not member.is_owner_or_voter:
         return False

@@ -30,7 +30,11 @@ class ClusterLayer(Protocol):
         """Return the checksum of this node's handover numbers."""
 
     def build_handover_status(self, receiver: Member | None, known_digest: int | None, *, is_notice: bool) -> HandoverStatus:
-        """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
+        """Return the handover status to include in a ping to `receiver`.
+
+        `known_digest` is the checksum of the receiver's handover numbers, if known. If it differs from this node's, the
+        status includes all handover records.
+        """
 
     @property
     def voter_count(self) -> int:

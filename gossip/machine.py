@@ -128,9 +128,9 @@ class Gossip(GossipCore):
     # Receiving ----------------------------------------------------------------------------------------------------
 
     def accept_light_messages(self, link_id: LinkId, now_ms: int) -> bool:
-        """Return whether the pub/sub messages with a light header that have arrived on a link may simply be delivered.
+        """Return whether pub/sub messages with a light header from the link `link_id` may be delivered without a `step`.
 
-        This is a shortcut for a step with each of them, which they need if it returns False.
+        If so, this records the activity on the link. Otherwise the caller must pass each message to `step`.
         """
         link = self.links.get(link_id)
         if link is None or link.state not in _DELIVERING_STATES:
@@ -196,7 +196,10 @@ class Gossip(GossipCore):
             self.cluster.on_message(sender, message, link, now_ms)
 
     def record_answer(self, member: Member, header: BusHeader, sent_ms: int) -> None:
-        """Record that `member` has answered the PING that was sent at `sent_ms`, and the terms in its PONG's `header`."""
+        """Record that `member` has answered the PING sent at `sent_ms`, unless it has already answered a later PING.
+
+        Also records the lease length and the voter list number that follow from `header`, the header of its PONG.
+        """
         if sent_ms < member.acked_ping_ms:
             return
         member.acked_ping_ms = sent_ms

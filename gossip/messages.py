@@ -183,12 +183,12 @@ class Ping(Struct, frozen=True):
 
 
 def is_repeated_header(header: BusHeader, known: BusHeader) -> bool:
-    """Return whether `header` equals `known`, or differs only in that both have different positive offsets."""
+    """Return whether `header` equals `known`, ignoring their replication offsets unless one of them is 0."""
     return (replace(header, offset=known.offset) if header.offset and known.offset else header) == known
 
 
 def is_repeated_ping(ping: Ping, known: Ping) -> bool:
-    """Like `is_repeated_header`, for whole pings."""
+    """Return whether `ping` equals `known`, ignoring their replication offsets unless one of them is 0."""
     has_same_body = ping.type is known.type and ping.gossip == known.gossip and ping.extensions == known.extensions
     return has_same_body and is_repeated_header(ping.header, known.header)
 

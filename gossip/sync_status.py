@@ -124,7 +124,7 @@ class SyncStatus(Struct, frozen=True, array_like=True):
 
 
 def encode_sync_status(status: SyncStatus) -> bytes:
-    """Encode `status` as MessagePack after its length, because an extension is padded."""
+    """Encode `status` as a length followed by MessagePack. The length lets the decoder ignore the extension's padding."""
     packed = msgpack.encode(status)
     return len(packed).to_bytes(_LENGTH_BYTES, "big") + packed
 

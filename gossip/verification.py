@@ -126,7 +126,10 @@ def on_verified_header(gossip: GossipCore, member: Member, link: BusLink, header
 
 
 def has_unverified_changes(member: Member, header: BusHeader) -> bool:
-    """Return whether the unverified `header` has news of the slots, epochs, role, flags, timeout or first data of `member`.
+    """Return whether the unverified `header` reports a change of `member` that is worth verifying.
+
+    The changes that count are those of its slots, epochs, role, flags and node timeout, and a replica's first nonzero
+    offset.
 
     It is compared with the member's last trusted header (from a link that this node opened). True if there is none yet.
     """

@@ -238,7 +238,9 @@ class _Packing:
         """
         overflow = max(0.0, load - self._capacities[node]) / self._problem.mean
         # The square makes it worthwhile to spread an overflow, which smaller slots can then resolve.
-        return _OVERFLOW_PENALTY * (overflow + overflow**2) + self._count_slots_to_give_away(node, load, self._heavy_counts[node])
+        return _OVERFLOW_PENALTY * (overflow + overflow**2) + self._count_slots_to_give_away(
+            node, load, self._heavy_counts[node]
+        )
 
     def improve(self, start: _Placement) -> _Placement | None:
         """Move and swap heavy slots, beginning at `start`, while that helps. Return None if a node stays overloaded."""

@@ -242,9 +242,10 @@ def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: Comma
 
 
 def close_empty_imports(target: AdminConnection, slots: Sequence[int], source: NodeId) -> list[int]:
-    """Close on `target` those of `slots` that have no keys there, and return them. Only then may `source` close them.
+    """Clear the importing mark on `target` for each of `slots` that has no keys there, and return those slots.
 
-    The keys are counted after the slots are closed, because until then a client that was sent ASK may add one.
+    Only then may `source` clear its migrating marks. The keys are counted after SETSLOT STABLE, because until then a client
+    that was sent ASK may add one. A slot that turns out to have keys is marked as importing again.
     """
     send_setslot(target, slots, "STABLE")
     filled = [slot for slot, count in zip(slots, count_slot_keys(target, slots), strict=True) if count]

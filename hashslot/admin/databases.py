@@ -87,7 +87,7 @@ def check_replica_databases(
 ) -> Iterator[Problem]:
     """Yield an error for each of `replicas` that lacks a database in which `primary` has keys.
 
-    If a node does not reveal that, yield a warning instead. `connect` returns the connection to a node.
+    If a query fails, yield a warning that the check was not possible. `connect` returns the connection to a node.
     """
     try:
         databases = list_other_databases(connect(primary.id))

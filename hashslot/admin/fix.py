@@ -128,10 +128,10 @@ def _warn_about_surviving_replicas(observed: ObservedCluster) -> None:
 
 
 def _plan_without_key_counts(observed: ObservedCluster, lost: list[ObservedNode], include_unreachable: bool) -> RepairPlan:
-    """Return a plan that only assigns the slots of the `lost` primaries, each to a node that imports it if there is one.
+    """Return a plan that only reassigns the slots of the `lost` primaries, preferring a node that is importing the slot.
 
-    A synchronous primary without a majority neither counts keys nor closes slots. Assigning these slots restores the
-    majority, and the next run can then repair any slot that is still open.
+    This is for a synchronous cluster without a majority, whose primaries neither count keys nor close slots. Assigning
+    these slots restores the majority, and the next run of `fix` can then repair any slot that is still open.
 
     Raises: AdminError if a replica of a lost primary answers, because it may have the keys.
     """

@@ -63,9 +63,11 @@ class Primaries:
             raise AdminError(f"{problem}. See `hashslot cluster check {self.cluster.seed}`, and then run this command again")
 
     def wait_for_change(self, obstacle: str, since_s: float) -> None:
-        """Wait briefly and refresh, because of an `obstacle` that was first met at the monotonic time `since_s`.
+        """Sleep briefly and query the cluster again, before a retry.
 
-        Raises: AdminError once it has lasted for the timeout.
+        `obstacle` describes the problem for the error message. `since_s` is the monotonic time at which it first occurred.
+
+        Raises: AdminError if the problem has lasted longer than the connection timeout.
         """
         if time.monotonic() > since_s + self.connect_options.timeout_s:
             raise AdminError(f"{obstacle}; run `check` and `fix`, and then this command again")

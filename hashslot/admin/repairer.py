@@ -212,9 +212,11 @@ class Repairer:
             key_mover.close()
 
     def _close_abandoned_imports(self, repair: SlotRepair, slots: Sequence[int]) -> None:
-        """Close `slots` on the nodes to which `repair.new_owner` has been migrating them, before it stops redirecting there.
+        """Clear the importing marks of `slots` on the targets of the migrations that `repair` rolls back.
 
-        Raises: AdminError if a client has written to one of them since the repair was planned.
+        This must happen before their source, `repair.new_owner`, stops redirecting clients to those targets.
+
+        Raises: AdminError if keys have arrived on a target since the repair was planned.
         """
         view = self._cluster.observed.members[repair.new_owner].view
         assert view is not None
@@ -239,9 +241,9 @@ class Repairer:
         self._setslot(new_owner, slots, "STABLE")
 
     def _take_without_handover(self, node: NodeId, slots: Sequence[int]) -> None:
-        """Make `node` the owner of the ownerless `slots` that it is importing.
+        """Make `node` the owner of the ownerless `slots` that it is importing, with DELSLOTS, ADDSLOTS and BUMPEPOCH.
 
-        SETSLOT NODE would ask their last owner to hand them over, which is unreachable or has given them up.
+        SETSLOT NODE would ask the last owner for a handover, but that node is unreachable or has given up the slots.
         """
         if slots:
             connection = self._cluster.connection_to(node)

@@ -102,7 +102,7 @@ def _may_fall_back(cluster: RemoteCluster, move: Move, method: str) -> bool:
 
 
 def _describe_classic_risk(cluster: RemoteCluster, move: Move) -> str:
-    """Return the clause that follows the advice to make `move` key by key, or "" if that gives up no promise."""
+    """Return a warning to append to the advice to move slots key by key, or "" if neither node of `move` is synchronous."""
     return ", which can lose synchronous writes if it is interrupted" if _is_synchronous(cluster, move) else ""
 
 
@@ -208,7 +208,7 @@ class SlotMover:
         self._wait_for_end_of_import(move.target, new_jobs[0]["name"])
 
     def _wait_for_end_of_import(self, target: NodeId, name: str) -> None:
-        """Wait until `target` has ended its side of the job `name`, since it refuses to move those slots before.
+        """Wait until `target` has finished its side of the migration `name`. Until then it refuses to move the slots again.
 
         The outcome is known, so neither a timeout nor an unreachable target is an error.
         """

@@ -57,9 +57,10 @@ def start_in_background(
     stderr: IO[bytes],
     kept_fd: int,
 ) -> subprocess.Popen[bytes] | ForkedCommand:
-    """Start `hashslot` with `args` and the additional `variables`. Of this process's files, it inherits only `kept_fd`.
+    """Start `hashslot` with `args` as a background process in its own session, and return the process.
 
-    Where possible, a fork calls the equivalent function `run` instead, which saves the start of an interpreter and click.
+    `variables` are added to its environment. Apart from `stdout` and `stderr`, it inherits only the descriptor `kept_fd`.
+    Where forking is safe, the child calls the equivalent function `run`, which avoids starting a new interpreter.
     """
     if not _can_fork():
         command, environment = build_hashslot_command(args)

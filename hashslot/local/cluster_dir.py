@@ -209,7 +209,11 @@ def write_nodes_conf(node_dir: Path, state: SavedState, node: NodeId) -> None:
 
 
 def _rank_state(state: SavedState) -> tuple[int, int, int]:
-    """Return a key that is higher for a more recent view. A move of slots raises only their handover numbers."""
+    """Return a sort key that is higher for a more recent nodes.conf.
+
+    It compares the current epoch, the number of nodes, and then the handover numbers, which may be all that a slot move
+    raises.
+    """
     moves = sum(record.number * (record.last - record.first + 1) for record in state.handovers)
     return state.current_epoch, len(state.nodes), moves
 

@@ -223,7 +223,7 @@ class ClusterSetup:
         self._add_members(members or cluster_dir.list_all_as_lost(self.directory, stored))
 
     def explain_conflict(self) -> str:
-        """Return that another launcher runs the cluster in the directory, with a remedy."""
+        """Return the error message that another launcher is using the cluster's directory, with a remedy."""
         from hashslot.local.running import explain_conflict
 
         return (

@@ -65,7 +65,8 @@ class DetachedCluster:
     def start(self, arguments: Sequence[str], run_up: Callable[[], None]) -> None:
         """Run `hashslot up` with `arguments` in a session of its own, and wait until the cluster is ready.
 
-        `run_up` does the same as that command with `--json`, and is called instead of it in a fork.
+        `run_up` is a function that does the work of `hashslot up --json`. Where forking is safe, the child process calls it
+        instead of starting a new interpreter.
 
         Raises: LocalServerError with the launcher's output if it fails.
         """
@@ -151,9 +152,10 @@ def find_started_with(arguments: Sequence[str]) -> dict[str, Any]:
 
 
 def _digest_arguments(arguments: Sequence[str]) -> bytes:
-    """Return a digest of `arguments`, which may have a password, and of the files that they include.
+    """Return the SHA-256 of the command-line `arguments` and of the contents of any --include files.
 
-    A path counts as the file that it names.
+    A digest is stored because the arguments may contain a password. Paths are resolved first, so that two spellings of one
+    path give the same result.
     """
     resolved = [os.path.realpath(argument) if os.path.exists(argument) else argument for argument in arguments]
     digest = sha256(json.dumps(resolved).encode())

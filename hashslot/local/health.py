@@ -88,7 +88,7 @@ def explain_not_ready(name: str, status: StatusFields, target: int = 0) -> str:
 
 
 def _explain_unconfirmed(name: str, status: StatusFields, *states: str) -> str:
-    """Return that the primary `name` awaits confirmation if its `sync_state` is one of `states`, and otherwise ""."""
+    """Return a message that the primary `name` is unconfirmed if its `sync_state` is in `states`, and otherwise ""."""
     state = status.get("sync_state")
     return f"{name} has not been confirmed as a synchronous primary (sync_state:{state})" if state in states else ""
 
@@ -113,7 +113,10 @@ def _find_failing_members(status: StatusFields) -> list[NodeEntry]:
 
 
 def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:
-    """Return for which nodes the first synchronous shard in `statuses` that waits does so, and the remedy. Or ""."""
+    """Return a message about the first synchronous node in `statuses` that waits for other nodes, or "" if none does.
+
+    The message names the awaited nodes, and gives a remedy.
+    """
     for name, status in statuses.items():
         addresses = {node: f"{entry.host}:{entry.port}" for node, entry in parse_members(status["nodes"]).items()}
         awaited = [addresses.get(node, node) for node in status.get("sync_waiting_for", "").split()]

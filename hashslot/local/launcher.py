@@ -232,7 +232,7 @@ class Launcher(NodeSupervisor):
             self.keeps_directory |= startup.has_timed_out  # The logs explain the failure.
 
     def finish_start(self) -> None:
-        """Let a second `hashslot up` ask for nodes to be started from now on."""
+        """Release the start lock, so that a second `hashslot up` can ask this launcher to start nodes."""
         if self._start_lock is not None:
             self._start_lock.close()
 

@@ -68,13 +68,16 @@ def collect_settings(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def override_includes(arguments: Sequence[str], options: Mapping[str, str]) -> list[str]:
-    """Return the user's `arguments`, followed by those of `options` that they do not name."""
+    """Return the user's `arguments` with each setting in `options` appended, unless the user has given it directly.
+
+    Because they come last, these settings override those of any included file.
+    """
     named = list_option_names(arguments)
     return [*arguments, *format_arguments({name: value for name, value in options.items() if name not in named})]
 
 
 def share_includes(arguments: Sequence[str]) -> list[str]:
-    """Return `arguments` such that their included files cannot change the addresses and paths of a node."""
+    """Return `arguments` with --include replaced by --include-shared, which cannot change a node's addresses or paths."""
     return [_INCLUDE_OPTION.sub("--include-shared", argument) for argument in arguments]
 
 
@@ -96,10 +99,11 @@ def choose_admin_login(config: Config) -> tuple[str, str]:
 
 
 def choose_replication_login(config: Config, arguments: Sequence[str], secret: str) -> dict[str, str]:
-    """Return the settings with which the nodes log in to each other, unless the user has chosen them.
+    """Return the `masteruser` and `masterauth` settings that the nodes need, or {} if none is needed or the user set them.
 
-    `config` is the result of the user's `arguments`. An included `masterauth` without `masteruser` is the password of
-    another cluster's default user, which the arguments may have replaced.
+    `config` is parsed from the user's `arguments`. If the default user may be restricted, the nodes use the launcher's
+    `secret`. A `masterauth` without `masteruser` that comes only from an included file is overridden, because the arguments
+    may have changed the default user's password.
     """
     from hashslot.node.access.launcher_login import CONTROL_USER  # Imported late, because it delays `hashslot --help`.
 

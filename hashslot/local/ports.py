@@ -59,7 +59,10 @@ def warn_of_other_listener(address: Address) -> str:
 
 
 def find_bind_problem(address: Address, *, with_bus: bool = True) -> str:
-    """Return why the client port of `address`, or `with_bus` its bus port, cannot be bound, with a remedy, or else ""."""
+    """Return an error message with a remedy if a port of `address` cannot be bound, and otherwise "".
+
+    The bus port is checked only if `with_bus` is true.
+    """
     for port in (address.port, address.bus_port) if with_bus else (address.port,):
         try:
             _bind_socket(address.ip, port).close()

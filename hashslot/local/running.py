@@ -51,14 +51,16 @@ class RunningServer(Struct, frozen=True):
         return any(port in (None, node.port) and (host is None or node.host in hosts) for node in self.nodes)
 
     def explain_stop(self) -> str:
-        """Return how to stop it, to follow "stop it with"."""
+        """Return the command or keys that stop this cluster or server, as text that completes "stop it with ..."."""
         if self.command == "up --detach":
             return f"`hashslot down {self.url}`"
         return f"Ctrl-C or `kill {self.pid}`" if self.pid else "SHUTDOWN"
 
 
 def find_running(host: str | None = None, port: int | None = None, directory: Path | None = None) -> list[RunningServer]:
-    """Return the running clusters and servers by port: those with a node at `host` and `port` and in `directory`, if given.
+    """Return this user's running clusters and servers, sorted by port.
+
+    `host` and `port` select those with a node at that address, and `directory` selects the one that uses that directory.
 
     Raises: LocalServerError if there is no usable run directory.
     """

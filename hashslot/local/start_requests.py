@@ -80,7 +80,9 @@ class RunningLauncher:
             raise LaunchError(f"{child.name} has joined after the cluster was started. Restart the cluster to include it.")
 
     def _send_request(self, name: str) -> dict[str, int]:
-        """Ask for the start of the node `name`, or of none. Return each node's process ID, or 0, by its name.
+        """Ask the launcher to start the node `name`, and return each node's process ID by name (0 if it is stopped).
+
+        An empty `name` only fetches the process IDs.
 
         Raises: LaunchError if the launcher does not reply; OSError if the request cannot be written.
         """

@@ -46,7 +46,11 @@ class ClusterStartup:
         should_stop: Callable[[], bool],
         report: Callable[[str], None],
     ) -> None:
-        """`start_node` starts a node and sets its `pid`. `report` is called with messages for the user."""
+        """Prepare to complete the start of the cluster `setup`.
+
+        `start_node` starts a node and sets its `pid`. `should_stop` returns whether to give up, and `report` is called with
+        messages for the user.
+        """
         self._setup, self._start_node, self._should_stop, self._report = setup, start_node, should_stop, report
         self.has_timed_out = False
         self._waiting_since = time.monotonic()
@@ -93,7 +97,10 @@ class ClusterStartup:
         time.sleep(duration_s)
 
     def _adopt(self, child: ChildNode) -> None:
-        """Supervise the process that runs in the directory of `child`. If that is stopping, start a new one after it."""
+        """Take over supervising the node process that already runs in the directory of `child`.
+
+        If that process is shutting down or cannot be identified, wait until it has exited, and start a new one.
+        """
         with closing(self._setup.open_probe(child.address)) as probe:
             while cluster_dir.is_in_use(child.directory):
                 server = probe.fetch_server_info()
@@ -205,7 +212,10 @@ class ClusterStartup:
 
 
 def _may_run_in(pid: int, child: ChildNode) -> bool:
-    """Return False if the process `pid` is known not to be the node `child`, as when that runs in another container."""
+    """Return whether the process `pid` has the directory of `child` as its working directory. Always true without /proc.
+
+    A node in another container reports a process ID that means a different process here.
+    """
     try:
         return not os.path.isdir("/proc/self") or os.path.samefile(f"/proc/{pid}/cwd", child.directory)
     except OSError:

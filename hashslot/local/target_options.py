@@ -10,7 +10,7 @@ from hashslot.node.settings.target import Target
 
 
 def fit_to_target(requested: LaunchOptions, target: Target) -> LaunchOptions:
-    """Return `requested` with what it leaves open taken from `target`.
+    """Return the `requested` options, with the unspecified TLS and size filled in from the managed service `target`.
 
     If the service has only cluster mode, a standalone server becomes one node that owns all slots.
 

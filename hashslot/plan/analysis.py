@@ -171,7 +171,10 @@ def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: S
 
 
 def _sum_by_tag(usages: Iterable[tuple[bytes, KeyUsage]], tags: TagRules) -> dict[bytes, KeyUsage]:
-    """Return the usage of the keys that have each hash tag, by the tag in its braces. `uses` are its requests."""
+    """Return the total usage for each hash tag, keyed as b"{tag}", after `tags` has renamed the keys in `usages`.
+
+    In each total, `uses` is set to the number of requests.
+    """
     by_tag: dict[bytes, KeyUsage] = {}
     for key, usage in usages:
         name = tags.rename(key) if tags.rules else key

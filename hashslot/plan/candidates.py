@@ -67,7 +67,11 @@ def _extract_ids(key: bytes, pattern: str) -> list[bytes]:
 
 
 def end_tags_at_separator(rules: Iterable[str], matches_a_key: Callable[[str], bool]) -> Iterator[str]:
-    """Yield `rules`, with `user:{*}:*` after `user:{*}` if that would rename a key to user:{7:orders}."""
+    """Yield each of `rules`. After a rule that ends in `{*}`, also yield a variant whose tag stops at the next separator.
+
+    For example, `user:{*}` alone would rename user:7:orders to user:{7:orders}, so `user:{*}:*` is added. A variant is
+    yielded only if `matches_a_key` is true for it.
+    """
     for rule in rules:
         yield rule
         if match := re.fullmatch(r".*?([:/|#]?)\{\*\}", rule):

@@ -90,7 +90,10 @@ class OperationGroups:
     def _start_group(
         self, name: _GroupName, operation: LoggedOperation | None, keys: Sequence[bytes], source: str
     ) -> OperationGroup:
-        """Return a group for the first operation with `name`: a new one or, if there are too many, one without patterns."""
+        """Create and return the group `name`, with `operation` as its example.
+
+        If there are too many groups, a shared group without key patterns is used instead.
+        """
         if len(self._groups) >= _MAX_GROUPS:
             if not self._overflow_count % (10 * _MAX_GROUPS):
                 self._merge()
@@ -146,7 +149,7 @@ def describe_operation(operation: LoggedOperation) -> str:
 
 
 def _describe_commands(operation: LoggedOperation) -> str:
-    """Return `describe_operation` without the database."""
+    """Return the commands and keys of `operation` as one shortened line, such as "MULTI; INCR a; INCR b; EXEC"."""
     keys = [format_key(key) for key in operation.keys]
     text = " ".join([format_command(operation), *_shorten(keys, _MAX_EXAMPLE_KEYS)])
     if operation.name == "multi":

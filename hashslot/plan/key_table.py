@@ -92,7 +92,10 @@ class KeyTable:
         self._name_bytes = sum(map(len, kept))
 
     def _find_heavy_keys(self, count: int) -> set[bytes]:
-        """Return up to `count` most used keys, and a tenth as many of the largest. Ties at the end are left out."""
+        """Return up to `count` of the most used keys, plus about a tenth as many of the largest keys.
+
+        Keys that tie with the first key beyond a limit are left out.
+        """
         heavy: set[bytes] = set()
         for field, limit in (("uses", count), ("memory", count // 10 + 1)):
             values = list(map(attrgetter(field), self.usage.values()))
@@ -125,7 +128,11 @@ class KeyTable:
         return totals
 
     def draw_representatives(self, totals: SlotTotals) -> dict[bytes, KeyUsage]:
-        """Return few enough keys to place them many times: the heavy ones, and a sample that is scaled up to `totals`."""
+        """Return a small set of keys that stands for the whole table, so that many tag rules can be tried quickly.
+
+        A small, exact table is returned whole. Otherwise the result has the hottest and largest keys, and a sample of the
+        rest whose usage is scaled so that everything adds up to `totals`.
+        """
         if self.is_exact and len(self.usage) <= _MAX_REPRESENTATIVES:
             return self.usage
         heavy = self._find_heavy_keys(min(len(self.usage) // 30, _MAX_REPRESENTATIVES // 4))

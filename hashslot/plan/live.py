@@ -152,7 +152,10 @@ def _scan_keys(
 def _estimate_unmeasured(
     connection: AdminConnection, database: int, counts: list[int], sizes: list[int], total: int, is_cluster: bool
 ) -> SlotStatistics:
-    """Return the keys and memory per slot that a scan has not reached. It found `counts` and `sizes`, of `total` keys."""
+    """Estimate the number and the memory of the keys in each slot that an unfinished scan has not reached.
+
+    `counts` and `sizes` are the keys and bytes that it has measured in each slot. `total` is the number of all keys.
+    """
     measured = sum(counts)
     if is_cluster:  # A cluster node scans slot by slot, so its first keys say nothing about the slots of the others.
         all_counts = count_database_keys(connection, range(SLOT_COUNT), database)

@@ -92,7 +92,10 @@ class KeyPatterns:
         self._cache.clear()
 
     def generalize(self) -> None:
-        """Treat even a few segments as IDs if the same names follow each, as in user:ann:cart and user:bob:cart."""
+        """Replace sibling segments by `*` if the same segments follow each of them, even if there are only a few.
+
+        For example, keys like user:ann:cart and user:bob:cart get the pattern `user:*:cart`.
+        """
         nodes = list(self._root.children.values())
         while nodes:
             node = nodes.pop()

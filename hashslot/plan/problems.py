@@ -110,7 +110,7 @@ def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Call
                 found.append((UNKNOWN_COMMAND, command, ()))
             elif command is operation and command.name in _BROADCAST_BY_CLIENTS:
                 found.append((BROADCAST, command, ()))
-            elif _reaches_one_node(command):
+            elif _needs_every_shard(command):
                 found.append((SINGLE_NODE, command, ()))
             elif command is not operation and needs_other_shards(command):
                 found.append((CROSS_SHARD_QUERY, command, ()))
@@ -190,8 +190,11 @@ def is_for_whole_database(command: Command) -> bool:
     return is_for_all_nodes and not command.key_index and bool(command.flags & (Flag.READONLY | Flag.WRITE))
 
 
-def _reaches_one_node(operation: LoggedOperation) -> bool:
-    """Return whether the command `operation` needs every shard: it concerns all keys, or their notifications."""
+def _needs_every_shard(operation: LoggedOperation) -> bool:
+    """Return whether the command `operation` concerns all keys, as SCAN does, or subscribes to keyspace notifications.
+
+    In a cluster, such a command covers only the node that receives it.
+    """
     if operation.name in ("subscribe", "psubscribe"):
         return any(channel.startswith(b"__key") for channel in operation.request.args[1:])
     return operation.command is not None and is_for_whole_database(operation.command)

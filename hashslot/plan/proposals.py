@@ -86,7 +86,7 @@ class TagSearch:
         return [by_fixes[fixes] for fixes in sorted(by_fixes, reverse=True) if fixes]
 
     def prefix_all_keys(self) -> CheckedRules:
-        """Return the proposal that puts all keys into one slot, and so needs no test."""
+        """Return the proposal that prefixes every key with the same hash tag. It need not be tested against the samples."""
         remaining = [(group, group.count) for group in self._failing if not group.declares_keys]
         return CheckedRules([candidates.PREFIX_ALL_KEYS], sum(group.count for group in self._fixable), remaining)
 

@@ -276,9 +276,11 @@ class LogReplay(RetryingClient[ReplayUnit]):
 
 
 def _open_file(name: str | os.PathLike[str], expected: tuple[type, ...], problem: str) -> WorkloadSource:
-    """Return the source `name`, if it is a file that starts with one of the `expected` records, or is an AOF.
+    """Return the `WorkloadSource` for the file `name`, after checking that it can be replayed.
 
-    Raises: PlanError, with `problem` if it has other records.
+    It must be an AOF, or its first record must have one of the `expected` types.
+
+    Raises: PlanError if it is not a readable file, or with the message `problem` if it has other records.
     """
     source = WorkloadSource(name)
     if source.is_server or source.name == STANDARD_INPUT:

@@ -119,10 +119,11 @@ class RequestBuilder:
         return args
 
     def _build_script_call(self, script: LoggedOperation, setup: list[tuple[bytes, ...]]) -> Request:
-        """Return the request that runs `script`, and add what a node must load for it to `setup`.
+        """Return the request that runs `script`, and add the commands that load its code to `setup`.
 
-        A stand-in runs its logged commands instead if its source is unknown, if it runs a command such as FLUSHALL, or if
-        the tags rename a key that it uses, because it may also take that name from its arguments or from stored data.
+        In three cases, a stand-in script runs the logged commands instead: the code is unknown, the script runs a command
+        such as FLUSHALL, or the tags rename one of its keys. In the last case, the real script could still take the old
+        name from its arguments or from stored data.
         """
         args, calls = self._rename_keys(script), script.parts or ()
         keeps_its_keys = script.is_no_cluster or all(self._tags.rename(key) == key for call in calls for key in call.keys)

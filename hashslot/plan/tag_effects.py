@@ -86,7 +86,7 @@ class TagEffects:
         return [compute_busiest_to_mean(slots, costs) for slots in self._layouts]
 
     def place_keys(self, rules: Sequence[str]) -> tuple[list[float], list[TagMatches]]:
-        """Return the cost of each slot if keys had the tags `rules`, and the keys that each rule renames."""
+        """Return the cost of each slot if the tag `rules` were applied, and each rule's number of keys with an example."""
         tags, table, metric = TagRules(rules), self._workload.keys, self._metric
         costs, counts = list(self._workload.unnamed[metric]), dict.fromkeys(["", *rules], 0.0)
         if tags.rules == [PREFIX_ALL_KEYS]:

@@ -45,7 +45,7 @@ def format_share(fraction: float) -> str:
 
 
 def format_request_share(report: PlanReport, requests: int) -> str:
-    """Return `requests` as a percentage of those that have keys, which is how the share of a slot is counted too."""
+    """Format `requests` as a percentage of all requests in `report` that have keys."""
     return format_share(requests / (sum(shard.requests for shard in report.layouts[0].per_shard) or 1))
 
 
@@ -162,7 +162,7 @@ def describe_balance(report: PlanReport, tagged: Sequence[float], untagged: Sequ
 
 
 def list_remedies(report: PlanReport) -> list[str]:
-    """Return what to do about the problems that the proposals do not cover, and what can replace their tags."""
+    """Return sentences of advice: remedies for the problems that no proposed tag fixes, and alternatives to the tags."""
     split = [each for each in report.problems if each.kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]
     remedies = []
     if any(EMPTY_KEY in each.patterns for each in report.problems if each.kind in SLOT_KINDS):

@@ -91,7 +91,7 @@ class WorkloadTotals:
 
     @property
     def has_skipped_working(self) -> bool:
-        """Whether the `WORKING` groups have only a sample of their operations."""
+        """Whether so many operations without a problem have been seen that the `WORKING` groups now only sample them."""
         return self._working_count >= _WORKING_SAMPLED_FROM
 
     def add_source(self, source: WorkloadSource) -> None:
@@ -205,7 +205,7 @@ class WorkloadTotals:
                 self.unnamed[metric] = _add_lists(self.unnamed[metric], statistics.costs[name])
 
     def add_unnamed(self, totals: SlotTotals) -> SlotTotals:
-        """Return the sum of `totals` and those of the keys whose names are unknown."""
+        """Return the per-slot `totals` plus `unnamed`, the load of the keys whose names are unknown."""
         return {metric: _add_lists(values, self.unnamed[metric]) for metric, values in totals.items()}
 
 

@@ -45,7 +45,10 @@ class _ShardJob:
         self.download = SnapshotDownload(owner.host, primaries.connect_options)
 
     def receive(self, created: list[Path]) -> SnapshotPosition:
-        """Write the snapshot to the unfinished file, and add that to `created`. Raises: AdminError or OSError."""
+        """Download the snapshot to `unfinished_path`, append that path to `created`, and return the snapshot's position.
+
+        Raises: AdminError or OSError.
+        """
         with open(open_descriptor(self.unfinished_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _PRIVATE_FILE), "wb") as file:
             created.append(self.unfinished_path)
             position = self.download.run(file)

@@ -41,7 +41,7 @@ class DefinitionRestorer:
         self.search = self._read_indexes(source)
         self._read_libraries(source)
         self._existing_libraries = {server: self._list_libraries(server) for server in primaries.connections}
-        self._existing_indexes = self._list_indexes()
+        self._existing_indexes = self._list_existing_indexes()
         self.conflicts += [f"the search index {quote_key(name)}" for name in self._existing_indexes]
         self.conflicts += [
             f"another version of the function library {quote_key(name)}"
@@ -80,7 +80,11 @@ class DefinitionRestorer:
                     )
 
     def _read_indexes(self, source: RestoreSource) -> Definitions:
-        """Return the newest definitions of a backup, or those of all plain files together."""
+        """Return the search indexes and aliases to restore from `source`.
+
+        For a backup, these are the newest version that any of its files has. For plain RDB files, those of all files are
+        merged.
+        """
         found: list[tuple[int, Definitions]] = []
         for file in source.files:
             for record in file.other_records:
@@ -100,7 +104,7 @@ class DefinitionRestorer:
         )
 
     def _list_libraries(self, server: AdminConnection) -> dict[bytes, bytes]:
-        """Return the source of each library of `server`, by name, unless there is no library to restore."""
+        """Return the code of each function library on `server`, by name. Returns {} if the source has no libraries."""
         replies = server.execute("FUNCTION", "LIST", "WITHCODE") if self.libraries else []
         libraries = [dict(zip(reply[::2], reply[1::2], strict=True)) for reply in replies]
         return {library[b"library_name"]: library[b"library_code"] for library in libraries}
@@ -110,8 +114,11 @@ class DefinitionRestorer:
         """The server that gets the search commands, which apply to its whole cluster."""
         return self._primaries.find_owner(b"")
 
-    def _list_indexes(self) -> list[bytes]:
-        """Return the names in `search` that the target has. If it has no search, move all indexes to `unsupported`."""
+    def _list_existing_indexes(self) -> list[bytes]:
+        """Return the names of the indexes to restore that already exist on the target.
+
+        If the target has no search commands, all indexes are moved from `search` to `unsupported`.
+        """
         try:
             existing = self._search_server.execute("FT._LIST") if self.search.indexes else []
         except ErrorReply as error:

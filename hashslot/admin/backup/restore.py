@@ -49,7 +49,10 @@ class BackupRestorer:
         self._expects_empty_target = existing == "refuse" and not self._is_resuming
 
     def check(self) -> DefinitionRestorer:
-        """Check that the target can take everything, without changing it, and print the plan. Return `run`'s argument."""
+        """Check, without writing, that the target can take the whole source, and print the plan.
+
+        Returns the restorer of the libraries and indexes, to be passed to `run`.
+        """
         source, survey, broken_rules = self._source, self._survey, KeyExamples()
         existing_keys = _count_keys(self._primaries).total()
         if existing_keys and self._expects_empty_target:
@@ -111,7 +114,7 @@ class BackupRestorer:
 
     @property
     def _replaces(self) -> bool:
-        """Whether the source wins over what the target has."""
+        """Whether the source's data overwrites what exists on the target (`--existing replace`)."""
         return self._existing == "replace"
 
     def run(self, definitions: DefinitionRestorer) -> None:

@@ -53,7 +53,10 @@ class ShardFile:
         self.has_checksum = False
 
     def read_batches(self, advance: Advance) -> Iterator[list[KeyRecord]]:
-        """Yield the keys that count, as `RawRdbReader` gives them. Raises: AdminError if the file is not valid."""
+        """Yield the file's keys that belong to its slots, in batches. `advance` receives the number of bytes read for each.
+
+        Raises: AdminError if the file is not valid.
+        """
         source, reader = InputFile(str(self.path.absolute())), RawRdbReader()
         slots, reported_bytes = set(expand_ranges(self._slots)), 0
         self.key_counts, self.foreign_keys, self.other_records = Counter(), 0, []
@@ -71,7 +74,11 @@ class ShardFile:
         self.dictionary_parts, self.skipped_modules = reader.dictionary_parts, reader.skipped_modules
 
     def _select_keys(self, records: list[RdbRecord], slots: set[int]) -> list[KeyRecord]:
-        """Count and return the keys among `records` that are in `slots`, and keep the other records."""
+        """Return the keys among `records` that are in `slots`, and add them to `key_counts`.
+
+        Slots that the file marks as being imported are removed from `slots`. Records such as functions go to
+        `other_records`.
+        """
         keys = [record for record in records if type(record) is KeyRecord]
         if len(keys) < len(records):
             for record in records:
@@ -95,5 +102,5 @@ class ShardFile:
 
 
 def _list_databases(records: list[KeyRecord]) -> list[int]:
-    """Return the database of each key that ends in `records`."""
+    """Return the database number of each key in `records`. A key that comes in pieces counts only at its last piece."""
     return [record.db for record in records if record.value.is_last]  # type: ignore[attr-defined]

@@ -67,12 +67,12 @@ class KeyInspector:
 
     @property
     def earliest_now_ms(self) -> int:
-        """A Unix time that the clocks of all servers have reached."""
+        """A lower bound on the current Unix time of the server whose clock is furthest behind."""
         return _read_clock_ms() + self._lowest_offset_ms
 
     @property
     def latest_now_ms(self) -> int:
-        """A Unix time that the clock of no server has passed."""
+        """An upper bound on the current Unix time of the server whose clock is furthest ahead."""
         return _read_clock_ms() + self._highest_offset_ms
 
     def prepare(self, records: Iterable[KeyRecord], refused: KeyExamples) -> tuple[list[PendingKey], int]:
@@ -103,7 +103,10 @@ class KeyInspector:
         return prepared, expired
 
     def _inspect(self, pending: PendingKey, now_ms: int, refused: KeyExamples) -> bool:
-        """Complete `pending` and return True, or add it to `refused` if its owner cannot store it."""
+        """Return whether the owner of the key `pending` can store it. If it cannot, add the key to `refused`.
+
+        Also sets `pending.payload` where one is needed, and lowers `pending.gone_ms` for a hash whose fields all expire.
+        """
         key, value = pending.record.key, pending.value
         if value.is_first:
             self._refused_key = None

@@ -41,7 +41,7 @@ class LargeKey:
 
     @property
     def is_kept(self) -> bool:
-        """Whether the owner's own value stays, so that no piece has to be sent."""
+        """Whether the key already exists on its owner and will not be replaced, so that no piece has to be sent."""
         return self.existed and not self._replaces
 
     def add(self, piece: PendingKey) -> None:

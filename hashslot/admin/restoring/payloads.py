@@ -91,7 +91,7 @@ def find_last_field_expiry_ms(encoded: bytes) -> int | None:
 
 
 def _convert(encoded: bytes) -> Iterator[bytes]:
-    """Yield the other payloads that hold all data of the value that is `encoded`, if hashslot can read it."""
+    """Yield DUMP payloads of the value `encoded` in RDB versions that keep all its data. Yields none if it is unreadable."""
     try:
         value = decode_value(encoded)
     except UnsupportedKeyError:
@@ -135,7 +135,10 @@ class PayloadChooser:
         raise UnsupportedKeyError(f"{owner.host} does not support its type ({read_module_name(encoded) or f'RDB {tag}'})")
 
     def _accepts(self, owner: AdminConnection, key: bytes, payload: bytes) -> bool:
-        """Return whether `owner` can decode payloads in the encoding of `payload`, which is that of `key`."""
+        """Return whether `owner` can decode `payload`, the DUMP payload for `key`.
+
+        The server is asked only once for each encoding, with a RESTORE that stores nothing.
+        """
         encoding = owner, payload[: _MODULE_PREFIX_BYTES if payload[0] == TAG_MODULE_2 else 1]
         if encoding not in self._verdicts:
             try:

@@ -49,9 +49,11 @@ def read_memory_state(server: AdminConnection) -> MemoryState:
 
 
 def find_shortages(needed_bytes: Mapping[AdminConnection, int], *, may_overlap: bool = False) -> list[str]:
-    """Describe each server that lacks room for its `needed_bytes`. With `may_overlap`, its keys may be among those.
+    """Return a message for each server whose `maxmemory` leaves less room than its entry in `needed_bytes`.
 
-    Raises: AdminError if one does not answer.
+    `may_overlap` means that the server may already hold some of the keys, so all of `maxmemory` counts as room.
+
+    Raises: AdminError if a server does not answer.
     """
     shortages = []
     for server, needed in needed_bytes.items():

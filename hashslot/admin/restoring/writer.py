@@ -87,7 +87,9 @@ class KeyWriter:
     def _handle_replies(
         self, owner: AdminConnection, own: list[PendingKey], replies: list[Any], unsent: list[PendingKey]
     ) -> str:
-        """Count the outcome of each of `own`, or add it to `unsent`. Return what those must wait for, or "".
+        """Count the outcome of each key in `own` from its RESTORE reply, or append the key to `unsent` for another attempt.
+
+        Returns the description of a transient error, which the caller should wait out before it retries, or "".
 
         Raises: AdminError if an error does not concern one key alone.
         """

@@ -182,7 +182,11 @@ class ConsoleSession:
         """Send `command`, follow any redirects, and return the reply. Raises: ConsoleError if a connection fails."""
         reply = self._exchange(command)
         for _ in range(_MAX_REDIRECTS):
-            if reply.kind != ERROR or not reply.text.startswith((b"MOVED ", b"ASK ")) or not self._follow_redirect(reply, command):
+            if (
+                reply.kind != ERROR
+                or not reply.text.startswith((b"MOVED ", b"ASK "))
+                or not self._follow_redirect(reply, command)
+            ):
                 break
             reply = self._exchange(command)
         self._track_state(command, reply)
