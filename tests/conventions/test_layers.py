@@ -95,10 +95,12 @@ def test_imports_point_down(name: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("name", ["gossip", "cluster"])
+@pytest.mark.parametrize("name", ["gossip", "cluster", "cli"])
 def test_imports_form_no_cycle_even_for_type_checking(name: str) -> None:
-    imports: dict[str, set[str]] = {source.name: set() for source in sources_in(name)}
-    for source in sources_in(name):
+    package = [source for source in sources() if f"{source.name}.".startswith(f"hashslot.{name}.")]
+    assert package, f"no module in hashslot.{name}"
+    imports: dict[str, set[str]] = {source.name: set() for source in package}
+    for source in package:
         for node in walk(source.tree):
             if isinstance(node, ast.ImportFrom):
                 submodules = {f"{node.module}.{alias.name}" for alias in node.names} & imports.keys()

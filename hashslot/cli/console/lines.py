@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from hashslot.cli.console.arguments import ConsoleError
 from hashslot.cli.console.connection import ServerUnavailable
+from hashslot.cli.console.runner import run_command
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.node.base.standard_streams import get_standard_input
@@ -48,7 +49,7 @@ def run_input_lines(session: ConsoleSession) -> int:
 def run_line(session: ConsoleSession, line: bytes) -> bool:
     """Run `line`, which is a command with an optional repeat count, or one of the client's own. Return False for `quit`.
 
-    Raises: InvalidLine, or ConsoleError as `ConsoleSession.run` does.
+    Raises: InvalidLine, or ConsoleError as `run_command` does.
     """
     command, repeat = split_arguments(line), 1
     if command is None:
@@ -70,7 +71,7 @@ def run_line(session: ConsoleSession, line: bytes) -> bool:
         session.switch_to((command[1].decode(errors="replace"), int(command[2])))
     elif command:
         start = time.monotonic()
-        session.run(command, repeat)
+        run_command(session, command, repeat)
         if (elapsed_s := time.monotonic() - start) >= _SLOW_S and session.options.output == "terminal":
             print_line(f"({elapsed_s:.2f}s)")
     return True

@@ -16,6 +16,7 @@ from hashslot.cli.console.arguments import (
 )
 from hashslot.cli.console.connection import Endpoint
 from hashslot.cli.console.lines import print_help, run_input_lines
+from hashslot.cli.console.runner import run_command
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_line, print_note
 from hashslot.client.defaults import AUTH_VARIABLES
@@ -104,7 +105,7 @@ def _run(options: ConsoleOptions) -> int:
         if options.command and options.command[0].lower() == "help" and not options.script:
             print_help(session, encode_arguments(options.command[1:]))
         elif options.command or options.script:
-            session.run(_build_command(options), options.repeat)
+            run_command(session, _build_command(options), options.repeat)
         elif is_terminal(sys.stdin) and (options.is_at_terminal or is_terminal(sys.stderr)):
             from hashslot.cli.console.prompt import run_prompt
 

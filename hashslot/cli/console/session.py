@@ -1,18 +1,15 @@
-"""Send commands and print their replies, across redirects and reconnections. Performs I/O: sockets and the output."""
+"""Send commands to the current node, across redirects and reconnections. Performs I/O: sockets and the output."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 
 from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions, encode_arguments
 from hashslot.cli.console.connection import ConsoleConnection, Endpoint, ServerUnavailable, format_endpoint
-from hashslot.cli.console.formatting import format_reply, is_report
+from hashslot.cli.console.formatting import format_reply
 from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR, MAP, PUSH, TypedReply
 
-_SUBSCRIBE = (b"subscribe", b"psubscribe", b"ssubscribe")
-_UNSUBSCRIBE = (b"unsubscribe", b"punsubscribe", b"sunsubscribe")
 _MAX_REDIRECTS = 16
 
 
@@ -122,7 +119,7 @@ class ConsoleSession:
             self._connection.close()
         self._connection, self.queued, self._is_watching = None, None, False
 
-    def _drop_closed_connection(self) -> None:
+    def drop_closed_connection(self) -> None:
         """Forget a connection that the server has closed since the last command.
 
         Raises: ServerUnavailable if it had a transaction, outside of which the next command must not run.
@@ -136,47 +133,6 @@ class ConsoleSession:
             self.close()
 
     # Commands ---------------------------------------------------------------------------------------------------------
-
-    def run(self, command: Sequence[bytes], repeat: int = 1) -> None:
-        """Send `command` `repeat` times, or without end if that is negative, and print the replies.
-
-        After a subscription or MONITOR, print what arrives until Ctrl-C.
-
-        Raises: ConsoleError if the connection fails, or for an error reply with -e.
-        """
-        try:
-            while repeat:
-                self._run_once(command)
-                repeat -= 1
-                if self.options.interval_s:
-                    time.sleep(self.options.interval_s)
-        except (ServerUnavailable, KeyboardInterrupt) as error:
-            self.close()  # A late reply would be taken for that of the next command.
-            if command[0].lower() != b"shutdown" or not isinstance(error.__cause__, ConnectionError):
-                raise
-
-    def _run_once(self, command: Sequence[bytes]) -> None:
-        """Send `command` and print its replies. Raises: as `run`."""
-        name = command[0].lower()
-        if name in (b"sync", b"psync"):
-            raise ConsoleError(f"hashslot's client does not support {name.decode().upper()}. Use --rdb FILE for a snapshot.")
-        self._drop_closed_connection()
-        if name == b"monitor" and len(command) == 1 and self.options.covers_cluster and self.queued is None:
-            from hashslot.cli.console.whole_cluster import monitor_cluster
-
-            monitor_cluster(self)
-        reply = self.execute(command)
-        if reply.kind == ERROR and self.options.fails_on_error:
-            raise ConsoleError(str(reply))
-        is_queued = self.queued is not None
-        write_output(format_reply(reply, self.options, as_report=is_report(command) and not is_queued))
-        if reply.kind == ERROR or is_queued:
-            return
-        if name in _UNSUBSCRIBE:  # Each channel has a reply.
-            for _ in command[2:]:
-                write_output(format_reply(self.connect().receive(), self.options))
-        elif name in _SUBSCRIBE or name == b"monitor":
-            self._print_stream()
 
     def execute(self, command: Sequence[bytes]) -> TypedReply:
         """Send `command`, follow any redirects, and return the reply. Raises: ConsoleError if a connection fails."""
@@ -256,12 +212,3 @@ class ConsoleSession:
             self._protocol = 3 if reply.kind == MAP else 2
             if b"auth" in (names := [argument.lower() for argument in command[:-2]]):
                 self._login = list(command[names.index(b"auth") + 1 :][:2])
-
-    def _print_stream(self) -> None:
-        """Print the replies that arrive after a subscription or MONITOR. Raises: ServerUnavailable in the end."""
-        connection = self.connect()
-        if self.options.is_at_terminal:
-            print_note("Reading messages... (press Ctrl-C to quit)")
-        while True:
-            replies = [connection.receive(0), *connection.parser.take_replies()]
-            write_output(b"".join([format_reply(reply, self.options) for reply in replies]))

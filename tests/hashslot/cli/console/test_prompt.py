@@ -12,6 +12,7 @@ import pytest
 from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions
 from hashslot.cli.console.command_docs import fetch_command_docs
 from hashslot.cli.console.prompt import PrivateHistory
+from hashslot.cli.console.runner import run_command
 from hashslot.cli.console.session import ConsoleSession
 from tests.support.processes.polling import until
 from tests.support.processes.servers import start
@@ -62,15 +63,15 @@ def test_closed_connection_is_reopened_unless_it_had_a_transaction(server, capfd
         server.execute("CLIENT", "KILL", "ID", str(session.execute([b"CLIENT", b"ID"])))
 
     with open_session(server) as session:
-        session.run([b"select", b"3"])
+        run_command(session, [b"select", b"3"])
         disconnect()
         select.select([session.connect()], [], [], 10)
-        session.run([b"client", b"info"])
+        run_command(session, [b"client", b"info"])
         assert b" db=3 " in capfdbinary.readouterr().out
-        session.run([b"watch", b"k"])
+        run_command(session, [b"watch", b"k"])
         disconnect()
         with pytest.raises(ConsoleError):
-            session.run([b"ping"])
+            run_command(session, [b"ping"])
 
 
 def test_history_is_private_bounded_and_has_no_passwords(tmp_path):
