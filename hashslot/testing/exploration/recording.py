@@ -130,7 +130,7 @@ class RunResult:
     def has_raised_injected_error(self) -> bool:
         """Whether the run has ended in the error that its faults cause in a client, and does not count as failed for it.
 
-        This applies with the option `counts_errors`, after downtime, which no client can hide, and to an error that the
+        This applies if `counts_errors` is set, after downtime, which no client can hide, and to an error that the
         test has reported as the client's.
         """
         options, faults = self.recording.options, [fired.fault for fired in self.recording.fired]
