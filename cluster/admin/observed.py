@@ -283,6 +283,10 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         views = [member.view for member in self.reachable_nodes if member.view and member.id != node]
         return {flag for view in views if node in view.nodes for flag in view.nodes[node].flags}
 
+    def has_failed(self, member: ObservedNode) -> bool:
+        """Return whether `member` does not answer this tool, or another node flags it as FAIL."""
+        return not member.is_reachable or "fail" in self.reported_flags(member.id)
+
     def is_reported_down(self, node: NodeId) -> bool:
         """Return whether another node flags `node` as failing or without an address.
 

@@ -32,7 +32,7 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
         resharding.require_healthy(cluster)
         member = cluster.observed.find_node(node)
         if member.is_primary:
-            if not member.is_reachable:
+            if cluster.observed.has_failed(member):
                 raise AdminError(f"{member.name} has failed; start it again, and wait until it has rejoined as a replica")
             display.print_line(f"{member.name} is already a primary.")
             return

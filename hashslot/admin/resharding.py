@@ -58,7 +58,7 @@ def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
 def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
     """Like `find_primary`, but also raise AdminError for a failed primary that has lost its slots."""
     member = find_primary(observed, name)
-    if member.id not in observed.slots:
+    if observed.has_failed(member) and not observed.slots.get(member.id):
         raise AdminError(f"{member.name} has failed and owns no slots; name another primary")
     return member
 

@@ -430,9 +430,12 @@ def test_slot_is_closed_on_its_owner_if_the_target_has_become_its_replica() -> N
     assert repairs_by_slot(fake, {A: {1: 4}}) == {1: (A, (), "open")}
 
 
-def test_reshard_refuses_a_failed_primary_without_slots() -> None:
+@pytest.mark.parametrize("is_flagged", [True, False])
+def test_reshard_refuses_a_failed_primary_without_slots(is_flagged: bool) -> None:
     fake = healthy_cluster()
-    fake.slots[D], fake.dead = [], {D}
+    fake.slots[D] = []
+    assert find_source_or_target(fake.observe(), D).id == D
+    (fake.dead if is_flagged else fake.mute).add(D)
     with pytest.raises(AdminError, match="has failed and owns no slots"):
         find_source_or_target(fake.observe(), D)
 
