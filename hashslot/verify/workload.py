@@ -34,6 +34,15 @@ _NOT_EXECUTED = frozenset((
 """Error prefixes that promise that the command was not executed. After any other error, the outcome is unknown."""
 
 
+def classify_reply(reply: object) -> Outcome:
+    """Return the outcome of a request, given its `reply` or the exception that stands for one."""
+    if isinstance(reply, NodeReplyError):
+        return Outcome.REFUSED if str(reply).partition(" ")[0] in _NOT_EXECUTED else Outcome.UNKNOWN
+    if isinstance(reply, NoReplyError):
+        return Outcome.REFUSED if isinstance(reply, NotConnectedError) else Outcome.UNKNOWN
+    return Outcome.OK
+
+
 class RoutingClient:
     """One client's connections and its own slot map, which it updates only from redirects.
 
@@ -59,15 +68,11 @@ class RoutingClient:
             try:
                 reply = await self._pool.get_connection(target).execute(requests, _REQUEST_TIMEOUT_S)
             except NoReplyError as error:
-                return Outcome.REFUSED if isinstance(error, NotConnectedError) else Outcome.UNKNOWN, error, target
+                return classify_reply(error), error, target
             except NodeReplyError as error:
                 redirection = parse_redirection(error, target)
                 if redirection is None or redirects == _MAX_REDIRECTS:
-                    return (
-                        Outcome.REFUSED if str(error).partition(" ")[0] in _NOT_EXECUTED else Outcome.UNKNOWN,
-                        error,
-                        target,
-                    )
+                    return classify_reply(error), error, target
                 target, redirects = redirection.target, redirects + 1
                 requests = [("ASKING",), request] if redirection.is_ask else [request]
             else:

@@ -90,6 +90,7 @@ def main():
             print(f"== {name}: {first:.1f}% above the best, then {last:.1f}%; {reached}; {moved} slots moved", flush=True)
         moved = observe(nodes, options.by, loads[-1][1], options.steady)[-1]
         print(f"== steady for {options.steady} s: {moved} slots moved", flush=True)
+        traffic.close()
         print(f"== {traffic.requests:,} requests, {len(traffic.errors)} errors", *traffic.errors[:5], sep="\n", flush=True)
         sys.exit(0 if is_met and not moved and not traffic.errors and watcher.poll() is None else 1)
 

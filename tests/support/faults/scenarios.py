@@ -66,12 +66,12 @@ def pause_primary(trial: Trial) -> None:
 # A replica that is behind ---------------------------------------------------------------------------------------------
 
 
-def _kill_primary_of_paused_replica(trial: Trial, value: bytes, writes: int) -> None:
+def _kill_primary_of_paused_replica(trial: Trial, padding: bytes, writes: int) -> None:
     trial.nodes.signal(trial.replica, signal.SIGSTOP)
-    small, trial.workload.value = trial.workload.value, value
+    trial.workload.padding = padding
     trial.workload.wait_for_writes(writes)
     trial.nodes.kill(trial.primary)
-    trial.workload.value = small
+    trial.workload.padding = b""
     trial.nodes.signal(trial.replica, signal.SIGCONT)
     trial.allow_takeover(trial.replica)
 
@@ -180,7 +180,7 @@ def early_promotion_and_write(trial: Trial) -> None:
 
 def _migrate(trial: Trial, target: int, phase: str, interval_s: float = 0.0) -> None:
     """Start migrating the workload's slot to `target`, and return when the migration has reached `phase` or ended."""
-    trial.workload.add_clients(trial.nodes.nodes_of(target % PRIMARIES))
+    trial.add_clients(target % PRIMARIES)
     start_migration(trial.nodes, trial.primary, target, key_slot(tag_of(0)))
     wait_for_phase(trial.nodes, trial.primary, phase, interval_s)
 

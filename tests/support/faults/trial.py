@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.support.faults.disks import SmallDisk
-from tests.support.faults.workload import Workload
-from tests.support.processes.cluster import CLIENT, NODES, PRIMARIES, NamespaceCluster, ProcessCluster, tag_of
+from tests.support.faults.workload import STEADY, Workload, find_longest_pause_s
+from tests.support.processes.cluster import CLIENT, NODES, NamespaceCluster, ProcessCluster
 from tests.support.processes.namespaces import NamespaceHosts
 
 _WAITING_LOG_TEXT = "so it may lack acknowledged writes"
@@ -72,15 +73,24 @@ class Trial:
         self.nodes = nodes
         self.workload = workload
         self.disks = disks
-        self.primary = nodes.primary_of(0)
-        self.replica = (self.primary + PRIMARIES) % NODES
+        self.primary, self.replica = nodes.nodes_of(0)
         self.waited = False
+        self.possible_owners: list[int] = []
 
     @property
     def hosts(self) -> NamespaceHosts:
         """The network of a scenario with `needs_hosts`."""
         assert isinstance(self.nodes, NamespaceCluster)
         return self.nodes.hosts
+
+    def add_clients(self, shard: int) -> None:
+        """Start a client beside each node of `shard`, which writes to the trial's slot whenever that node accepts it.
+
+        No client is partitioned from its node or waits for another, so a pause in the acknowledgements is the cluster's.
+        """
+        for node in self.nodes.nodes_of(shard):
+            self.workload.add_client(0, [node], node, STEADY)
+            self.possible_owners.append(node)
 
     def allow_takeover(self, node: int) -> bool:
         """Give `node` time to take over while the other node of its shard is down, and return whether it has.
@@ -118,7 +128,7 @@ def run_trial(scenario: FaultScenario, mode: ReplicationMode, directory: Path, t
             )
         on_small_disks = nodes.nodes_of(0) if scenario.needs_disks else ()
         disks = {node: stack.enter_context(SmallDisk(nodes.directory_of(node))) for node in on_small_disks}
-        workload = stack.enter_context(Workload(nodes, tag_of(0)))
+        workload = stack.enter_context(Workload(nodes))
         stack.enter_context(nodes)
         try:
             return _inject_and_count(scenario, nodes, workload, disks)
@@ -131,17 +141,19 @@ def _inject_and_count(
     scenario: FaultScenario, nodes: ProcessCluster, workload: Workload, disks: Mapping[int, SmallDisk]
 ) -> TrialOutcome:
     if scenario.megabytes:
-        workload.preload(nodes.primary_of(0), scenario.megabytes)
-    workload.add_clients(nodes.nodes_of(0))
+        workload.preload(0, scenario.megabytes, random.Random(0).randbytes(1000))  # Random bytes cannot be compressed.
+    trial = Trial(nodes, workload, disks)
+    trial.add_clients(0)
     workload.wait_for_writes()
     nodes.until_healthy()
-    trial = Trial(nodes, workload, disks)
+    if nodes.primary_of(0) != trial.primary:  # A busy machine can cause a failover before the fault.
+        trial.primary, trial.replica = trial.replica, trial.primary
     scenario.inject(trial)
     for node in nodes.all:
         if not nodes.is_running(node):
             nodes.start(node)
     nodes.until_healthy()
     workload.wait_for_writes()
-    workload.close()
-    lost = workload.count_lost()
-    return TrialOutcome(len(workload.acknowledged), lost, workload.get_longest_pause_s(), trial.waited, nodes.log_tails())
+    lost = workload.count_lost({0: trial.possible_owners})
+    pause_s = find_longest_pause_s(workload.acknowledged)
+    return TrialOutcome(len(workload.acknowledged), lost, pause_s, trial.waited, nodes.log_tails())

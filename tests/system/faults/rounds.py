@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import signal
-import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from hashslot.node.protocol import resp
-from tests.support.faults.writer import CheckedWriter, PipelinedWriter
-from tests.support.processes.cluster import CLIENT, NODES, PORT, PRIMARIES, NamespaceCluster, tag_of
+from hashslot.verify.history import Operation, Outcome
+from tests.support.closing import ClosedOnExit
+from tests.support.faults.workload import FLOOD, ONE_BY_ONE, Workload, WritePace, find_longest_pause_s
+from tests.support.processes.cluster import CLIENT, NODES, PRIMARIES, NamespaceCluster
 from tests.support.processes.polling import until
 
 WARM_S = 0.7
@@ -37,36 +37,42 @@ class RoundOutcome:
     note: str = ""
 
 
-def _start_writers(nodes: NamespaceCluster, number: int, pipelined: int | None = None) -> list[CheckedWriter]:
-    """Start one writer per shard on the client host. The writer for the shard `pipelined` pipelines its writes."""
-    writers = []
-    for shard in range(PRIMARIES):
-        kind = PipelinedWriter if shard == pipelined else CheckedWriter
-        writers.append(kind(nodes, CLIENT, (shard, shard + PRIMARIES), b"{%b}:%d:main" % (tag_of(shard), number)))
-    for writer in writers:
-        writer.start()
-    time.sleep(WARM_S)
-    return writers
+class FaultRound(ClosedOnExit):
+    """The workload of round `number`, which disrupts the `primary` of `shard`."""
 
+    def __init__(self, nodes: NamespaceCluster, number: int) -> None:
+        self._nodes = nodes
+        self.shard = number % PRIMARIES
+        self.primary = nodes.primary_of(self.shard)
+        self.workload = Workload(nodes)
+        self._disrupted_writes: list[Operation] = []
 
-def _collect_outcome(nodes: NamespaceCluster, writers: list[CheckedWriter], hit: int) -> RoundOutcome:
-    """Stop the `writers` and verify their acknowledged writes. `hit` is the index of the disrupted shard."""
-    for writer in writers:
-        writer.finish()
-    nodes.until_healthy()
-    owners = [nodes.primary_of(shard) for shard in range(PRIMARIES)]
-    lost = 0
-    for index, writer in enumerate(writers):
-        lost += len(writer.find_lost_keys(owners[index if index < PRIMARIES else hit]))
-    for owner in owners:
-        with nodes.client(owner, 20) as client:
-            client.flushall()
-    return RoundOutcome(
-        sum(writer.count for writer in writers),
-        sum(writer.unknown for writer in writers),
-        lost,
-        writers[hit].longest_gap_s(),
-    )
+    def start_clients(self, pace: WritePace = ONE_BY_ONE, other_targets: Sequence[int] = ()) -> None:
+        """Start one client per shard. That of the disrupted shard writes at `pace`, and also tries `other_targets`."""
+        for shard in range(PRIMARIES):
+            targets = self._nodes.nodes_of(shard)
+            if shard == self.shard:
+                self._disrupted_writes = self.workload.add_client(shard, [*targets, *other_targets], CLIENT, pace)
+            else:
+                self.workload.add_client(shard, targets, CLIENT)
+        time.sleep(WARM_S)
+
+    def collect_outcome(self, new_owner: int | None = None) -> RoundOutcome:
+        """Stop the clients, check their writes, and delete all keys. The disrupted slot may have moved to `new_owner`."""
+        self.workload.close()
+        self._nodes.until_healthy()
+        primaries = [self._nodes.primary_of(shard) for shard in range(PRIMARIES)]
+        owners = {shard: [primary] for shard, primary in enumerate(primaries)}
+        if new_owner is not None:
+            owners[self.shard] = [new_owner]
+        lost = self.workload.count_lost(owners)
+        for primary in primaries:
+            self._nodes.execute(primary, "FLUSHALL")
+        unknown = sum(operation.outcome is Outcome.UNKNOWN for operation in self.workload.history)
+        return RoundOutcome(len(self.workload.acknowledged), unknown, lost, find_longest_pause_s(self._disrupted_writes))
+
+    def close(self) -> None:
+        self.workload.close()
 
 
 def _shard_partner(node: int) -> int:
@@ -74,47 +80,30 @@ def _shard_partner(node: int) -> int:
     return (node + PRIMARIES) % NODES
 
 
-def _wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
+def wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
     """Wait until the other node in the shard of `node` is the primary."""
-
-    def is_primary() -> bool:
-        with nodes.client(_shard_partner(node)) as client:
-            return bool(client.info("replication")["role"] == "master")
-
-    until(is_primary, f"node {_shard_partner(node)} primary", 30)
+    until(lambda: nodes.info(_shard_partner(node))["role"] == "master", f"node {node} replaced", 30)
 
 
-def kill(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """Kill a primary with SIGKILL, and restart it empty after it has been replaced."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    writers = _start_writers(nodes, number)
-    nodes.signal(node, signal.SIGKILL)
-    _wait_for_failover(nodes, node)
-    nodes.start(node)
-    time.sleep(WARM_S)
-    return _collect_outcome(nodes, writers, shard)
+def kill(nodes: NamespaceCluster, number: int, pace: WritePace = ONE_BY_ONE, delay_s: float = 0.0) -> RoundOutcome:
+    """Kill a primary with SIGKILL after `delay_s`, and restart it empty after it has been replaced."""
+    with FaultRound(nodes, number) as run:
+        run.start_clients(pace)
+        time.sleep(delay_s)
+        nodes.kill(run.primary)
+        wait_for_failover(nodes, run.primary)
+        nodes.start(run.primary)
+        time.sleep(WARM_S)
+        return run.collect_outcome()
 
 
 def flood(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """Kill a primary with SIGKILL while a client has hundreds of writes in flight to it."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    writers = _start_writers(nodes, number, pipelined=shard)
-    time.sleep(number % 5 / 10)
-    nodes.signal(node, signal.SIGKILL)
-    _wait_for_failover(nodes, node)
-    nodes.start(node)
-    time.sleep(WARM_S)
-    return _collect_outcome(nodes, writers, shard)
+    return kill(nodes, number, FLOOD, delay_s=number % 5 / 10)
 
 
 def stutter(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """Kill a primary with SIGKILL while the other voters are repeatedly suspended."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    voters = [nodes.primary_of(other) for other in range(PRIMARIES) if other != shard]
-    writers = _start_writers(nodes, number)
     over = threading.Event()
 
     def run_in_bursts(voter: int) -> None:
@@ -124,83 +113,70 @@ def stutter(nodes: NamespaceCluster, number: int) -> RoundOutcome:
             nodes.signal(voter, signal.SIGCONT)
             over.wait(RUNNING_S)
 
-    threads = [threading.Thread(target=run_in_bursts, args=(voter,)) for voter in voters]
-    for thread in threads:
-        thread.start()
-    try:
-        nodes.signal(node, signal.SIGKILL)
-        _wait_for_failover(nodes, node)
-    finally:
-        over.set()
+    with FaultRound(nodes, number) as run:
+        voters = [nodes.primary_of(shard) for shard in range(PRIMARIES) if shard != run.shard]
+        run.start_clients()
+        threads = [threading.Thread(target=run_in_bursts, args=(voter,)) for voter in voters]
         for thread in threads:
-            thread.join()
-    nodes.start(node)
-    time.sleep(WARM_S)
-    return _collect_outcome(nodes, writers, shard)
+            thread.start()
+        try:
+            nodes.kill(run.primary)
+            wait_for_failover(nodes, run.primary)
+        finally:
+            over.set()
+            for thread in threads:
+                thread.join()
+        nodes.start(run.primary)
+        time.sleep(WARM_S)
+        return run.collect_outcome()
 
 
 def restart(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """Kill a primary with SIGKILL, and restart it empty before any node notices."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    writers = _start_writers(nodes, number)
-    nodes.signal(node, signal.SIGKILL)
-    nodes.start(node)
-    _wait_for_failover(nodes, node)
-    time.sleep(WARM_S)
-    return _collect_outcome(nodes, writers, shard)
+    with FaultRound(nodes, number) as run:
+        run.start_clients()
+        nodes.kill(run.primary)
+        nodes.start(run.primary)
+        wait_for_failover(nodes, run.primary)
+        time.sleep(WARM_S)
+        return run.collect_outcome()
 
 
 def stop(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """Suspend a primary with SIGSTOP until it has been replaced, queue writes at it, and resume it."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    writers = _start_writers(nodes, number)
-    keys = [b"{%b}:%d:queued:%d" % (tag_of(shard), number, at) for at in range(QUEUED)]
-    with socket.create_connection((nodes.hosts.ip(node), PORT), 5) as queue:
-        queue.sendall(resp.encode_request([b"PING"]))
-        assert queue.recv(100) == b"+PONG\r\n"
-        nodes.signal(node, signal.SIGSTOP)
-        queue.sendall(b"".join(resp.encode_request([b"SET", key, b"queued"]) for key in keys))
-        _wait_for_failover(nodes, node)
-        nodes.signal(node, signal.SIGCONT)
-        replies = b""
-        queue.settimeout(20)
-        while replies.count(b"\r\n") < QUEUED and (chunk := queue.recv(1 << 20)):
-            replies += chunk
-    lines = replies.split(b"\r\n")
-    granted = [key for key, line in zip(keys, lines, strict=False) if line == b"+OK"]
-    time.sleep(WARM_S)
-    for writer in writers:
-        writer.finish()
-    nodes.until_healthy()
-    with nodes.client(nodes.primary_of(shard), 20) as client:
-        queued_lost = sum(value is None for value in client.mget(granted)) if granted else 0
-    outcome = _collect_outcome(nodes, writers, shard)
-    outcome.acknowledged += len(granted)
-    outcome.lost += queued_lost
-    outcome.note = f"{len(granted)} of {QUEUED} queued writes acknowledged"
+    with FaultRound(nodes, number) as run, run.workload.connect(run.primary) as queue:
+        run.start_clients()
+        assert list(queue.send([("PING",)])) == [b"PONG"]
+        nodes.signal(run.primary, signal.SIGSTOP)
+        queued = run.workload.send_writes(queue, run.shard, QUEUED, b"")
+        assert not queue.error, queue.error
+        wait_for_failover(nodes, run.primary)
+        nodes.signal(run.primary, signal.SIGCONT)
+        granted = sum(write.outcome is Outcome.OK for write in queued)
+        assert "timed out" not in str(queue.error), "the resumed node has neither answered nor closed the connection"
+        time.sleep(WARM_S)
+        outcome = run.collect_outcome()
+    outcome.acknowledged += granted
+    outcome.note = f"{granted} of {QUEUED} queued writes acknowledged"
     return outcome
 
 
 def _partition_primary(nodes: NamespaceCluster, number: int, companions: Sequence[int] = ()) -> RoundOutcome:
     """Partition a primary and its `companions` from the rest, while a client on their side keeps writing to it."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    side = [node, *companions]
-    writers = _start_writers(nodes, number)
-    near = CheckedWriter(nodes, side[-1], (node,), b"{%b}:%d:near" % (tag_of(shard), number))
-    near.start()
-    time.sleep(WARM_S)
-    began = time.monotonic()
-    nodes.hosts.partition(side)
-    _wait_for_failover(nodes, node)
-    time.sleep(nodes.timeout_ms / 1000 + 0.5)
-    near.finish()
-    nodes.hosts.heal()
-    outcome = _collect_outcome(nodes, [*writers, near], shard)
-    outcome.written_s = near.last_after(began)
-    outcome.note = f"{sum(at > began for at in near.acknowledged.values())} writes acknowledged after the cut"
+    with FaultRound(nodes, number) as run:
+        side = [run.primary, *companions]
+        run.start_clients()
+        near_writes = run.workload.add_client(run.shard, [run.primary], side[-1])
+        time.sleep(WARM_S)
+        began_s = time.monotonic()
+        nodes.hosts.partition(side)
+        wait_for_failover(nodes, run.primary)
+        time.sleep(nodes.timeout_ms / 1000 + 0.5)
+        nodes.hosts.heal()
+        outcome = run.collect_outcome()
+    delays_s = [write.end_s - began_s for write in near_writes if write.end_s > began_s]
+    outcome.written_s = max(delays_s, default=0.0)
+    outcome.note = f"{len(delays_s)} writes acknowledged after the partition"
     return outcome
 
 
@@ -216,15 +192,14 @@ def halve(nodes: NamespaceCluster, number: int) -> RoundOutcome:
 
 def delay(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """Delay everything that a primary sends for a while. This must not cause a failover."""
-    shard = number % PRIMARIES
-    node = nodes.primary_of(shard)
-    writers = _start_writers(nodes, number)
-    method = nodes.hosts.add_delay(node, delay_ms=DELAY_MS)
-    time.sleep(2 * nodes.timeout_ms / 1000)
-    nodes.hosts.remove_delay(node)
-    time.sleep(WARM_S)
-    outcome = _collect_outcome(nodes, writers, shard)
-    moved = nodes.primary_of(shard) != node
+    with FaultRound(nodes, number) as run:
+        run.start_clients()
+        method = nodes.hosts.add_delay(run.primary, delay_ms=DELAY_MS)
+        time.sleep(2 * nodes.timeout_ms / 1000)
+        nodes.hosts.remove_delay(run.primary)
+        time.sleep(WARM_S)
+        outcome = run.collect_outcome()
+    moved = nodes.primary_of(run.shard) != run.primary
     outcome.note = f"by {method}" + (", replaced" if moved else "")
     return outcome
 

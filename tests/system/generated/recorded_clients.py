@@ -5,8 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+from hashslot.client.replies import NodeReplyError
 from hashslot.verify.history import NIL, Action, Operation, Outcome
-from hashslot.verify.workload import _NOT_EXECUTED
+from hashslot.verify.workload import classify_reply
 from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import Connection, ConnectionLost, ErrorReply, Request
 from tests.system.generated.promises import FaultRecord, History
@@ -36,7 +37,7 @@ class RecordedClient:
         except ConnectionLost:
             return Outcome.UNKNOWN, None
         if isinstance(reply, ErrorReply):
-            return Outcome.REFUSED if reply.code in _NOT_EXECUTED else Outcome.UNKNOWN, reply
+            return classify_reply(NodeReplyError(reply.code)), reply
         self._world.counts["requests"] += 1
         return Outcome.OK, reply
 
