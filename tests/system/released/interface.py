@@ -9,8 +9,9 @@ from pathlib import Path
 
 import click
 import pytest
+from _pytest.fixtures import FixtureFunctionMarker, getfixturemarker
 
-COMMITS = ("988fe00", "bfa17184", "3203ee8d", "a8091a72")
+COMMITS = ("988fe00", "bfa17184", "3203ee8d", "a8091a72", "12f997a7")
 CONTAINERS_MODULE = "hashslot.containers"
 MODULES = (
     "hashslot",
@@ -60,6 +61,13 @@ def list_pytest_options():
         for option in group.options:
             yield from option.names()
     yield from parser._inidict
+
+
+def list_fixtures():
+    """Yield the names of the pytest plugin's fixtures."""
+    for name, value in vars(importlib.import_module("hashslot.plugin")).items():
+        if not name.startswith("_") and isinstance(marker := getfixturemarker(value), FixtureFunctionMarker):
+            yield marker.name or name
 
 
 def describe(name, value):

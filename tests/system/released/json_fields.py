@@ -4,8 +4,10 @@ import json
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 COMMAND = [sys.executable, "-m", "hashslot"]
+RDB_WITH_EVERY_TYPE = Path(__file__).with_name("of_7e64a04") / "dump.rdb"
 MONITOR_LOG = """\
 1700000000.000001 [0 127.0.0.1:50000] "SET" "user:1:name" "a"
 1700000000.500001 [0 127.0.0.1:50000] "MGET" "user:1:name" "user:1:mail"
@@ -43,7 +45,9 @@ def collect_fields(directory, port):
     """Run each command, with a cluster from `port` on and files in `directory`, and return its sorted fields."""
     address, log = f"127.0.0.1:{port}", directory / "monitor.log"
     log.write_text(MONITOR_LOG, encoding="utf-8")
-    texts = {"plan": _run("plan", log, "--json")}
+    texts = {"plan": _run("plan", log, "--json"), "rdb json": _run("rdb", "json", RDB_WITH_EVERY_TYPE)}
+    _run("simulate", "failover", "--out", runs := directory / "runs.jsonl")
+    texts["simulate"] = runs.read_text(encoding="utf-8").splitlines()[0]
     try:
         texts["up"] = _run("up", "--detach", "--json", "--port", port, "--nodes", 4, "--replicas", 1, "--zones", 2)
         texts["status"] = _run("status", "--json", "--port", port)

@@ -1,4 +1,4 @@
-"""Every released flag, Redis command, setting, environment variable, pytest option and public Python name still exists.
+"""Every released flag, Redis command, setting, environment variable, pytest option, fixture and Python name still exists.
 
 Each `interface.json` is what the functions of `interface.py` listed at its commit. The environment variables are those of
 its manual.
@@ -42,15 +42,23 @@ def test_python_names_members_and_parameters_still_exist(released, module_name):
     assert interface.find_missing_entries(released, module_name) == []
 
 
-@pytest.mark.parametrize("commit", ["3203ee8d", "a8091a72"])
+@pytest.mark.parametrize("commit", ["3203ee8d", "a8091a72", "12f997a7"])
 def test_python_names_of_the_planner_still_exist(commit):
     assert interface.find_missing_entries(interface.load_released(commit), "hashslot.plan") == []
+
+
+def test_documented_members_of_the_planners_report_still_exist():
+    assert interface.find_missing_entries(interface.load_released("12f997a7"), "hashslot.plan.report") == []
+
+
+def test_fixtures_still_exist():
+    assert set(interface.load_released("12f997a7")["fixtures"]) <= set(interface.list_fixtures())
 
 
 def test_environment_variables_are_still_named_in_the_code():
     sources = [
         Source(path) for directory in ("hashslot", "node/native", "deploy") for path in (ROOT / directory).rglob("*.py")
     ]
-    for name in interface.load_released("a8091a72")["environment"]:
+    for name in {name for commit in interface.COMMITS for name in interface.load_released(commit).get("environment", ())}:
         nodes = (node for source in sources if name in source.text for node in ast.walk(source.tree))
         assert any(isinstance(node, ast.Constant) and node.value == name for node in nodes), name

@@ -31,9 +31,10 @@ import redis
 
 from hashslot.cluster.slots import key_slot
 from tests.support.admin_tool import run
-from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.polling import until
 from tests.support.processes.up import UpProcess
-from tests.system.released.contents import MIGRATED_STREAM, MIGRATED_STREAM_IDS, MIGRATED_STRINGS, MIGRATED_TAGS
+from tests.system.released.contents import MIGRATED_STRINGS, MIGRATED_TAGS
+from tests.system.released.migrated import has_one_copy_per_shard, has_values
 from tests.system.released.recordings import check_replay
 
 STORED = Path(__file__).with_name("of_a8091a72")
@@ -104,25 +105,6 @@ def run_alone(*args):
     """Run `hashslot cluster` in one thread at a time, because capturing its output replaces `sys.stdout`."""
     with _TOOL_LOCK:
         return run(*args)
-
-
-def has_values(client, strings):
-    """Return True if all keys are served. An error may pass with time, but a wrong or missing value ends the test."""
-    wrong = {key: found for key, value in strings.items() if (found := client.get(key)) != value}
-    entries = client.xrange(MIGRATED_STREAM)
-    if wrong or entries != [(entry_id, {"f": "1"}) for entry_id in MIGRATED_STREAM_IDS]:
-        raise GiveUp(f"wrong values: {wrong}; the stream has {len(entries)} of {len(MIGRATED_STREAM_IDS)} entries")
-    return True
-
-
-def has_one_copy_per_shard(cluster, key_count):
-    """Assert that the primaries together hold `key_count` keys, and that the replicas do."""
-    counts = {"master": 0, "slave": 0}
-    for port in cluster.ports:
-        with cluster.connect(port) as client:
-            counts[client.info("replication")["role"]] += client.dbsize()
-    assert counts == {"master": key_count, "slave": key_count}
-    return True
 
 
 def test_lab_recording_replays_every_frame():
