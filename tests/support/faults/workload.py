@@ -36,7 +36,6 @@ class WritePace:
 
 
 ONE_BY_ONE = WritePace()
-FLOOD = WritePace(batch_size=500)
 STEADY = WritePace(batch_size=15, interval_s=0.01, retry_interval_s=0.025, timeout_s=10)
 """About 1,500 writes per second."""
 

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import signal
+import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 
+from hashslot.client.replies import Address, ReplyReader, encode_requests
 from hashslot.verify.history import Operation, Outcome
 from tests.support.closing import ClosedOnExit
-from tests.support.faults.workload import FLOOD, ONE_BY_ONE, Workload, WritePace, find_longest_pause_s
-from tests.support.processes.cluster import CLIENT, NODES, PRIMARIES, NamespaceCluster
+from tests.support.faults.workload import Workload, find_longest_pause_s
+from tests.support.processes.cluster import CLIENT, NODES, PRIMARIES, NamespaceCluster, key_in_shard
 from tests.support.processes.polling import until
 
 WARM_S = 0.7
 QUEUED = 5000
 """The number of writes queued at a suspended primary when it resumes."""
+FLOOD_DEPTH = 500
 DELAY_MS = 300
 RUNNING_S, STOPPED_S = 0.4, 1.7
 
@@ -47,12 +52,12 @@ class FaultRound(ClosedOnExit):
         self.workload = Workload(nodes)
         self._disrupted_writes: list[Operation] = []
 
-    def start_clients(self, pace: WritePace = ONE_BY_ONE, other_targets: Sequence[int] = ()) -> None:
-        """Start one client per shard. That of the disrupted shard writes at `pace`, and also tries `other_targets`."""
+    def start_clients(self, other_targets: Sequence[int] = ()) -> None:
+        """Start one client per shard. That of the disrupted shard also tries `other_targets`."""
         for shard in range(PRIMARIES):
             targets = self._nodes.nodes_of(shard)
             if shard == self.shard:
-                self._disrupted_writes = self.workload.add_client(shard, [*targets, *other_targets], CLIENT, pace)
+                self._disrupted_writes = self.workload.add_client(shard, [*targets, *other_targets], CLIENT)
             else:
                 self.workload.add_client(shard, targets, CLIENT)
         time.sleep(WARM_S)
@@ -85,11 +90,10 @@ def wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
     until(lambda: nodes.info(_shard_partner(node))["role"] == "master", f"node {node} replaced", 30)
 
 
-def kill(nodes: NamespaceCluster, number: int, pace: WritePace = ONE_BY_ONE, delay_s: float = 0.0) -> RoundOutcome:
-    """Kill a primary with SIGKILL after `delay_s`, and restart it empty after it has been replaced."""
+def kill(nodes: NamespaceCluster, number: int) -> RoundOutcome:
+    """Kill a primary with SIGKILL, and restart it empty after it has been replaced."""
     with FaultRound(nodes, number) as run:
-        run.start_clients(pace)
-        time.sleep(delay_s)
+        run.start_clients()
         nodes.kill(run.primary)
         wait_for_failover(nodes, run.primary)
         nodes.start(run.primary)
@@ -97,9 +101,44 @@ def kill(nodes: NamespaceCluster, number: int, pace: WritePace = ONE_BY_ONE, del
         return run.collect_outcome()
 
 
+def _increment_until_disconnected(address: Address, key: bytes) -> int:
+    """Send pipelines of INCR `key` until the connection ends, and return how many increments were acknowledged."""
+    requests, reader, count = encode_requests([("INCR", key)]) * FLOOD_DEPTH, ReplyReader(), 0
+    with socket.create_connection(address, 5) as connection, suppress(OSError):
+        while True:
+            connection.sendall(requests)
+            while (replies := reader.take(FLOOD_DEPTH)) is None:
+                reader.feed(connection.recv(1 << 16))
+            count = _find_last_count(replies, count)
+    return _find_last_count(reader.take_all(), count)
+
+
+def _find_last_count(replies: Sequence[object], default: int) -> int:
+    return next((reply for reply in reversed(replies) if isinstance(reply, int)), default)
+
+
 def flood(nodes: NamespaceCluster, number: int) -> RoundOutcome:
-    """Kill a primary with SIGKILL while a client has hundreds of writes in flight to it."""
-    return kill(nodes, number, FLOOD, delay_s=number % 5 / 10)
+    """Kill a primary with SIGKILL while another client has hundreds of writes in flight to it.
+
+    That client increments a counter, because recording each write in the history would slow it down.
+    """
+    with FaultRound(nodes, number) as run, ThreadPoolExecutor(1) as pool:
+        key = key_in_shard(run.shard)
+        increments = pool.submit(_increment_until_disconnected, nodes.addresses[run.primary], key)
+        try:
+            run.start_clients()
+            time.sleep(number % 5 / 10)
+        finally:
+            nodes.kill(run.primary)  # This also ends the increments.
+        wait_for_failover(nodes, run.primary)
+        nodes.start(run.primary)
+        time.sleep(WARM_S)
+        nodes.until_healthy()
+        kept = int(nodes.execute(nodes.primary_of(run.shard), "GET", key) or 0)
+        outcome = run.collect_outcome()
+    outcome.acknowledged += increments.result()
+    outcome.lost += max(0, increments.result() - kept)
+    return outcome
 
 
 def stutter(nodes: NamespaceCluster, number: int) -> RoundOutcome:

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.verify.history import Outcome
-from tests.support.faults.workload import FLOOD, ONE_BY_ONE, STEADY, Workload
+from tests.support.faults.workload import ONE_BY_ONE, STEADY, Workload
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.traffic import Traffic
@@ -20,7 +20,7 @@ def nodes(tmp_path_factory):
         yield cluster
 
 
-@pytest.mark.parametrize("pace", [ONE_BY_ONE, FLOOD, STEADY])
+@pytest.mark.parametrize("pace", [ONE_BY_ONE, STEADY])
 def test_each_deleted_key_counts_as_one_lost_write(nodes, pace):
     with Workload(nodes) as workload:
         workload.preload(0, 1)
