@@ -123,7 +123,10 @@ def find_compiler() -> list[str]:
 
 
 def choose_compile_flags(environ: Mapping[str, str], platform: str, own: Sequence[str] = ()) -> list[str]:
-    """Return the compiler's options on `platform`, with a file's `own`. Those from `environ` override all others."""
+    """Return the C compiler's options on `platform`: the defaults, the file's `own`, and CFLAGS and the like from `environ`.
+
+    They are in this order, so that the environment overrides all others.
+    """
     # Only Apple's compiler knows -arch, and shell profiles that are shared between systems often set ARCHFLAGS.
     names = ["CPPFLAGS", "CFLAGS", *(["ARCHFLAGS"] if platform == "darwin" else [])]
     calls = ["-fno-plt"] if platform == "linux" else []  # A call through a stub touches one more page of cold code.
@@ -213,7 +216,7 @@ def update_object_file(command: Sequence[str], source: Path, result: Path) -> bo
 
 
 def _publish(draft: Path, result: Path, started_ns: int) -> None:
-    """Rename the complete file `draft` to `result`, and date it `started_ns`, which is before its sources were read.
+    """Rename the finished file `draft` to `result`, with `started_ns`, the start of its build, as its modification time.
 
     That way it never looks up to date after an interrupted build, or after a source was saved during the build.
     """

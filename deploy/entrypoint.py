@@ -81,7 +81,11 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
 
 
 def prepare_bitnami_node(arguments: Sequence[str], variables: Variables) -> list[str]:
-    """Update the addresses of one of REDIS_NODES, start creating the cluster if that is its job, and return its command."""
+    """Prepare a cluster node that is configured by Bitnami's variables, and return its `redis-server` command line.
+
+    Updates the members' addresses in nodes.conf. If this container is the cluster's creator, it also starts creating the
+    cluster in the background.
+    """
     node, environ = read_bitnami_node(variables, os.path.isfile), variables.remaining
     arguments = [*node.arguments, *arguments]
     node.directory.mkdir(parents=True, exist_ok=True)
@@ -123,16 +127,20 @@ def _enter_data_directory() -> None:
 
 
 def _make_new_files_private() -> None:
-    """Replace the default umask, as the official image does and Bitnami's does not."""
+    """Change the default umask of 022 to 077, as the official Redis image does.
+
+    In Bitnami's data directory the umask stays unchanged, as in Bitnami's image.
+    """
     previous = os.umask(0o077)
     if previous != 0o022 or Path.cwd() == BITNAMI_DIRECTORY:
         os.umask(previous)
 
 
 def prepare_command(command: Sequence[str], variables: Variables) -> list[str]:
-    """Prepare the container for its `command`, and return the command line to exec. Takes the `variables` that it applies.
+    """Prepare the container for its `command`, and return the command line to exec.
 
-    The command's options come last in it, so they override the generated ones.
+    The environment variables that have been applied are removed from `variables`. The options of `command` follow the
+    generated options, and so override them.
 
     Raises: ContainerConfigError if the variables are invalid; OSError if a file cannot be read or written.
     """

@@ -37,12 +37,15 @@ def find_own_port(environ: Mapping[str, str], hostname: str) -> int:
 
 
 def get_target_path() -> str:
-    """Return the path of the record of what to check. Its directory is writable in a read-only container too."""
+    """Return the path of the file that describes which server the health check tests, and how.
+
+    The file is in /dev/shm, which is writable in a read-only container too.
+    """
     return f"/dev/shm/hashslot-health.{socket.gethostname()}"
 
 
 def read_recorded_target() -> dict[str, str]:
-    """Return the record of what to check, which is empty if there is none."""
+    """Return the health check's saved settings, such as the server's port, or an empty dict if they cannot be read."""
     try:
         with open(get_target_path(), "rb") as file:
             text = file.read().decode(errors="surrogateescape")
@@ -52,9 +55,10 @@ def read_recorded_target() -> dict[str, str]:
 
 
 def become_record_owner() -> None:
-    """If this process is root's, switch to the user who wrote the record, because it names files and sockets to open.
+    """If running as root, switch to the user who owns the file with the health check's settings.
 
-    Without CAP_DAC_OVERRIDE, root could not read the record either.
+    The settings name files and sockets, which root should not open on another user's behalf. Without CAP_DAC_OVERRIDE, root
+    could not read the settings either.
     """
     try:
         status = os.lstat(get_target_path())

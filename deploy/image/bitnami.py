@@ -62,7 +62,9 @@ class BitnamiNode:
 
 
 def read_bitnami_node(variables: Variables, is_file: Callable[[str], bool]) -> BitnamiNode:
-    """Take Bitnami's `variables`. `is_file` returns whether a configuration file is mounted at a path.
+    """Return the configuration of a cluster node from Bitnami's environment `variables`, consuming the ones that apply.
+
+    `is_file` returns whether a configuration file is mounted at a path.
 
     Raises: ContainerConfigError if a value is invalid, or a required one is missing.
     """
@@ -90,7 +92,7 @@ def read_bitnami_node(variables: Variables, is_file: Callable[[str], bool]) -> B
 def read_bitnami_server(
     variables: Variables, is_file: Callable[[str], bool], directory: Path, *, uses_aof: bool, needs_password: bool
 ) -> list[str]:
-    """Take the `variables` of bitnami/redis, and return the arguments of a redis-server with its data in `directory`.
+    """Convert the environment `variables` of bitnami/redis into arguments for a redis-server with its data in `directory`.
 
     `is_file` returns whether a configuration file is mounted at a path. `uses_aof` is the default of REDIS_AOF_ENABLED.
 
@@ -105,7 +107,7 @@ def read_bitnami_server(
 
 
 def _take_ports(variables: Variables) -> tuple[int, int]:
-    """Take the `variables` for ports, and return the plain port and the TLS port. A port that is not used is 0."""
+    """Consume Bitnami's port variables, and return the plain port and the TLS port. A port that is not used is 0."""
     port = variables.take_number("REDIS_PORT_NUMBER", _DEFAULT_PORT)
     if not variables.take_flag("REDIS_TLS_ENABLED"):
         return port, 0
@@ -117,7 +119,11 @@ def _take_ports(variables: Variables) -> tuple[int, int]:
 def _take_base_arguments(
     variables: Variables, is_file: Callable[[str], bool], directory: Path, port: int, *, uses_tls: bool, uses_aof: bool
 ) -> list[str]:
-    """Return the arguments for the mounted configuration files, and for the `variables` that apply between them."""
+    """Return the redis-server arguments that set `directory` and `port` and include Bitnami's configuration files.
+
+    Unless the user has mounted a complete redis.conf, they also hold the general settings from `variables`, followed by any
+    file of overrides.
+    """
     arguments = ["--include", _BASE_FILE] if is_file(_BASE_FILE) else []
     arguments += ["--dir", str(directory), "--port", str(port)]
     if is_file(_MOUNTED_FILE):
@@ -129,7 +135,7 @@ def _take_base_arguments(
 
 
 def _take_replication(variables: Variables) -> dict[str, str]:
-    """Take REDIS_REPLICATION_MODE and the `variables` that depend on it, and return their settings.
+    """Consume REDIS_REPLICATION_MODE and its related variables, and return the equivalent settings, such as `replicaof`.
 
     Raises: ContainerConfigError if the mode is unknown, or a replica has no primary.
     """
@@ -147,12 +153,15 @@ def _take_replication(variables: Variables) -> dict[str, str]:
 
 
 def _take_settings(variables: Variables, settings: Mapping[str, str]) -> dict[str, str]:
-    """Take the `variables` that are keys of `settings`, and return the values of those that are set, by setting."""
+    """Consume environment variables, and return the values of the non-empty ones by setting name.
+
+    `settings` maps each variable's name to the name of its redis.conf setting.
+    """
     return {setting: value for name, setting in settings.items() if (value := variables.take(name))}
 
 
 def _take_server_settings(variables: Variables, uses_tls: bool, uses_aof: bool) -> dict[str, str]:
-    """Take the `variables` that a mounted redis.conf would replace, and return their settings."""
+    """Consume Bitnami's variables for binding, persistence, ACLs, TLS and disabled commands, and return their settings."""
     settings = {
         "bind": "* -::*" if variables.take_flag("REDIS_ALLOW_REMOTE_CONNECTIONS", True) else "127.0.0.1 -::1",
         "protected-mode": "no",
@@ -168,7 +177,9 @@ def _take_server_settings(variables: Variables, uses_tls: bool, uses_aof: bool) 
 
 
 def _take_password(variables: Variables, *, fallback: str = "", is_required: bool = True) -> dict[str, str]:
-    """Read REDIS_PASSWORD, take ALLOW_EMPTY_PASSWORD, and return the password's settings.
+    """Return the settings `requirepass` and `masterauth` for REDIS_PASSWORD, or no settings if there is no password.
+
+    Without REDIS_PASSWORD, HASHSLOT_PASSWORD is used. Without either, `fallback` is used unless ALLOW_EMPTY_PASSWORD is on.
 
     Raises: ContainerConfigError if a password `is_required`, and there is none, no `fallback` and no permission to omit it.
     """
@@ -201,7 +212,7 @@ def _parse_nodes(text: str, default_port: int) -> dict[str, tuple[str, int]]:
 
 
 def parse_address_map(text: str) -> dict[str, str]:
-    """Return the IP address by entry of REDIS_NODES from `text`, the nodes.sh in which Bitnami's image keeps them."""
+    """Parse the `text` of Bitnami's nodes.sh into a dict that maps each entry of REDIS_NODES to its IP address."""
     return dict(_ADDRESS_MAP_ENTRY.findall(text))
 
 

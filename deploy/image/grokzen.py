@@ -30,7 +30,9 @@ class GrokzenCluster:
 def read_grokzen_cluster(
     variables: Variables, arguments: Sequence[str], lookup: Callable[[str], str | None]
 ) -> GrokzenCluster:
-    """Take Grokzen's `variables`, except those that the command's `arguments` override. `lookup` resolves a host.
+    """Return the cluster that the environment `variables` of the grokzen/redis-cluster image describe.
+
+    The variables are consumed, except where the command's `arguments` override them. `lookup` resolves a host name.
 
     Raises: ContainerConfigError if a value is invalid.
     """
@@ -61,14 +63,17 @@ def read_grokzen_cluster(
 
 
 def _take_standalone_count(variables: Variables) -> int:
-    """Take STANDALONE, which is a number of servers, or `true` for two."""
+    """Consume the variable STANDALONE, and return the number of standalone servers to start. `true` means two."""
     if variables.remaining.get("STANDALONE", "").strip().isdecimal():
         return variables.take_number("STANDALONE", 0)
     return 2 * variables.take_flag("STANDALONE")
 
 
 def _take_client_ip(variables: Variables, lookup: Callable[[str], str | None]) -> str:
-    """Take IP and return its IPv4 address, if it has one. For 0.0.0.0, which makes Redis announce 127.0.0.1, return ""."""
+    """Consume the variable IP, and return the IPv4 address that it names for announcing to clients.
+
+    Returns "" if IP is unset or does not resolve, and also for 0.0.0.0, which makes Redis announce 127.0.0.1.
+    """
     host = next(iter(variables.remaining.get("IP", "").split()), None)
     if host is None or (ip := lookup(host)) is None:
         return ""

@@ -29,7 +29,7 @@ To replace redis, valkey/valkey, bitnami/redis or Redis Stack, use the image has
 
 
 def main() -> None:
-    """Run the `hashslot` command line. Before it starts servers, name what they ignore."""
+    """Run the `hashslot` command line in a container. For `up` and `node`, first warn about ignored variables and mounts."""
     with start_process():
         arguments = sys.argv[1:]
         if os.geteuid() == 0:

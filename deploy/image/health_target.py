@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 
 
 def write_target(target: Mapping[str, str]) -> None:
-    """Record the `target`, if possible. Without the record, the check follows hashslot's own variables."""
+    """Save `target`, which describes the server that the health check tests, to a file. Errors are ignored.
+
+    Without this file, the health check finds the server through hashslot's own environment variables.
+    """
     text = "\0".join(f"{name}={value}" for name, value in target.items())
     with suppress(OSError):
         path = Path(healthcheck.get_target_path())
@@ -26,13 +29,16 @@ def write_target(target: Mapping[str, str]) -> None:
 
 
 def remove_target() -> None:
-    """Delete the record. One that root wrote for a script could not be replaced by the server's user."""
+    """Delete the file with the health check's settings. If root wrote it, the server's user could not replace it later."""
     with suppress(OSError):
         Path(healthcheck.get_target_path()).unlink()
 
 
 def describe_server(config: Config, recorded: Mapping[str, str]) -> dict[str, str] | None:
-    """Return the target for a redis-server with `config`, or None if the `recorded` target is another server."""
+    """Return the health check's settings (address, password and TLS files) for a redis-server with `config`.
+
+    Returns None if the `recorded` settings already belong to another server.
+    """
     if recorded and not recorded.get("awaits_server"):
         return None
     bind = [address.removeprefix("-") for address in config.bind]

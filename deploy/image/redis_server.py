@@ -21,7 +21,7 @@ from hashslot.node.settings.setting_types import quote
 
 
 def main() -> None:
-    """Run the program."""
+    """Run the container image's `redis-server` program."""
     with start_process():
         _run_server()
 
@@ -58,7 +58,7 @@ def _is_child_of_shell() -> bool:
 
 
 def _run_server() -> None:
-    """Run the server that the process's command line describes, after naming what it ignores."""
+    """Warn about ignored variables and mounts, set up the health check, and run the server that `sys.argv` describes."""
     environ = dict(os.environ)
     defaults = read_own_settings(os.environ) | {"bind": "* -::*"}
     defaults.pop("redis-version", None)  # `parse_command_line` checks and applies that variable.

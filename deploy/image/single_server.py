@@ -20,9 +20,9 @@ STACK_FILE = "/redis-stack.conf"
 
 
 def choose_directory(working_directory: Path, mounts: Sequence[Path]) -> Path:
-    """Return the default data directory: one that has data if possible, and then one in `mounts`.
+    """Return the server's default data directory, which is `working_directory` if the user has changed that from /data.
 
-    A `working_directory` other than the image's own is the user's choice.
+    Otherwise it is one of `DATA_DIRECTORIES`: preferably one that holds data, or else one that is mounted.
     """
     if working_directory != OFFICIAL_DIRECTORY:
         return working_directory
@@ -32,9 +32,9 @@ def choose_directory(working_directory: Path, mounts: Sequence[Path]) -> Path:
 def build_server_arguments(
     program: str, arguments: Sequence[str], variables: Variables, directory: Path, mounts: Sequence[Path]
 ) -> list[str]:
-    """Take the other images' `variables`, and return the arguments for a redis-server that starts in `directory`.
+    """Return the arguments for a redis-server in `directory`, applying the Bitnami, Redis Stack and Valkey `variables`.
 
-    `program` is the first token of the container's command, or "". `arguments` are those that it has for the server.
+    `program` is the first token of the container's command, or "". `arguments` are the command's arguments for the server.
 
     Raises: ContainerConfigError if a variable is invalid.
     """
@@ -69,7 +69,10 @@ def build_server_arguments(
 
 
 def _may_rely_on_aof(program: str, variables: Variables, mounts: Sequence[Path]) -> bool:
-    """Return whether the container uses one of Bitnami's ways to turn off snapshots, which leave only its default AOF."""
+    """Return whether the user may be relying on the AOF that Bitnami's image enables by default.
+
+    This is assumed if the container uses any Bitnami command, variable or mount through which snapshots can be turned off.
+    """
     return (
         program in BITNAMI_SERVER_COMMANDS
         or any(map(variables.has, ("REDIS_RDB_POLICY_DISABLED", "REDIS_EXTRA_FLAGS", "REDIS_OVERRIDES_FILE")))
@@ -78,7 +81,10 @@ def _may_rely_on_aof(program: str, variables: Variables, mounts: Sequence[Path])
 
 
 def _split_off_file(arguments: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return the argument of redis-server that must stay first, such as its file, and then the rest of `arguments`."""
+    """Split redis-server's `arguments` into a list with the leading configuration file, if any, and a list of the rest.
+
+    A leading --version or --help is treated like the file, because it must also stay first.
+    """
     if arguments and (not arguments[0].startswith("--") or arguments[0] in ("--version", "--help")):
         return [arguments[0]], list(arguments[1:])
     return [], list(arguments)

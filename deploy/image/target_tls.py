@@ -9,7 +9,9 @@ from deploy.image.variables import ContainerConfigError
 
 
 def choose_target_tls(arguments: Sequence[str], environ: Mapping[str, str]) -> bool | None:
-    """Return whether `hashslot up` with `arguments` must use TLS, or None unless its target has TLS by default.
+    """Return whether `hashslot up` with `arguments` should use TLS, if its `--target` has TLS by default.
+
+    `--no-tls` or HASHSLOT_TLS=no turns TLS off. Returns None if there is no target, or the target does not default to TLS.
 
     Raises: ContainerConfigError if the target is invalid.
     """

@@ -40,14 +40,17 @@ _INPUT_SETTINGS = ("include", "aclfile", "tls-key-file", "tls-cert-file", "tls-c
 
 
 def choose_default_user(directory: Path | None, environ: Mapping[str, str]) -> SystemUser:
-    """Return the user for new data in `directory`. `hashslot:server` takes the replaced image's, to allow a return to it."""
+    """Return the system user that should own new data in `directory`.
+
+    The image `hashslot:server` uses the same user as the official or Bitnami image, so that one can switch back later.
+    """
     if not is_server_image(environ):
         return IMAGE_USER
     return _BITNAMI_USER if directory == BITNAMI_DIRECTORY else _OFFICIAL_USER
 
 
 def get_owner(path: Path) -> SystemUser:
-    """Return the owner of `path`, or of the first link on the way to it that is not root's.
+    """Return the owner of `path`. If `path` passes through a symbolic link of a non-root user, return the link's owner.
 
     Raises: OSError if it does not exist.
     """
@@ -64,9 +67,10 @@ def _find_user_link(path: Path) -> Path | None:
 
 
 def find_configured_directory(arguments: Sequence[str]) -> Path | None:
-    """Return the `dir` in the configuration file of redis-server's `arguments`, if it exists and is not root's.
+    """Return the `dir` that the configuration file in redis-server's `arguments` sets, or None.
 
-    The server may be able to rewrite that file, so it must not name a directory for which the server would stay root.
+    The result is also None if the directory does not exist or belongs to root. A server that can rewrite its configuration
+    file must not be able to make itself run as root that way.
     """
     with suppress(OSError, ValueError, IndexError):
         if os.path.isfile(arguments[0]):
@@ -76,7 +80,10 @@ def find_configured_directory(arguments: Sequence[str]) -> Path | None:
 
 
 def _list_configured_access(arguments: Sequence[str]) -> dict[Path, int]:
-    """Return the `os.access` mode for each path that a setting in `arguments` or their file names, unless it is root's."""
+    """Return the paths that redis-server's `arguments` and configuration file name, each with the `os.access` mode needed.
+
+    Paths that are relative, do not exist or belong to root are left out.
+    """
     names = (*_INPUT_SETTINGS, *_OUTPUT_SETTINGS)
     lines = [[name, find_option(arguments, name) or ""] for name in names]
     if arguments and os.path.isfile(arguments[0]):
@@ -104,10 +111,11 @@ def list_needed_access(directory: Path | None, arguments: Sequence[str]) -> dict
 
 
 def leave_root(directory: Path | None, arguments: Sequence[str], environ: Mapping[str, str]) -> None:
-    """If this process is root's, switch to a user who can run a server with `arguments` and the data `directory`, if any.
+    """Drop root privileges, by switching to a user who can access the data `directory` and the files in `arguments`.
 
-    That is the default user if possible, otherwise the owner of the data or the official image's user. If root's `directory`
-    is the only obstacle, that user receives it. If root's files are an obstacle, the process stays root's and warns.
+    The default user is tried first, then the owners of the data, and then the official image's user. If the only obstacle
+    is that root owns `directory`, its owner is changed. If root's files are an obstacle, the process remains root and
+    prints a warning. Does nothing if the process is not root, or SKIP_DROP_PRIVS is set.
 
     Raises: ContainerConfigError if the process can neither change its user nor use the data.
     """
@@ -142,7 +150,10 @@ def leave_root(directory: Path | None, arguments: Sequence[str], environ: Mappin
 
 
 def _may_change_user() -> bool:
-    """Return false without CAP_SETUID or CAP_SETGID, and in a user namespace that has only root."""
+    """Return whether this root process can switch to another user.
+
+    It cannot without CAP_SETUID or CAP_SETGID, or in a user namespace that has only root.
+    """
     try:
         _find_denied(IMAGE_USER, {})
     except OSError:
@@ -151,7 +162,10 @@ def _may_change_user() -> bool:
 
 
 def _stay_root_without_capabilities(needed: Mapping[Path, int]) -> None:
-    """Warn that the process stays root's. Raises: ContainerConfigError if root lacks the `needed` access."""
+    """Warn that the server will run as root, because the container is not allowed to switch users.
+
+    Raises: ContainerConfigError if root lacks the `needed` access.
+    """
     for path, mode in needed.items():
         if not os.access(path, mode) and (uid := get_owner(path).uid):
             raise ContainerConfigError(
@@ -165,7 +179,9 @@ def _stay_root_without_capabilities(needed: Mapping[Path, int]) -> None:
 
 
 def _find_denied(user: SystemUser, needed: Mapping[Path, int]) -> Path | None:
-    """Return a path to which `user` lacks the `needed` access, or None. The kernel decides, since mounts have own rules.
+    """Return the first path in `needed` that `user` cannot access in the given `os.access` mode, or None.
+
+    The process briefly becomes `user` for the test, because a mount may have rules that permission bits do not show.
 
     Raises: OSError if this process may not change its user.
     """

@@ -70,7 +70,7 @@ class Variables:
         self.remaining = dict(environ)
 
     def has(self, name: str) -> bool:
-        """Return whether `name`, or the variable that names its file, is set and has not been taken."""
+        """Return whether the variable `name` or its `_FILE` variant is non-empty, and has not been consumed by `take`."""
         return bool(self.remaining.get(name) or self.remaining.get(name + _FILE_SUFFIX))
 
     def take(self, name: str, default: str = "") -> str:
@@ -85,14 +85,20 @@ class Variables:
             raise ContainerConfigError(f"{name}{_FILE_SUFFIX}: cannot read {path}: {error.strerror}") from None
 
     def take_number(self, name: str, default: int, minimum: int = 0) -> int:
-        """Take the variable `name` as an integer. Raises: ContainerConfigError if it is none, or is below `minimum`."""
+        """Remove the variable `name`, and return its value as an integer, or `default` if it is not set.
+
+        Raises: ContainerConfigError if it is none, or is below `minimum`.
+        """
         text = self.take(name, str(default)).strip()
         if not text.isdecimal() or int(text) < minimum:
             raise ContainerConfigError(f"{name}: {text!r} is not a number of at least {minimum}")
         return int(text)
 
     def take_flag(self, name: str, default: bool = False) -> bool:
-        """Take the variable `name` as a boolean. Raises: ContainerConfigError if it is neither yes nor no."""
+        """Remove the variable `name`, and return its value as a boolean, or `default` if it is not set.
+
+        Raises: ContainerConfigError if it is neither yes nor no.
+        """
         text = self.take(name, str(default))
         if text.strip().lower() not in ("yes", "true", "1", "no", "false", "0"):
             raise ContainerConfigError(f"{name}: {text!r} is neither yes nor no")
@@ -134,7 +140,7 @@ def _read_value(environ: Mapping[str, str], name: str) -> str | None:
 
 
 def _list_set_variables(environ: Mapping[str, str], names: Collection[str]) -> list[str]:
-    """Return those of `names`, and of the variables that name their files, that are not empty in `environ`."""
+    """Return the variables among `names` and their `_FILE` variants that are non-empty in `environ`."""
     return [variable for name in names for variable in (name, name + _FILE_SUFFIX) if environ.get(variable)]
 
 

@@ -64,7 +64,9 @@ class BlockingConnection:
             self.receive(1)
 
     def take_admin_name(self) -> None:
-        """Name this connection as a tool's, which no target restricts. A server may refuse the name.
+        """Set the client name that marks this connection as an admin tool's, and exempts it from a target's restrictions.
+
+        It is not an error if the server refuses the name.
 
         Raises: NodeReplyError if it refuses the whole connection; any other OSError if the connection fails.
         """
@@ -199,9 +201,9 @@ class BlockingConnectionPool:
         return self._connections[address]
 
     def _receive(self, address: Address, requests: Sequence[Request], may_retry: bool) -> list[Any] | NodeReplyError:
-        """Return the replies to `requests`, or the first error among them.
+        """Read the replies to `requests` from the node at `address`. If any reply is an error, return the first error.
 
-        With `may_retry`, they are sent again if the node had closed the connection, as after CLIENT KILL.
+        With `may_retry`, the requests are sent once more if the node has closed the connection, as after CLIENT KILL.
         """
         try:
             return self._connections[address].receive(len(requests))

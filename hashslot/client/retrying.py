@@ -61,7 +61,11 @@ class RetryingClient(ABC, Generic[UnitT]):
     """Sends units to the owners of their slots. A subclass produces the units, and judges and counts their replies."""
 
     def __init__(self, pool: AsyncConnectionPool, *, pipelines: int, timeout_s: float, retry_interval_s: float) -> None:
-        """Send over `pool`, with up to `pipelines` in flight to each node. One keeps the requests in order."""
+        """Create a cluster client that sends over `pool`, with at most `pipelines` pipelines in flight to each node.
+
+        With `pipelines=1`, requests stay in order. A failed request is retried every `retry_interval_s` for up to
+        `timeout_s`.
+        """
         self._pool, self._pipelines = pool, pipelines
         self._timeout_s, self._retry_interval_s = timeout_s, retry_interval_s
         self._owners: list[Address | None] = [None] * SLOT_COUNT
@@ -123,7 +127,10 @@ class RetryingClient(ABC, Generic[UnitT]):
         lane.senders -= 1
 
     def _follow_redirect(self, unit: UnitT, redirection: Redirection, sender: Address) -> None:
-        """Send `unit` to the node that `sender` has named; later, if the nodes keep redirecting it."""
+        """Resend the requests in `unit` to the target of a MOVED or ASK `redirection` from the node `sender`.
+
+        MOVED also updates the slot map. If the nodes keep redirecting `unit`, it is retried after a delay.
+        """
         self._lanes[sender].loaded.clear()  # A replica may have refused the setup too.
         unit.redirects += 1
         unit.ask_target = redirection.target if redirection.is_ask else None
@@ -142,7 +149,10 @@ class RetryingClient(ABC, Generic[UnitT]):
         self._retry_later(unit)
 
     def _retry_later(self, unit: UnitT) -> None:
-        """Keep `unit` for the next round of retries or give it up, and look for a new owner of its slot."""
+        """Schedule a retry of the requests in `unit`, or give up if they have failed for too long.
+
+        Also refreshes the slot map.
+        """
         now_s = time.monotonic()
         unit.retry_until_s, unit.ask_target = unit.retry_until_s or now_s + self._timeout_s, None
         self._request_slot_map()

@@ -37,7 +37,10 @@ class Duration(OptionType):
     """A duration such as 500ms, 30s or 2min."""
 
     def __init__(self, minimum: float = 0, maximum: float = float("inf"), unit: str = "s") -> None:
-        """Accept durations from `minimum` to `maximum`. Those, a bare number and the result are in `unit`."""
+        """Define an option type for durations from `minimum` to `maximum`.
+
+        `unit` is the unit of both limits, of the parsed value, and of input that names no unit.
+        """
         super().__init__("time", self._parse_in_range)
         self._minimum, self._maximum, self._unit = minimum, maximum, unit
 

@@ -92,7 +92,7 @@ class LabActions:
         return list(self._actions)
 
     def describe(self) -> Frame:
-        """Return the frame's "faults", "switches" and "activity" fields."""
+        """Return the active faults, the on/off switches and the running action, as fields of the lab's cluster snapshot."""
         nodes = self.own_nodes
         return {
             "faults": nodes.list_faults() if nodes else {"killed": [], "paused": [], **InjectedFaults().describe(())},

@@ -88,7 +88,10 @@ class ExperimentRunner:
         self._node_timeout_s = 0.0
 
     def describe(self) -> Frame:
-        """Return the frame's "experiment" field, which is None until an experiment has been started."""
+        """Return the experiment's status as the "experiment" field of the lab's cluster snapshot.
+
+        The status is None until an experiment has been started.
+        """
         return {"experiment": asdict(self._status) if self._status.name else None}
 
     def start(self, name: str) -> None:
@@ -265,7 +268,9 @@ class ExperimentRunner:
         )
 
     async def _measure_cache(self, preface: str) -> CacheMeasurement:
-        """Wait until all primaries evict keys, and measure the hit rate. `preface` precedes the steps' descriptions.
+        """Wait until all primaries evict keys or a time limit passes, and then measure the cache's hit rate.
+
+        `preface` is put before each status message that the user sees.
 
         Raises: ActionError if the load reads nothing.
         """
@@ -331,7 +336,10 @@ class ExperimentRunner:
         await self._wait_until_healthy()
 
     async def _count_lost_writes(self) -> int:
-        """Wait until every checked list has been read again or the check is paused. Return the total of lost writes."""
+        """Wait until the acknowledged writes have been read back once more, and return how many are lost in total.
+
+        The wait ends early if a node is evicting keys, because the check is then paused.
+        """
         now_s = time.monotonic()
         await self._wait_until(
             lambda: self._writes.checked_s > now_s or bool(self._monitor.evicting), "the writes to be checked"

@@ -140,7 +140,10 @@ class LostWriteCounter:
         return self._lost_in_abandoned_lists + sum(writer.lost for writer in self._writers)
 
     def abandon_lists(self, lost: int) -> None:
-        """Stop checking the current lists, which may have been evicted. `lost` is the count before evictions began."""
+        """Stop checking the current lists for lost writes, because they may have been evicted.
+
+        Counting continues from `lost`, the number of writes that were lost before evictions began.
+        """
         self._lost_in_abandoned_lists = lost
         for writer in self._writers:
             writer.abandon_lists()
@@ -152,7 +155,7 @@ class LostWriteCounter:
 
     @property
     def checked_s(self) -> float:
-        """A monotonic time after which every list has been read."""
+        """The monotonic time of the oldest of the writers' latest checks. Every list has been read back since then."""
         return min(writer.checked_s for writer in self._writers)
 
     def get_served_s(self, address: Address) -> float:

@@ -38,7 +38,7 @@ class OverloadWatch:
             self._warning = ""
 
     def describe(self) -> Frame:
-        """Return the field `overload` of a frame."""
+        """Return the current warning about an overloaded machine, as the "overload" field of the lab's cluster snapshot."""
         return {"overload": self._warning}
 
     async def run(self) -> None:

@@ -67,7 +67,7 @@ class OwnNodes:
         self._guest_connections.close()
 
     def list_faults(self) -> Frame:
-        """Return a frame's "faults" field: the IDs of the "killed" and "paused" nodes, and the network faults."""
+        """Return the active faults for display: the IDs of the "killed" and "paused" nodes, and the network faults."""
         members = self._monitor.sample.nodes
         processes = {node: self._cluster.find_by_port(item.entry.port) for node, item in members.items()}
         return {
@@ -231,7 +231,7 @@ class OwnNodes:
             raise ActionError(f"Cannot set maxmemory: {error}") from None
 
     def _get_settings(self) -> dict[str, str]:
-        """Return the node settings for the current positions of the switches, and any memory limit that has been set."""
+        """Return the node settings that the lab controls: synchronous replication, full coverage and any memory limit."""
         settings = {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
         return settings | {FULL_COVERAGE: "yes" if self.requires_full_coverage else "no", **self._memory_settings}
 
@@ -243,7 +243,9 @@ class OwnNodes:
         return [*settings, self.faults.build_cut(node, self._monitor.sample.nodes), *self.faults.build_delays(node)]
 
     async def _update_node(self, address: Address, node: str) -> list[str]:
-        """Send the node at `address`, whose ID is `node`, the requests that it lacks. Return them as shell commands.
+        """Send the settings and faults that have not been applied yet to the node at `address`, whose ID is `node`.
+
+        Returns the equivalent shell commands.
 
         Raises: NoReplyError or NodeReplyError if that fails.
         """

@@ -139,7 +139,10 @@ class ClientHistory:
         self.points: deque[Frame] = deque(maxlen=_HISTORY_S)
 
     def add_frame(self, frame: Frame) -> None:
-        """Keep the "client" field of `frame` if it is a new one. Older recordings have no time in that field."""
+        """Append the load generator's statistics in the cluster snapshot `frame` to the history, if they are new.
+
+        In older recordings the statistics have no timestamp, so the snapshot's is used.
+        """
         if client := frame.get("client"):
             point = {"t": int(frame["t"]), **client}
             if not self.points or point["t"] != self.points[-1]["t"]:
@@ -178,12 +181,12 @@ class _PageBackend:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(_ACTION_TIMEOUT_S)
 
     async def _build_full_frame(self) -> Frame:
-        """Do the work of `get_full_frame` on the event loop."""
+        """Return the cluster's state, its history and the allowed actions. Must run on the event loop."""
         names = self._actions.available + (["experiment"] if self._experiments is not None else [])
         return self._monitor.build_full_frame() | {"whole": True, "actions": names, "history": list(self.history.points)}
 
     async def _answer(self, request: dict[str, str]) -> dict[str, Any]:
-        """Do the work of `handle_post` on the event loop."""
+        """Look up the key or perform the action that the page's POST `request` names, and return the JSON response."""
         if "key" in request:
             return dict(await explain_key(request["key"], self._monitor, self._connections))
         action = request.pop("action", "")

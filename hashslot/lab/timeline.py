@@ -221,7 +221,10 @@ class WaitTracker:
         self._explanations: dict[str, tuple[str, str] | None] = {}
 
     def on_node_stats(self, at_s: float, sample: ClusterSample, node: str, stats: NodeStats) -> list[LabEvent]:
-        """Return an event with the reason and the remedy if `stats` show a new wait of `node`, and otherwise none."""
+        """Return a timeline event if `stats` show that the synchronous `node` has a new reason to wait.
+
+        Otherwise the list is empty. The event gives the reason and the remedy.
+        """
         explanation = explain_wait(stats.sync_state, [_format_node(sample, other) for other in stats.sync_waiting_for])
         previous, self._explanations[node] = self._explanations.get(node), explanation
         if explanation is None or explanation == previous:

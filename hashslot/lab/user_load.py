@@ -126,7 +126,7 @@ class LabReplay:
             self._add_event("error", f"line {line:,} of the log was rejected ({kind}): {request}. {advice}")
 
     def describe(self) -> dict[str, Any]:
-        """Return a frame's "log" field: the replay's state and totals."""
+        """Return the replay's state and its counts of requests, for the "log" field of the lab's cluster snapshot."""
         stats = self.log.stats
         has_begun = not self._spec.rdb or stats.served or stats.rejected or stats.skipped or stats.passes
         return {

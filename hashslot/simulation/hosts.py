@@ -306,7 +306,7 @@ class SimulatedHost(ServingNode):
         return self.world.network.can_connect(self.name, link.primary.name) and link.primary.paused_events is None
 
     def _must_reconnect(self, link: SimReplicationLink) -> bool:
-        """Return whether `link` has ended for the purposes of synchronous mode, because either side changed its role."""
+        """Return whether this replica must reopen `link`, as synchronous mode requires after either end changes its role."""
         return self.cluster.sync.is_in_use and not self.is_connected_to(link.primary)
 
     def _get_live_links(self) -> list[SimReplicationLink]:

@@ -33,7 +33,7 @@ class KeySource:
     """
 
     def __init__(self, name: str, *, assumes_keys: bool = False) -> None:
-        """Prepare to read the file or server `name`. `assumes_keys` is that of `WorkloadSource`.
+        """Prepare to read keys from the file or server `name`. With `assumes_keys`, ambiguous lines are read as key names.
 
         Raises: ScenarioError if it is neither.
         """
@@ -68,7 +68,7 @@ class KeySource:
 
     @cached_property
     def _weights(self) -> dict[bytes, float]:
-        """The result of calling this source."""
+        """The weight of each key: its number of requests or, if the source has no requests, its memory usage."""
         table = self.workload.keys
         usages = table.usage if table.is_exact else table.draw_representatives(table.sum_slots())
         for metric in ("requests", "memory"):
@@ -77,7 +77,9 @@ class KeySource:
         raise ScenarioError(f"No keys found in {self.__name__}. Give a MONITOR log, a list of keys or an RDB file.")
 
     def __call__(self) -> Mapping[bytes, float]:
-        """Return the requests of each key, or its memory if there are none. A sample stands for very many keys.
+        """Return the weight of each key: its number of requests or, if the source has no requests, its memory usage.
+
+        If the source has very many keys, the result holds only a representative sample.
 
         Raises: ScenarioError if the source cannot be read, or names no key.
         """
@@ -94,9 +96,9 @@ def convert_plan_errors() -> Iterator[None]:
 
 
 def wrap_key_source(keys: Any) -> Any:
-    """Return the value of a parameter `keys` as a `KeySource` if it names a file or a server, and otherwise as it is.
+    """Return a `KeySource` if the scenario parameter `keys` names a file or a server, and otherwise `keys` unchanged.
 
-    Ambiguous lines are read as keys, as `placement` always has. The source's description says so.
+    Ambiguous lines of a file are read as key names, which the source's description mentions.
     """
     is_source = isinstance(keys, str) and keys not in GENERATED_KEY_SETS and ".py:" not in keys
     return _open_key_source(keys, assumes_keys=True) if is_source else keys

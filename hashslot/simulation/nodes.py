@@ -313,7 +313,10 @@ class SimNode:
         return self.sync_connection == (primary, primary.incarnation, primary.role_changes)
 
     def connect_to_primary(self, primary: SimNode, *, is_full: bool) -> bool:
-        """Return whether the rules of synchronous mode let this replica copy from `primary`, and report a new connection."""
+        """Connect this replica to `primary` if the rules of synchronous mode allow it, and return whether it may replicate.
+
+        A new connection is reported to the state machine. Outside synchronous mode, this only returns True.
+        """
         if not self.cluster.sync.is_in_use or (self.is_connected_to(primary) and not is_full):
             return True
         if restarts.refuses_replica(primary.cluster) or not in_sync_set.may_sync_from_primary(self.cluster):

@@ -149,7 +149,10 @@ class AveragedCluster(ScriptedCluster):
     """A scripted cluster whose counts are those of the average node. Unless it is large, replicas send fewer pings."""
 
     def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
-        """Simulate a primary among scripted peers and, if the roles differ, a replica among others."""
+        """Set up two simulations of a cluster of `count` nodes: one measures a primary's bus traffic, and one a replica's.
+
+        The second is left out if there are no `replicas`, or at least `LARGE_CLUSTER_SIZE` nodes.
+        """
         super().__init__(count, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
         self._replica_share = replicas / (replicas + 1)
         self._replica: ScriptedCluster | None = None

@@ -83,7 +83,10 @@ class ServingNode(SimNode, ABC):
             self._guard.refresh()
 
     def _refresh_commit(self) -> None:
-        """In synchronous mode, release the replies whose data is committed, or give up on them as a real node does."""
+        """Send the withheld replies whose writes are now committed.
+
+        If this node cannot commit, drop all withheld replies.
+        """
         cluster = self.cluster
         is_synchronous = in_sync_set.is_synchronous(cluster)
         can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self.now_ms)
@@ -107,7 +110,10 @@ class ServingNode(SimNode, ABC):
             self.replies.drop_all()
 
     def _report_writes_paused(self) -> None:
-        """Report the pause of a manual failover once no reply waits for a commit, as a real node does."""
+        """Report to the state machine that writes are paused for a manual failover.
+
+        As on a real node, the report is put off while any reply still waits for a synchronous commit.
+        """
         report = super()._report_writes_paused
         if self.replies.is_synchronous and self.replies:
             self.replies.call_when_released(len(self.writes), lambda kept: report())
@@ -203,7 +209,10 @@ class ServingNode(SimNode, ABC):
             self.hold_reply(lambda kept: self.reply_to_client(value, kept))
 
     def hold_reply(self, reply: Callable[[bool], None]) -> None:
-        """Call `reply(True)` once a reply may reveal this node's current data, or `reply(False)` if it never may."""
+        """Withhold a client's reply until all writes so far are safe to acknowledge, and then call `reply(True)`.
+
+        Calls `reply(False)` if the reply must be dropped instead.
+        """
         incarnation, self.replies.guard = self.incarnation, self.guard
 
         def reply_if_alive(kept: bool) -> None:

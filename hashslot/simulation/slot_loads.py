@@ -84,7 +84,10 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
 
 
 def _sum_source(source: KeySource) -> SlotLoads:
-    """Return the loads of `source`. Unless it has saved statistics, all slots belong to `STANDALONE`."""
+    """Return the load of each slot in the workload `source`.
+
+    Only saved cluster statistics name the slots' owners. For any other source, all slots are assigned to `STANDALONE`.
+    """
     workload = source.workload
     if workload.saved_statistics is not None:
         saved = workload.saved_statistics

@@ -118,7 +118,7 @@ def _group_lost_writes(times_ms: list[int], axis: ChartAxis) -> list[tuple[float
 
 
 def _label_events(timeline: Timeline, axis: ChartAxis, top: float) -> tuple[list[_Label], list[_Label]]:
-    """Return a label for each fault and election, in rows from `top` down, and those of them that there is room for.
+    """Lay out a label for each fault and election, in rows from `top` down. Return all labels, and the labels that fit.
 
     A label goes below every earlier one that it would overlap, so that its line starts under them.
     """

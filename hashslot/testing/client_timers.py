@@ -19,7 +19,7 @@ class PatchedView:
     """A view of a module or another object, in which some attributes are replaced."""
 
     def __init__(self, original: object, **replacements: Any) -> None:
-        """Show `original` with the `replacements`."""
+        """Create a proxy for `original` in which the attributes named in `replacements` have other values."""
         vars(self).update(replacements, _original=original)
 
     def __getattr__(self, name: str) -> Any:
@@ -29,7 +29,10 @@ class PatchedView:
 
 @contextmanager
 def use_real_client_timers(freezegun: Any) -> Iterator[None]:
-    """Give the clients' modules timers that work under a freeze, inside the context. `freezegun` is `freezegun.api`."""
+    """Patch redis-py and valkey-py inside the context, so that their timers keep running while the time is frozen.
+
+    `freezegun` is the module `freezegun.api`.
+    """
 
     def read_monotonic() -> float:
         """Return the real monotonic time under a freeze."""

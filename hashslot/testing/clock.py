@@ -96,9 +96,9 @@ class ClockedServers(ReportingServers):
         return self._shared_directory.read_started_clock(self._clock)
 
     def _set_clock(self, state: ClockState, *, is_mocked: bool = False) -> None:
-        """Put the clock of all running nodes, and of those that start later, into `state`.
+        """Set the clock of all running nodes, and of nodes that start later, to `state`.
 
-        Unless `is_mocked`, a step forward expires the keys that are due, and ends timeouts.
+        If the clock moves forward and `is_mocked` is false, the nodes expire the keys that are due and end timeouts.
         """
         if state != self._clock:
             self._clock = state
@@ -110,9 +110,10 @@ class ClockedServers(ReportingServers):
         return ["REHEARSE", "SETCLOCK", self._read_clock().encode(), *(["MOCKED"] if is_mocked else [])]
 
     def _restore_clock(self, state: ClockState) -> None:
-        """Undo the test's changes of the clock, and give it `state` for as long as the time is not mocked.
+        """Undo the test's changes to the nodes' clock by setting the clock to `state`.
 
-        The caller restores the data, so no key needs to expire.
+        If the nodes follow a mocked time, `state` takes effect only when the mock ends. No keys are expired here, because
+        the caller restores the data.
         """
         self._unmocked_clock, self._ahead_ms = state, 0
         mocked = self._read_followed_time()
@@ -149,7 +150,10 @@ class ClockedServers(ReportingServers):
             self.is_disturbed = True
 
     def _convert_mocked_time(self, mocked: MockedTime) -> ClockState:
-        """Return the clock that follows `mocked`. As in fakeredis, a blocked command times out in real time."""
+        """Convert the time that freezegun or time-machine has set into a clock state for the nodes.
+
+        As in fakeredis, a blocked command still times out in real time.
+        """
         time_ms = mocked.time_ms + self._ahead_ms
         time_ms = min(time_ms, LATEST_MS) if time_ms >= 0 else time_ms % _CALENDAR_CYCLE_MS
         start_id = next(self._start_ids) if mocked.motion is Motion.WAITING else 0

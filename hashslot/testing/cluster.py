@@ -135,7 +135,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return self.connect(self._client_factory.create_async_client, **options)
 
     def _may_fail_command(self, options: Mapping[str, Any]) -> bool:
-        """Return whether an ACL or an injected fault may refuse COMMAND for a client with `options`, which must send it."""
+        """Return whether an ACL or an injected fault could make COMMAND fail for a new client with `options`.
+
+        Such a client must really send COMMAND, and cannot use a cached reply.
+        """
         has_user = "username" in options or "credential_provider" in options
         return has_user or bool(self._request_faults) or self._details.restricts_default_user
 
@@ -144,7 +147,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return self.nodes[: self._primary_count]
 
     def _on_all_started(self) -> None:
-        """Forget what was true of the previous processes, and record the initial roles and slots."""
+        """Clear the records of earlier failures and resizing, and record the roles and slots of the new nodes."""
         super()._on_all_started()
         self._acknowledged.clear()
         self._shard_count, self._is_resized = self._primary_count, False
@@ -152,7 +155,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         self._wait_for_in_sync_sets()
 
     def _finish_reset(self) -> None:
-        """Finish a reset, and record CLUSTER SLOTS for new clients if it lists every node at its own address."""
+        """Finish a reset, and cache the reply of CLUSTER SLOTS for new clients if the topology may have changed.
+
+        The reply is cached only if it lists every node at that node's own address.
+        """
         may_have_changed = self._needs_full_reset
         super()._finish_reset()
         if may_have_changed:
@@ -163,9 +169,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
                 self._initial_slots = []
 
     def _fetch_slots(self) -> bool:
-        """Read CLUSTER SLOTS, and return whether it has all nodes. If not, have the replicas announce their offsets.
+        """Fetch and cache CLUSTER SLOTS, and return whether the reply lists all nodes.
 
-        As in Redis, a replica is listed only once the others know that it has received something.
+        As in Redis, a replica is listed only once the others know that it has received some data. Nodes that are missing
+        are therefore asked to announce their offsets.
         """
         ranges = self._connections.execute([self.nodes[0].address], ["CLUSTER", "SLOTS"])[0][0]
         self._initial_slots = [(low, high, [((n[0] or b"").decode(), n[1]) for n in nodes]) for low, high, *nodes in ranges]
@@ -175,10 +182,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return not missing
 
     def _try_partial_renewal(self) -> bool:
-        """Restart the nodes that are down or have restarted, and the initial primaries of their shards and of changed ones.
+        """Try to restore the cluster's initial state by restarting only some nodes. Return whether that succeeded.
 
-        Those primaries start with a higher epoch, so that the rest of each shard follows them again. Returns False if the
-        cluster does not return to its initial layout that way.
+        A node is restarted if it is down or has been restarted by the test. So is the initial primary of its shard, and of
+        each shard that has changed. These primaries start with a higher epoch, so that their replicas follow them again.
         """
         if self._is_resized:
             return False
@@ -204,9 +211,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return True
 
     def _demote_successors(self, kept: list[NodeHandle]) -> None:
-        """Make each promoted node of `kept` a replica of its initial primary, unless that has rejoined as a replica.
+        """Turn the promoted replicas among the nodes `kept` back into replicas of their initial primaries.
 
-        A successor defends its slots against a replaced primary that returns with a higher epoch.
+        Otherwise a promoted replica would keep its slots, even if the initial primary returned with a higher epoch. A shard
+        is skipped if its initial primary has become a replica.
         """
         for node in kept:
             if primary_id := self._initial_layout[node.id][1]:
@@ -232,7 +240,9 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return [node for node in intact if node.id not in primary_ids]
 
     def _await_initial_layout(self, kept: list[NodeHandle]) -> None:
-        """Finish a renewal in which all nodes but `kept` have just been restarted.
+        """Wait until all nodes have their initial roles and slots again, and then restore the initial data.
+
+        All nodes except `kept` have just been restarted.
 
         Raises: OSError if the nodes do not return to the initial layout.
         """
@@ -261,7 +271,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
     # Failure injection ------------------------------------------------------------------------------------------------
 
     def _announce_unreachable(self) -> None:
-        """Make the reachable nodes mark exactly the others as failed at once, instead of after the node timeout."""
+        """Make the reachable nodes mark the unreachable ones as failed now, without waiting for the node timeout."""
         reachable = self._reachable_nodes
         self._execute(reachable, ["REHEARSE", "FAILED", *(member.id for member in self.nodes if member not in reachable)])
 
@@ -288,7 +298,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
     def _take_over(self, primary: NodeHandle, successor: NodeHandle) -> None:
-        """Make `successor` serve the shard of the unreachable or fenced `primary`, which may be the same node."""
+        """Run CLUSTER FAILOVER TAKEOVER on `successor`, so that it serves the shard of the unreachable or fenced `primary`.
+
+        `successor` may be the fenced `primary` itself.
+        """
         try:
             self._execute([successor], ["CLUSTER", "FAILOVER", "TAKEOVER"])
         except NodeReplyError:
@@ -381,7 +394,9 @@ class Cluster(ClusterEndpoint, ResizableCluster):
                 self._acknowledged.pop(node.id, None)
 
     def _demote_replaced_primaries(self, isolated: list[NodeHandle], stayed: list[NodeHandle]) -> None:
-        """Reconnect `isolated` only to the nodes that `stayed`, and wait until they know of the failovers.
+        """Make the former primaries among the `isolated` nodes learn that they have been replaced, and wait until they have.
+
+        The `isolated` nodes are reconnected to the nodes that `stayed` in the cluster, but not yet to each other.
 
         Together, replaced primaries can be a majority in their outdated view. They would confirm each other, and take the
         slots back from the promoted replicas, whose writes would be lost.
@@ -400,7 +415,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
     # Synchronous replication ------------------------------------------------------------------------------------------
 
     def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
-        """Let `replicas` catch up, and record where the acknowledged writes of a synchronous `primary` are."""
+        """Let `replicas` catch up with `primary`.
+
+        In synchronous mode, also record its acknowledged offset and in-sync set.
+        """
         state = info.get("sync_state", "off")
         if state == "fenced":  # It has neither served nor replicated since its restart.
             return
@@ -415,12 +433,18 @@ class Cluster(ClusterEndpoint, ResizableCluster):
             writes.in_sync_epochs |= dict.fromkeys(in_sync, info["sync_epoch"])
 
     def _get_acknowledged_offset(self, info: Mapping[str, str]) -> int:
-        """Return up to which offset a primary with the INFO replication `info` can acknowledge writes on its own."""
+        """Return the highest replication offset that a primary can acknowledge without the help of other nodes.
+
+        `info` holds the fields of the primary's INFO replication.
+        """
         needs_votes = info["sync_state"] == "active" and self._shard_count > 1
         return int(info["sync_committed_offset" if needs_votes else "master_repl_offset"])
 
     def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:
-        """Partition `nodes`, and record the writes that they have committed meanwhile by dropping a lagging replica."""
+        """Partition `nodes` from the cluster, and update the acknowledged offsets of the synchronous primaries among them.
+
+        A primary may have committed more writes meanwhile, by removing a lagging replica from its in-sync set.
+        """
         super()._isolate(nodes, keeps_clients=keeps_clients, failover=failover)
         for node in nodes:
             if self._network.lagging and (writes := self._acknowledged.get(node.id)):
@@ -429,7 +453,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
                     writes.offset = self._get_acknowledged_offset(info)
 
     def _on_saved(self, node: NodeHandle) -> None:
-        """Note that the RDB file of a synchronous primary has its acknowledged writes, unless it had lost some."""
+        """Record that the RDB file of the synchronous primary `node` now holds all its acknowledged writes.
+
+        Does nothing if `node` is fenced, because it may then have lost some writes.
+        """
         if node.id in self._acknowledged and self._fetch_info(node, "replication").get("sync_state") != "fenced":
             self._acknowledged[node.id].are_saved = True
 
@@ -442,9 +469,11 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return has_writes and not writes.are_outdated and not self._can_commit_without(primary, replica)
 
     def _can_commit_without(self, primary: NodeHandle, replica: NodeHandle) -> bool:
-        """Return whether `primary` could acknowledge writes that `replica` lacks, even after being replaced by it.
+        """Return whether the synchronous `primary` could keep acknowledging writes after `replica` has replaced it.
 
-        The only primary of a cluster is a majority by itself, so it could unless it is fenced, or will be after a restart.
+        In a cluster of one shard, `primary` is a majority by itself, so only fencing stops it. Otherwise it must be
+        partitioned and still have clients. It must also either reach a majority of the primaries, or have an in-sync set
+        without `replica`.
         """
         if self._shard_count == 1:
             if self.node(primary).pid:

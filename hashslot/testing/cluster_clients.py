@@ -98,7 +98,10 @@ class ClusterClientFactory:
         return client
 
     def _exchange_tables(self, key: str, parser: Any) -> None:
-        """Give `parser` copies of the tables under `key` or, if there are none yet, store copies of its own."""
+        """Fill redis-py's command `parser` from the command tables that are cached under `key`.
+
+        If nothing is cached under `key` yet, the parser's own tables are copied into the cache instead.
+        """
         if key in self._tables:
             for name, entries in self._tables[key].items():
                 setattr(parser, name, table := _CopiedTable())
@@ -130,7 +133,10 @@ def _initialize_offline(client: Any, slots: SlotRanges, options: Mapping[str, An
 
 @lru_cache(maxsize=64)
 def _make_slot_keys(first: int, last: int) -> dict[int, None]:
-    """Return a dict of the slots from `first` to `last`. Copying its keys is three times faster than counting."""
+    """Return a dict whose keys are the slots from `first` to `last`, as a template for a client's slot map.
+
+    Copying the keys of a dict is three times faster than building them from a range.
+    """
     return dict.fromkeys(range(first, last + 1))
 
 
@@ -141,5 +147,5 @@ def _allow_refresh(client: Any) -> None:
 
 
 def _get_key(options: Mapping[str, Any]) -> str:
-    """Return the name under which the tables of clients with `options` are stored."""
+    """Return the cache key for the command tables of a client that is created with `options`."""
     return repr([options.get(name) for name in _REPLY_OPTIONS])

@@ -43,7 +43,9 @@ class ServerEnvironment:
         self.export(f"redis://{login}{_HOST}:{self._port}", _HOST, self._port)
 
     def release_port(self, wanted: int) -> int:
-        """Return the port for the server, which is about to start. Its fixture asks for `wanted`, or for any with 0.
+        """Close the socket that reserves the server's port, and return the port, so that the server can bind it.
+
+        `wanted` is the port that the server's fixture asks for, or 0 for any port.
 
         Raises: pytest.UsageError if the variables name another port.
         """
@@ -79,7 +81,7 @@ class ServerEnvironment:
 
 
 def _bind_free_port(sock: socket.socket) -> int:
-    """Bind `sock` to a random one of `_PORTS`, and return that.
+    """Bind `sock` to a random free port from `_PORTS`, and return the port.
 
     Raises: pytest.UsageError if none is found.
     """

@@ -23,7 +23,10 @@ class SessionServers:
     """The servers of one pytest session."""
 
     def __init__(self, isolates: bool, recorder: SuiteRecorder | None = None) -> None:
-        """Start without servers. Without `isolates`, only a client fixture or a failure causes a reset."""
+        """Create an empty registry of the servers that a pytest session runs.
+
+        If `isolates` is false, servers are reset only for a test with a client fixture, or after an injected failure.
+        """
         self.isolates, self._recorder = isolates, recorder
         self.running: dict[ManagedServers, str] = {}
         """The servers that the plugin's fixtures have started, each with the name of its fixture."""
@@ -62,7 +65,10 @@ class SessionServers:
             self._clean.append(servers)
 
     def end_test(self, is_last: bool) -> None:
-        """Note that all servers need a reset before the next test. Without isolation, undo failures now."""
+        """Mark all servers as needing a reset, because a test has ended.
+
+        If isolation is off and more tests follow, servers with an injected failure are reset at once.
+        """
         self._clean.clear()
         self._requested.clear()
         if not self.isolates and not is_last:
@@ -87,7 +93,10 @@ class SessionServers:
                 request.addfinalizer(partial(self._drop_changes, servers, layer))
 
     def _drop_changes(self, servers: ManagedServers, layer: SeedLayer) -> None:
-        """Remove a seed layer. A parametrized fixture ends during the next test's setup, which must then reset again."""
+        """Stop preserving the changes in `layer`, which a wider-scoped fixture made, and mark `servers` as needing a reset.
+
+        A parametrized fixture is torn down during the next test's setup, when `servers` may have been reset already.
+        """
         servers.drop_changes(layer)
         if servers in self._clean:
             self._clean.remove(servers)

@@ -56,7 +56,7 @@ def read_mocked_time() -> MockedTime | None:
 
 
 def list_mocking_libraries() -> list[str]:
-    """Return the names of those of the two libraries that are installed."""
+    """Return which of "freezegun" and "time-machine" are installed."""
     return [name for name in ("freezegun", "time-machine") if _is_installed(name.replace("-", "_"))]
 
 
@@ -120,7 +120,10 @@ def _install_patches() -> None:
 
 
 def _wrap_method(owner: type, name: str, only_if: Callable[[Any], bool] = lambda instance: True) -> None:
-    """Make the method `name` of `owner`, if it exists, call the listeners last, if `only_if` held for its instance."""
+    """Patch the method `name` of the class `owner`, if it exists, to notify the listeners after each call.
+
+    They are notified only if `only_if(instance)` was true before the call.
+    """
     original = vars(owner).get(name)
     if original is None:
         return

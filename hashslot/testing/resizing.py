@@ -114,7 +114,10 @@ class ResizableCluster(MigratingCluster):
         self.checkpoint()
 
     def _do_only_owners_vote(self) -> bool:
-        """Return whether no node lists more voters than there are shards with slots. Always true in the default mode."""
+        """Return whether every node's `sync_voters` is at most the number of shards with slots.
+
+        This is always true without synchronous replication.
+        """
         counts = (int(self._fetch_info(node, "replication").get("sync_voters", 0)) for node in self.nodes)
         return all(count <= self._shard_count for count in counts)
 

@@ -85,10 +85,10 @@ class SeedLayer:
 
     @property
     def changes_state(self) -> bool:
-        """Whether it holds more than connections and the clock."""
+        """Whether this layer has keys to restore or commands to repeat on any node."""
         return any(node.keys or node.commands for node in self.nodes)
 
     @property
     def is_empty(self) -> bool:
-        """Whether it holds nothing at all."""
+        """Whether this layer has nothing to preserve: no keys, commands, clock or connections."""
         return not self.changes_state and self.clock is None and not any(node.client_ids for node in self.nodes)

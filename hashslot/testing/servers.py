@@ -64,7 +64,7 @@ class ManagedServers(ExplorableServers):
         """The requests for lag and latency that each running process has last received, by PID."""
 
     def _forget_failures(self, restarted: list[NodeHandle]) -> None:
-        """Note that all nodes are up, and that none lags or is slow, even if its process has survived the reset."""
+        """Clear the records of all injected failures, including the lag and latency of nodes that were not `restarted`."""
         super()._forget_failures(restarted)
         self._final_offsets.clear()
         self._sent_network_faults.clear()
@@ -349,7 +349,10 @@ class ManagedServers(ExplorableServers):
             self._execute([node], self._build_cut(node, clients=clients))
 
     def _build_cut(self, node: NodeHandle, *, clients: bool) -> Request:
-        """Return the request that `_apply_partitions` sends to `node`. A standalone server has no bus to cut."""
+        """Return the REHEARSE CUT request that applies the current partitions to `node`.
+
+        With `clients`, the request also stops `node` from serving clients.
+        """
         return self._network.build_cut(node.id, [member.id for member in self.nodes if self._clustered], clients=clients)
 
     def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:

@@ -149,7 +149,10 @@ class MigratingCluster(ClusteredServers):
         self.move_slot(key, to=self._close_slot(key, "undo"))
 
     def _close_slot(self, key: Key, verb: str) -> NodeHandle:
-        """Do the work of `finish_move`, and return the previous owner. `verb` names the caller's purpose."""
+        """Move the remaining keys of the half-migrated slot of `key` to the target, and return the slot's previous owner.
+
+        `verb`, such as "finish", is used in error messages and in the report.
+        """
         self._require_states(f"{verb} a move", "up", "slow", "killed")
         slot = self._fetch_slot(key)
         source, target = self._find_running_owner(slot), self._find_open_target(slot)

@@ -37,7 +37,10 @@ class RequestFault:
     """
 
     def __init__(self, name: bytes, times: int, request: Request, description: str, counts: RehearseDirectory) -> None:
-        """Describe the fault whose matches the nodes count under `name` in `counts`."""
+        """Create a handle for an injected fault that affects up to `times` requests.
+
+        `request` installs the fault on a node. The nodes count the affected requests under `name` in `counts`.
+        """
         self.times, self.request = times, request
         self._name, self._description, self._counts = name, description, counts
         self._final_count: int | None = None
@@ -96,16 +99,19 @@ class ResettableServers(ClockedServers):
         self._clear_history()
 
     def _set_baseline(self) -> dict[int, Any]:
-        """Prepare the nodes for later resets without resetting them. Return the topology as `_restore_data` does."""
+        """Prepare the nodes for later resets with REHEARSE BASELINE, without resetting them now.
+
+        Returns each node's reply by node number. The replies describe the topology, like those of `_restore_data`.
+        """
         replies = self._execute(self.nodes, ["REHEARSE", "BASELINE"])
         return {node.number: reply for node, reply in zip(self.nodes, replies, strict=True)}
 
     def _on_all_started(self) -> None:
-        """Forget what was true of the previous processes, after `start` or `renew`."""
+        """Clear the records of injected failures, because `start` or `renew` has just started all nodes afresh."""
         self._forget_failures(self.nodes)
 
     def _forget_failures(self, restarted: list[NodeHandle]) -> None:
-        """Note that all nodes are up, and that the `restarted` ones are as after their first start."""
+        """Clear the records of killed, paused and partitioned nodes, and make the `restarted` nodes record requests."""
         self._generation += 1
         self.is_disturbed, self._initial_pids = False, [node.pid for node in self.nodes]
         self._paused, self._network = set(), InjectedFaults()
@@ -161,7 +167,7 @@ class ResettableServers(ClockedServers):
         self._finish_renewal(self.nodes)
 
     def _finish_renewal(self, restarted: list[NodeHandle]) -> None:
-        """Restore the initial state, after `restarted` have loaded the data of the last `load` under `_kept_clock`."""
+        """Restore the initial clock and data on all nodes, after the `restarted` nodes have loaded their data files."""
         for layer, node in itertools.product(self._layers, restarted):
             layer.nodes[node.number].client_ids = []
         self._execute([node for node in self.nodes if node not in restarted], ["REHEARSE", "UNPIN"])
@@ -240,7 +246,7 @@ class ResettableServers(ClockedServers):
         return {node.number: replies for node, replies in zip(nodes, self._connections.execute_each(requests), strict=True)}
 
     def _forget_faults(self) -> None:
-        """Finish the faults for requests. The nodes no longer have them."""
+        """Record the final count of each injected request fault and stop tracking it, because the nodes have dropped it."""
         for fault in self._request_faults:
             fault.finish()
         self._request_faults = []
@@ -293,7 +299,10 @@ class ResettableServers(ClockedServers):
             self._are_layers_pinned &= not layer.changes_state
 
     def _apply_layers(self) -> None:
-        """Redo the seed layers on nodes that have just been reset without them, and make resets restore the result."""
+        """Reapply the changes that wider-scoped fixtures have made, and make later resets restore the resulting state.
+
+        Does nothing if resets already restore these changes.
+        """
         if not self._are_layers_pinned and any(layer.changes_state for layer in self._layers):
             for layer in self._layers:
                 self._replay_layer(layer)

@@ -112,9 +112,10 @@ class ClusteredServers(ManagedServers):
         self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
     def _wait_for_in_sync_sets(self) -> None:
-        """Wait until synchronous replicas know that they are in their sets, if no node has a fault.
+        """Wait until every synchronous replica knows that it is in its primary's in-sync set.
 
-        One that is promoted earlier loses its slots, and its writes, when the former primary returns.
+        A replica that is promoted earlier loses its slots and its writes when the former primary returns. Does not wait if
+        any node has a fault or is fenced.
         """
         if self._has_elections and all(self.describe_state(node) == "up" for node in self.nodes) and not self._list_fenced():
             self._wait_until(

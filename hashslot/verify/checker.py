@@ -85,7 +85,10 @@ def _is_list(operations: Sequence[Operation]) -> bool:
 
 
 def _explain_unexpected_value(read: Operation, value: int, write: Operation | None) -> Violation | None:
-    """Return a violation if `read` cannot have seen `value`, whose write is `write` (None if there is none)."""
+    """Return a violation if `read` returned a `value` that was never written, was refused, or was written only later.
+
+    `write` is the operation that wrote `value`, or None if there is none.
+    """
     if write is None:
         return Violation(Anomaly.UNEXPECTED, f"A read returned {value}, which no client wrote.", (read,))
     if write.outcome is Outcome.REFUSED:
@@ -163,7 +166,11 @@ def _pick_higher_rank(first: _RankedOperation, second: _RankedOperation) -> _Ran
 
 
 def _find_rank_inversions(ranked: Sequence[_RankedOperation]) -> Iterator[Violation]:
-    """Yield a violation for each operation of `ranked` that began after the end of one with a higher rank."""
+    """Yield a violation for each stale read and each reordered append among the operations on one list.
+
+    `ranked` pairs each operation with its rank in the order that the list's contents imply. An operation is a violation if
+    it began after an operation of higher rank had ended.
+    """
     by_end = sorted(ranked, key=lambda pair: pair[1].latest_effect_s)
     ends = [operation.latest_effect_s for _, operation in by_end]
     highest_so_far = list(accumulate(by_end, _pick_higher_rank))

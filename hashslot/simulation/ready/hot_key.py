@@ -26,7 +26,10 @@ DEFAULT_KEYS = 10_000
 
 
 def select_parameters(values: dict[str, list[Any]], _given: set[str]) -> None:
-    """Open the sources among the `values` of `keys`, and drop `skew` if there are only sources."""
+    """Prepare the scenario's parameter `values` in place, by opening each file or server that `keys` names.
+
+    The parameter `skew` is removed if no keys are generated.
+    """
     values["keys"] = list(map(_resolve_keys, values["keys"]))
     if all(isinstance(each, KeySource) for each in values["keys"]):
         del values["skew"]

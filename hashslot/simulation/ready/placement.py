@@ -19,7 +19,11 @@ CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
-    """Open the sources among the `values` of `keys`, and drop `count` and `start` where they do not apply."""
+    """Prepare the scenario's parameter `values` in place, by opening each file or server that `keys` names.
+
+    The parameter `count` is removed if no keys are generated. `start` is removed unless the user has `given` it. However,
+    when several numbers of nodes are compared on real keys, `start` defaults to the first number.
+    """
     keys = values["keys"] = list(map(wrap_key_source, values["keys"]))
     if not any(each in GENERATED_KEY_SETS for each in keys):
         del values["count"]

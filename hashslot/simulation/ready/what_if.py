@@ -45,9 +45,10 @@ METRICS = {"cpu": CPU_USEC, "requests": BYTES_IN, "memory": MEMORY_BYTES, "keys"
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
-    """Adjust `values` to compare numbers of shards if the user has `given` them, or if the sources are no clusters.
+    """Choose the defaults of the parameters `shards` and `plan` in `values`, unless the user has `given` them.
 
-    Otherwise the parameter `shards` is removed.
+    If neither is given and no source is a cluster, the default numbers of shards are compared. Otherwise `shards` is kept
+    only if it is given. With `shards`, `plan` defaults to the plans that resize a cluster.
     """
     if "shards" not in given:
         del values["shards"]

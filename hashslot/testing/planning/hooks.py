@@ -74,14 +74,22 @@ class SuitePlanner:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
-        """Take over the recording of a worker. One that has crashed has none."""
+        """Collect the commands that the xdist worker `node` has recorded.
+
+        If it crashed, mark the recording as incomplete.
+        """
         recordings, is_incomplete = getattr(node, "workeroutput", {}).pop(_OUTPUT_NAME, ([], True))
         self.recorder.recordings += recordings
         self.recorder.is_incomplete |= is_incomplete
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Pass a worker's recording on. Otherwise check all recordings, and fail the session if a flag asks for that."""
+        """Check the recorded commands.
+
+        The session fails if `--hashslot-plan-check` or `--hashslot-plan-strict` is not met.
+
+        An xdist worker only passes its recordings to the controller.
+        """
         config, recorder = session.config, self.recorder
         if hasattr(config, "workeroutput"):
             config.workeroutput[_OUTPUT_NAME] = recorder.recordings, recorder.is_incomplete

@@ -45,7 +45,7 @@ class SuiteRecorder:
     """
 
     def __init__(self, *, records_clusters: bool) -> None:
-        """Start without servers. Only a suite with a target `records_clusters` too."""
+        """Create an empty recorder of the commands that tests send. Clusters are recorded only if `records_clusters`."""
         self.recordings: list[Recording] = []
         self._records_clusters = records_clusters
         self.is_incomplete = False
@@ -55,7 +55,7 @@ class SuiteRecorder:
 
     @contextmanager
     def record(self, servers: ManagedServers) -> Iterator[None]:
-        """Record the commands of the running `servers` inside the context, unless there is nothing to check."""
+        """Record the commands that `servers` receive inside the context. A cluster is skipped unless `records_clusters`."""
         with nullcontext() if isinstance(servers, Cluster) and not self._records_clusters else self._follow(servers):
             yield
 

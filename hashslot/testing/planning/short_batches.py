@@ -36,7 +36,7 @@ class ShortBatches:
             self._with_one_key.add((command, line))
 
     def list_doubts(self) -> Iterator[str]:
-        """Yield a sentence for each line that the suite has never run with several keys."""
+        """Yield a warning for each source line whose multi-key command was only ever run with one key."""
         for command, line in sorted(self._with_one_key - self._with_several_keys):
             yield (
                 f"Not checked: {command} at {line or 'an unknown line'} had only one key, without a hash tag. "

@@ -63,7 +63,10 @@ class SuiteSummary:
     def __init__(
         self, recordings: Iterable[Recording], doubts: Sequence[str], accept: Sequence[str], target: Target | None
     ) -> None:
-        """Check the `recordings` of `SuiteRecorder`. `doubts` say what they lack, and `accept` has the known problems."""
+        """Analyze the commands in `recordings` for problems that they would have on a cluster, or on `target`.
+
+        `doubts` are warnings about what was not recorded. `accept` lists the problems that the user has accepted.
+        """
         self._origins: list[tuple[str, str]] = []
         """Tests and source lines. The `line` of a request is an index here."""
         self._causes: dict[str, dict[tuple[str, str], _Cause]] = {kind: {} for kind in KINDS}
@@ -86,7 +89,11 @@ class SuiteSummary:
             yield LoggedRequest(len(self._origins) - 1, None, command.database, client, command.args)
 
     def _add_problem(self, kind: str, operation: LoggedOperation, culprit: LoggedOperation) -> None:
-        """Count `operation`, in which `culprit` has the problem. A transaction's line is that of its first command."""
+        """Record a problem of `kind` for the test and the source line that sent `operation`.
+
+        `culprit` is the command within `operation` that has the problem. A transaction is attributed to the source line of
+        its first command.
+        """
         origins = [self._origins[command.request.line] for command in operation.flatten()]
         test, site = next((origin for origin in origins if origin[1]), origins[0])
         cause = self._causes[kind].setdefault(_identify_cause(kind, culprit, site), _Cause())
@@ -144,7 +151,10 @@ def _format_fixes(report: PlanReport, *, is_verbose: bool) -> Iterator[str]:
 
 
 def _fits_only_tests(proposal: TagProposal) -> bool:
-    """Return whether `proposal` may fit only the tests' keys: it has many tags, one per key, or one for a bare name."""
+    """Return whether the hash tags in `proposal` look specific to the tests' keys, and may not suit production.
+
+    The signs are that there are many tags, that each tag matches only one key, or that a tagged key has no separator.
+    """
     renamed = [matches for matches in proposal.matches if matches.tag != PREFIX_ALL_KEYS]
     has_bare_name = any(not _SEPARATOR.search(matches.before) for matches in renamed)
     return len(proposal.tags) > _MAX_TAGS or has_bare_name or {matches.keys for matches in renamed} == {1}
