@@ -169,12 +169,17 @@ class Admission:
         return some & (_REPLICATES | _DENYOOM | _READS) | every
 
     def check_writable(self) -> None:
-        """Check a deletion that the node makes on a client's behalf. Raises: CommandError if it would refuse DEL."""
+        """Check that the node accepts writes now, before it deletes keys on a client's behalf.
+
+        Raises: CommandError if it would refuse DEL.
+        """
         if forbidding := self._find_forbidding_states(None, _WRITE, self._node.flags.mask & _UNWRITABLE):
             raise CommandError(self._get_error(_get_first_state(forbidding, _REQUEST_ORDER)))
 
     def check_client(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-        """Check what does not depend on the node's state. `slow_path_flags` combines the client's and the node's.
+        """Check that `client` may send `command`: authentication, ACLs, the rules of MULTI, and database numbers.
+
+        `slow_path_flags` combines the client's flags and the node's.
 
         Raises: CommandError if the client is unauthenticated, the command is forbidden in MULTI, the ACL denies it, or it
             would write to another database than its sender intends.
@@ -194,7 +199,9 @@ class Admission:
             client.set_slow_path_flag(SlowPathFlags.SELECT_REFUSED, False)
 
     def _require_databases(self, command: Command, args: Args) -> None:
-        """Check a replicated command before it is run or queued. In EXEC, its failure would not stop the later commands.
+        """Check that every database number in the replicated command `args` exists on this node.
+
+        This is done before the command is queued, because a failure inside EXEC would not stop the later commands.
 
         Raises: MissingDatabaseError if it names a database that this node lacks.
         """

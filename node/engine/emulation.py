@@ -68,7 +68,10 @@ def add_reply_changes(groups: Iterable[CommandGroup]) -> None:
 
 
 def _add_reply_conversion(handler: Handler, changes: list[NewReply]) -> Handler:
-    """Return `handler` with a last step that undoes those of `changes`, newest first, that the client must not see."""
+    """Wrap `handler` so that its reply has the format of the server version that the client expects.
+
+    `changes` are the changes to the reply's format, newest first. Any that are later than that version are undone.
+    """
 
     @wraps(handler)
     def handle_and_convert(ctx: Context, args: Args) -> Reply:
@@ -92,7 +95,10 @@ def _list_later_changes(command: Command, version: Version) -> list[Change]:
 
 
 def _list_markers(changes: Iterable[Change]) -> list[bytes]:
-    """Return the markers (see `NewUsage`) of the requests to which `changes` may apply. b"" stands for all requests."""
+    """Return the markers, such as option names, that identify requests which may use one of a command's `changes`.
+
+    See `NewUsage` for markers. b"" matches all requests.
+    """
     markers: list[str] = []
     for change in changes:
         if isinstance(change, NewOptions):
@@ -142,7 +148,7 @@ def _add_argument_check(command: Command, changes: list[NewOptions | NewUsage]) 
 
 
 def _add_subcommand_error(handler: Handler) -> Handler:
-    """Return a container's `handler` for Redis 6.2, in which it also gets the requests with an invalid subcommand."""
+    """Wrap the `handler` of a container command such as CONFIG, to raise Redis 6.2's error for an invalid subcommand."""
 
     @wraps(handler)
     def reject_or_handle(ctx: Context, args: Args) -> Reply:
@@ -168,7 +174,7 @@ def _adapt_command(command: Command, version: Version) -> Command:
 
 @cache
 def _describe_command(command: Command, version: Version) -> Command | None:
-    """Return a copy of `command` with the metadata that it has in `version`, or None if that does not have it."""
+    """Return a copy of `command` with its metadata as of `version`, or None if `version` lacks the command."""
     since = Releases(command.redis_since or command.since, command.valkey_since)
     if is_later(since, version) or (command.group == "module" and is_later(MODULES_SINCE, version)):
         return None
@@ -215,7 +221,7 @@ class EmulatedCommandTable(CommandTable):
         super().__init__([adapted])
 
     def describe(self, command: Command) -> Command | None:
-        """Return `command` with the metadata that it has in the version, or None if that does not have it."""
+        """Return `command` with its metadata as of the emulated version, or None if that version lacks the command."""
         return _describe_command(command, self.version)
 
     def list_markers(self, command: Command) -> list[bytes]:
@@ -223,9 +229,10 @@ class EmulatedCommandTable(CommandTable):
         return _list_markers(_list_later_changes(command, self.version))
 
     def resolve_in_version(self, args: Args) -> Command:
-        """Like `resolve`, but only for what the version has. The caller must check the arity of the result.
+        """Return the command or subcommand that the request `args` names, among those of the emulated version.
 
-        A request with an arity that is invalid only in this version gets the description, with which that check fails.
+        The caller must check the arity. If the number of arguments is wrong only in the emulated version, the result has
+        that version's arity, so that the check fails.
         """
         command = self.find(args[0])
         if command is None or not self._accepts(command):

@@ -216,7 +216,10 @@ class Executor:
         return add_label(data, error.reveals) if self._replication.held_replies.is_synchronous else data
 
     def _label_in_multi(self, client: Client, transaction: Transaction, reply: bytes) -> bytes:
-        """Label the encoded `reply` to a request that `client` has sent while it was queueing commands in `transaction`."""
+        """Mark whether a `reply` within MULTI or to EXEC exposes data, so that synchronous mode can withhold it.
+
+        Only the reply that ends `transaction` without an error can expose any.
+        """
         if not self._replication.held_replies.is_synchronous or type(reply) is not bytes:
             return reply
         has_run = client.transaction is not transaction and not reply.startswith(b"-")
@@ -732,7 +735,10 @@ class Executor:
 
 
 def get_transaction_label(queued: Sequence[tuple[Command, Args]]) -> Reveals:
-    """Return what the reply to an EXEC of the `queued` commands may reveal. Publishing counts as a write here."""
+    """Return whether the reply to an EXEC of the `queued` commands counts as a write or as a read in synchronous mode.
+
+    Publishing a message counts as a write here.
+    """
     writes = any(command.reveals is Reveals.WRITE or command.flags & _MAY_REPLICATE for command, _ in queued)
     return Reveals.WRITE if writes else Reveals.READ
 

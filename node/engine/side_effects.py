@@ -16,7 +16,11 @@ from hashslot.node.state.client import Client
 
 
 def call_without_waiting_for_aof(aof: AppendOnlyFile, client: Client, run: Callable[[], Reply]) -> Reply:
-    """Return `run()`, a request of `client` that was admitted while `aof` makes the node refuse all writes."""
+    """Call `run`, which executes a request of `client`, so that its reply does not wait for the failing AOF.
+
+    This is for requests that are still allowed while an AOF error blocks all writes. Any change that the request makes to
+    the client's write offset is undone, unless the AOF recovers meanwhile.
+    """
     write_offset, safe_position = client.write_offset, aof.writer.safe_position
 
     def restore_offset(_: Deferred | None = None) -> None:

@@ -60,7 +60,7 @@ class Accounting(Protocol):
         """Return the bytes that are free between the engine's allocations."""
 
     def recheck_documents(self) -> None:
-        """Take into account that JSON documents have been closed."""
+        """Update the memory count after idle JSON documents have been converted from Python objects back to text."""
 
     def has_too_many_documents(self, limit: int) -> bool:
         """Return whether more JSON documents are open than the engine can afford under a `maxmemory` of `limit`."""
@@ -112,7 +112,7 @@ class LedgerAccounting:
         return clients + stream.backlog + stream.aof
 
     def recheck_documents(self) -> None:
-        """Take into account that JSON documents have been closed."""
+        """Update the memory count after idle JSON documents have been converted from Python objects back to text."""
         for ledger in self._list_ledgers():
             ledger.recheck_documents()
 
@@ -142,15 +142,15 @@ class LedgerAccounting:
             self._io.call_soon(self._settle)  # Measuring a tenth of a second's writes at once would stall the node.
 
     def _settle(self) -> None:
-        """Measure the changed keys."""
+        """Bring the memory count up to date, by measuring the keys that have changed."""
         self.count_data()
 
     def before_flush(self, database: Database) -> None:
-        """Note the change. The ledger is dropped together with the keys."""
+        """Report that memory use will change. The recorded sizes need no update, because they are dropped with the keys."""
         self._on_change()
 
     def before_swap(self, one: Database, other: Database) -> None:
-        """Note the change. Each ledger moves together with its keys."""
+        """Report that the data will change. The recorded sizes need no update, because SWAPDB moves them with the keys."""
         self._on_change()
 
 

@@ -45,9 +45,10 @@ def get_client_memory_limit(core: NodeCore) -> int:
 
 
 def count_condemned_bytes(core: NodeCore, clients: Iterable[Client]) -> int:
-    """Return the bytes in the buffers of `clients` that closing connections will free, so that no key need be evicted.
+    """Return how many bytes of the output buffers of `clients` will soon be freed by closing connections.
 
-    Those are the buffers of closing clients, and the part of the others that exceeds `maxmemory-clients`.
+    No keys need to be evicted for these bytes. They are the buffers of clients that are closing, and the amount by which
+    the buffers of evictable clients exceed `maxmemory-clients`.
     """
     closing = evictable = 0
     for client in clients:

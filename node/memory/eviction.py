@@ -67,7 +67,7 @@ class EvictionSampler(Protocol):
 
     @property
     def is_still_searching(self) -> bool:
-        """Whether a search since `begin_round` has found no key, but has not covered its whole database yet."""
+        """Whether sampling has found no key to evict since `begin_round`, but has not seen a whole database yet."""
 
     def begin_round(self) -> None:
         """Begin a search of all databases for one key."""

@@ -156,7 +156,10 @@ class MemoryLimiter:
         return self._exempt_buffer_bytes + self.working.held_bytes + self.transfers.count_bytes()
 
     def _on_accounts_changed(self) -> None:
-        """Keep the native engine from evicting keys for the memory of queries and transfers."""
+        """Update the native engine's memory limit if the memory that is exempt from `maxmemory` has changed.
+
+        Otherwise the engine would evict keys to make room for queries and transfers.
+        """
         if self._core.config.maxmemory and self.uncounted_bytes != self._synced_uncounted_bytes:
             self._sync_native_limit()
 
@@ -317,7 +320,10 @@ class MemoryLimiter:
 
     @property
     def is_eviction_due(self) -> bool:
-        """While the node is out of memory: whether the next request, even a read, is the first to try eviction."""
+        """Whether the next request, even a read, should try to evict keys. Valid only while the node is out of memory.
+
+        It is false once an attempt has found nothing to evict, or has left the rest to background eviction.
+        """
         return not self.is_full and not self._tolerated_excess
 
     def _compute_excess(self) -> int:
@@ -449,7 +455,10 @@ class MemoryLimiter:
         return True
 
     def _try_before_refusing(self) -> bool:
-        """Return whether memory use has fallen, or may still fall, although no key was found to evict."""
+        """Try to avoid an OOM error after no key was found to evict, by freeing other memory and measuring again.
+
+        Returns True if something was freed, if memory use is now within the limit, or if further sampling may find a key.
+        """
         if self._release_without_evicting(0):
             return True
         if self._buffer_bytes >= self._compute_excess():

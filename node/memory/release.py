@@ -34,7 +34,10 @@ class MemoryReleaser:
             self._trim_if_grown(used)
 
     def _run_slice(self) -> int | None:
-        """Do a slice of each kind of work. A `Job`."""
+        """Spend one time slice on converting idle JSON documents to text and returning free memory to the system.
+
+        Returns the delay in ms until the next slice, or None if no work is left.
+        """
         io = self._io
         if OPEN_DOCUMENTS.has_candidates:
             until_ns = io.ticks_ns() + STEP_NS

@@ -35,7 +35,7 @@ class TransferMemory(AccountGroup):
         self._freed: deque[int] = deque()
 
     def exempt_output(self, data: bytes) -> bytes:
-        """Return a copy of `data` that is exempt for as long as it exists, whichever queue holds it."""
+        """Return a copy of `data` whose memory does not count towards `maxmemory` for as long as the copy exists."""
         if IS_ESTIMATED or not data:
             return data
         account, before = self.activate(None), count_allocated()
@@ -48,7 +48,7 @@ class TransferMemory(AccountGroup):
         return output
 
     def exempt_chunks(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield `chunks`, and exempt what their generator holds in between."""
+        """Yield `chunks`, while keeping the memory that their generator holds from counting towards `maxmemory`."""
         account = MemoryAccount(self)
         try:
             while True:
@@ -61,7 +61,10 @@ class TransferMemory(AccountGroup):
             self.release_later(account.size)
 
     def release_later(self, size: int) -> None:
-        """End the exemption of `size` bytes at the next count. Any thread may call this."""
+        """Note that `size` bytes that were exempt from `maxmemory` have been freed. Any thread may call this.
+
+        The next `count_bytes` subtracts them.
+        """
         self._freed.append(size)
 
     def count_bytes(self) -> int:
@@ -80,15 +83,18 @@ class ExemptSnapshot(IncrementalSnapshot):
         super().__init__(*args, **options)
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Save the current value of `key`, on the snapshot's account."""
+        """Add the current value of `key` to the snapshot before it changes. The copy is exempt from `maxmemory`."""
         with self._account:
             super().before_change(database, slot, key)
 
     def step(self, keys_max: int, bytes_max: int) -> bytes:
-        """Return the next bytes of the RDB, which are exempt until they have been written."""
+        """Return the next bytes of the RDB, which do not count towards `maxmemory` while they wait to be written."""
         with self._account:
             return self._memory.exempt_output(super().step(keys_max, bytes_max))
 
     def __del__(self) -> None:
-        """Release the account. Closing an unfinished snapshot does not free its buffers yet."""
+        """End the exemption of this snapshot's memory from `maxmemory`.
+
+        `close` would be too early, because it does not free the buffers of an unfinished snapshot.
+        """
         self._memory.release_later(self._account.size)

@@ -66,7 +66,7 @@ class WorkingMemory(AccountGroup):
     # Memory that outlasts a query -------------------------------------------------------------------------------------
 
     def free_and_close(self, account: MemoryAccount, garbage: LazyFreeQueue) -> None:
-        """Free `garbage` a little at a time, and then close `account`, which holds it."""
+        """Free a query's `garbage` in background steps, and then close the memory `account` that it is charged to."""
         with account:
             garbage.free(_FREE_STEP_ELEMENTS)
         if garbage:
@@ -75,9 +75,10 @@ class WorkingMemory(AccountGroup):
             account.close()
 
     def close_when_sent(self, account: MemoryAccount, client: Client, *, is_written: bool) -> None:
-        """Count the reply of the query with `account` as working memory until `client` has received it.
+        """Close a query's memory `account` once its reply no longer takes memory. A small account is closed at once.
 
-        If it `is_written` to the connection, the account has what that holds. Otherwise it has the reply before encoding.
+        With `is_written`, the reply is in the output buffer of `client`, and the account stays open until that is sent.
+        Otherwise the reply has yet to be encoded, and the account is closed in the next iteration of the event loop.
         """
         self._replied_ms[client] = self._io.monotonic_ms()
         if IS_ESTIMATED or account.size <= SMALL_QUERY_BYTES:

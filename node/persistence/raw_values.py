@@ -105,7 +105,7 @@ class _SkippingCursor(RdbCursor):
             self.read_exactly(8)
 
     def build_value(self, encoded: bytes) -> RawValue:
-        """Return the value `encoded`, which has just been skipped."""
+        """Return a `RawValue` for the RDB bytes `encoded` that were just skipped, with their uncompressed size."""
         saved_bytes, self.saved_bytes = self.saved_bytes, 0
         return RawValue(encoded, len(encoded) + saved_bytes)
 
@@ -150,7 +150,7 @@ class _PartialSequence:
         self._is_first = True
 
     def add(self, cursor: _SkippingCursor, start: int, count: int) -> None:
-        """Keep the `count` items between `start` and the mark of `cursor`."""
+        """Append `count` encoded items to this partly read value. They are the bytes from `start` to `cursor.mark`."""
         self._parts.append(cursor.data[start : cursor.mark])
         self.size += cursor.mark - start + cursor.saved_bytes
         cursor.saved_bytes = 0
@@ -314,7 +314,7 @@ def _make_structure_loader(tag: int, skip: Callable[[_SkippingCursor], _Reading[
 
 
 def _encode_again(load: ValueLoader | None, cursor: RdbCursor) -> RawValue:
-    """Decode a value with `load`, and return it in an encoding that stands alone."""
+    """Decode a value with `load` and encode it again, so that its bytes do not refer to other parts of the RDB file."""
     assert load is not None
     value = load(cursor)
     encoded = b"".join(SAVERS[type(value)](value, _ENCODE_OPTIONS))

@@ -20,10 +20,10 @@ _BOOT_TIME_STEP_S = 10
 
 @cache
 def get_written_aof_storage() -> str:
-    """Return the name of an AOF that has everything that the node has acknowledged, unless the machine restarts.
+    """Return the label "aof-BOOT_ID", which stands for an AOF that has been written but perhaps not fsynced.
 
-    Outside Linux and macOS, the time of the boot stands for its identity. If the wall clock is changed, it may look
-    like another boot, which errs on the safe side.
+    Such an AOF has all acknowledged writes until the machine reboots, which changes the label. Outside Linux and macOS, the
+    boot time serves as the ID. A change of the wall clock may then look like a reboot, which errs on the safe side.
     """
     try:
         boot = _BOOT_ID_PATH.read_text(encoding="ascii").strip()
@@ -48,5 +48,5 @@ def _read_macos_boot_id() -> str:
 
 
 def get_rdb_storage(offset: int) -> str:
-    """Return the name of an RDB file that was saved at shutdown, at the replication `offset`."""
+    """Return the label "rdb-OFFSET", which stands for an RDB file saved at shutdown at the replication `offset`."""
     return f"rdb-{offset}"

@@ -82,11 +82,11 @@ class CatalogKeeper:
         return not self._core.flags.mask & _UNWRITABLE and not self._core.pause.is_active
 
     def set_changing(self, is_changing: bool) -> None:
-        """Record that a change begins or has ended."""
+        """Record whether this node is in the middle of changing the cluster's index definitions."""
         self.is_changing = is_changing
 
     def set_fetching(self, is_fetching: bool) -> None:
-        """Record that a comparison in the background begins or has ended."""
+        """Record whether this node is fetching the other primaries' index definitions in the background."""
         self.is_fetching = is_fetching
 
     def on_data_loaded(self) -> None:
@@ -108,27 +108,37 @@ class CatalogKeeper:
         self.on_slots_changed()
 
     def _record_installed(self) -> None:
-        """Record the catalog in nodes.conf, even if its version has fallen, as after the cluster has lost its data."""
+        """Save the version stamp of the current index definitions in nodes.conf, if it has changed and is not version 0.
+
+        A lower version than before is saved too. That occurs after the cluster has lost its data.
+        """
         catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         if catalog.version and catalog.stamp != cluster.catalog_stamp:
             self._record(catalog.stamp)
 
     def _admit_catalog(self) -> Catalog:
-        """Return the catalog that has been loaded so far, without its version unless this cluster has committed it."""
+        """Return the index definitions loaded from the data files, at version 0 unless this cluster has committed them."""
         catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         return admit_loaded_catalog(catalog, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).owns_slots)
 
     def _record(self, stamp: Stamp) -> None:
-        """Save in nodes.conf that a catalog with a higher stamp than `stamp` in a data file is not this cluster's."""
+        """Save `stamp` in nodes.conf as the version of this cluster's index definitions.
+
+        If a data file later holds definitions with a higher stamp, they are known to come from another cluster.
+        """
         io, cluster = self._core.io, self._core.cluster
         assert cluster is not None
         with suppress(OSError):  # The node has logged it, and is shutting down.
             io.apply_effects(cluster.operations.record_catalog(stamp, io.monotonic_ms()))
 
     def on_compared(self) -> None:
-        """Record that this node has a catalog as new as that of every voter. If that is provisional, a voter commits it."""
+        """Mark the index definitions as up to date, after they have been compared with the other primaries'.
+
+        This applies only to a primary with slots. If its definitions are provisional and it may write, it also commits
+        them.
+        """
         catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         self.is_current = cluster.myself.owns_slots
@@ -183,7 +193,10 @@ class CatalogKeeper:
             self.announce(self._holders)
 
     def _give_up_foreign_catalog(self) -> None:
-        """On a primary without slots, make sure that its catalog cannot replace that of a cluster that it joins."""
+        """Drop the index definitions of a primary without slots, or reset their version, if they may be foreign.
+
+        Otherwise they could overwrite the definitions of a cluster that this node joins.
+        """
         core, cluster = self._core, self._core.cluster
         assert cluster is not None
         is_joining_empty = bool(self._holders) and not len(core.databases[0])
@@ -194,7 +207,10 @@ class CatalogKeeper:
             self._record(Catalog().stamp)
 
     def on_flush(self) -> None:
-        """Drop all definitions after FLUSHALL or FLUSHDB, unless that is another node's task."""
+        """Drop all index definitions after FLUSHALL or FLUSHDB.
+
+        In a running cluster, only the owner of slot 0 does this. Any other node marks its definitions as possibly outdated.
+        """
         core, cluster = self._core, self._core.cluster
         if not self._search.catalog.data:
             return

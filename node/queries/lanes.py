@@ -52,7 +52,10 @@ class PeerLanes:
         self._queues: dict[tuple[NodeId, Lane], _Queue] = {}
 
     def send(self, node_id: NodeId, lane: Lane, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
-        """Like `NodeIO.send_to_peer`, once `lane` has room."""
+        """Queue the request `args` for the node `node_id`, and return a function that cancels the request.
+
+        Each `lane` limits the number of its requests in flight. `done` is called with the reply.
+        """
         if (queue := self._queues.get((node_id, lane))) is None:
             width = _QUERY_WIDTH if lane is Lane.QUERY else _OTHER_WIDTH
             queue = self._queues[node_id, lane] = _Queue(self._io, self._memory, node_id, width)
@@ -68,7 +71,7 @@ class _Queue:
     """The requests of one lane to one node."""
 
     def __init__(self, io: NodeIO, memory: AccountGroup, node_id: NodeId, width: int) -> None:
-        """Allow `width` requests to `node_id` at a time, apart from slow ones."""
+        """Create a queue that keeps up to `width` requests to `node_id` in flight, or more if some are slow."""
         self._io, self._memory, self._node_id, self._width = io, memory, node_id, width
         self.waiting: OrderedDict[_Request, None] = OrderedDict()
         self._sent: dict[_Request, tuple[int, Callable[[], None]]] = {}
@@ -95,7 +98,7 @@ class _Queue:
         return recent < self._width and len(self._sent) < self._sent_max
 
     def _send_waiting(self) -> None:
-        """Send the requests that there is room for, each on the account of its own query."""
+        """Send queued requests until the limit on requests in flight is reached. Memory is charged to each one's query."""
         while self.waiting and self._has_room(now_ms := self._io.monotonic_ms()):
             request = self.waiting.popitem(last=False)[0]
             outer = self._memory.activate(request.account)
@@ -109,12 +112,16 @@ class _Queue:
             self._io.call_later(_SLOW_MS, self._on_timer)
 
     def _on_timer(self) -> None:
-        """Use the room that slow requests have made."""
+        """Send more queued requests, because requests that have become slow no longer count against the usual limit."""
         self._has_timer, self._sent_max = False, _OVERFLOW * self._width
         self._send_waiting()
 
     def _on_reply(self, request: _Request, reply: PeerReply) -> None:
-        """End `request`, or queue it again if it may get another request's connection. Then send the next."""
+        """Pass `reply` to the callback of `request`, and send further queued requests.
+
+        If the peer has refused the connection because it has too many, `request` is queued again instead. That is repeated
+        for as long as other requests are in flight, whose connections it can reuse.
+        """
         del self._sent[request]
         is_refused = isinstance(reply, CommandError) and reply.text.startswith(_NO_CONNECTION_LEFT)
         if is_refused and (self._sent or not request.was_refused):

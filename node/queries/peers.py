@@ -65,7 +65,7 @@ class PeerCalls(Generic[Tag]):
         self._pending[tag] = node_id, self._lanes.send(node_id, self._lane, args, partial(self._on_reply, tag))
 
     def call(self, tag: Tag, node_id: NodeId, args: list[bytes]) -> Steps[PeerReply]:
-        """Send the only request, like `send`, and return its reply."""
+        """Send the request `args` to the node `node_id`, wait, and return the reply. No other request may be pending."""
         self.send(tag, node_id, args)
         while True:
             yield from self.wait()
@@ -140,7 +140,7 @@ def decode_request(payload: bytes, kind: Any) -> Any:
 
 
 def check_patience(cluster: ClusterMachine, waited_ms: int, *, writes: bool = False) -> None:
-    """Check that it makes sense to keep waiting for a shard that has been unavailable for `waited_ms`.
+    """Stop a query from waiting for an unavailable shard if the cluster is down, or if `waited_ms` is too long.
 
     Raises: CommandError (CLUSTERDOWN) if the cluster is down, or a failover would have ended by now.
     """
@@ -158,9 +158,10 @@ def pause(io: NodeIO, delay_ms: int = POLL_INTERVAL_MS) -> Steps[None]:
 
 
 def wait_until_revealable(shard: LocalShard) -> Steps[bool]:
-    """Wait until this node's data could be sent to a client. Return False if it may be lost instead.
+    """Wait until the data that this node has read is safe to send to a client. Return False if it may be lost.
 
-    The replies of other nodes wait for their lease and their in-sync set. This does the same for the coordinator's part.
+    Other nodes withhold their replies until their lease and their in-sync replicas confirm the data. This applies the same
+    rule to the coordinator's own part of a result.
     """
     held, verdict = shard.replication.held_replies, Deferred()
     if held.is_synchronous:

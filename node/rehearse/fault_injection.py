@@ -182,7 +182,11 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def _follow_mocked_time(self, client: Client, command: Command, args: Args) -> None:
-        """Let a followed clock take effect on the request `args`: start it if it waits, and expire what is touched."""
+        """Apply a test's mocked time before the request `args` runs.
+
+        Starts the clock if it is waiting for the first request. Then removes expired data that the request would see: hash
+        fields of its keys or, for a command on the whole keyspace, all expired keys.
+        """
         core, state = self._core, self.clock.state
         if state.start_id and self.directory is not None:
             self.set_clock_state(self.directory.start_clock(state, core.io.system_us() // 1000))
@@ -243,9 +247,9 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
-        """Keep requests on the slow path while a fault may affect them, or the clock follows a mocked one.
+        """Send all requests through the slow path while a fault, a trace, a mocked clock or Sentinel mode is active.
 
-        The native engine's handlers do not know either that this node is a Sentinel endpoint.
+        The native engine's fast handlers know about none of these.
         """
         is_needed = self._faults or self._delayed or self.latency_ms or self.clock.state.is_followed or self.monitored
         self._core.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed or self.tracer))
@@ -294,7 +298,10 @@ class FaultInjector:
         return self.tracer.run(client, command, args, run)
 
     def _lose_reply(self, fault: InjectedFault, client: Client, reply: Deferred) -> None:
-        """Close the connection instead of sending `reply`, if its request has run and `fault` is still pending."""
+        """Inject the `fault` "LOST": withhold `reply`, and close the connection of `client`.
+
+        Does nothing if `fault` is used up, or if `reply` only asks the client to retry, as a redirect does.
+        """
         with suppress(CommandError):  # The fault cannot be counted, so it does not fire.
             is_first = client not in self._losing_replies
             if is_first and fault in self._faults and not asks_for_retry(reply.value) and self._consume_fault(fault):
@@ -408,7 +415,10 @@ class FaultInjector:
         return self._core.pause.admitted_client_id not in (0, client.id) and client.is_application
 
     def is_exempt_from_partition(self, command: Command, args: Args) -> bool:
-        """Return whether a request is the launcher's login in a partition, which it could not end after a reconnect."""
+        """Return whether the request is the launcher's AUTH during a simulated partition.
+
+        It must be served, because a launcher that has reconnected could otherwise never end the partition.
+        """
         if not self._core.pause.admitted_client_id or command.name != "auth" or len(args) != 3:
             return False
         return is_launcher_login(self._core.config.launcher_secret_file, args[1], args[2])

@@ -56,7 +56,9 @@ class RehearseDirectory:
         (self._path / "clock").write_bytes(state.encode())
 
     def start_clock(self, state: ClockState, system_ms: int) -> ClockState:
-        """Return the waiting clock `state` as started at `system_ms`, or when another node has started it.
+        """Start the mocked clock `state`, which has been waiting for a first request, and return the running clock.
+
+        It starts at `system_ms`, unless another node has already recorded a start time.
 
         Raises: OSError if the file cannot be written.
         """
@@ -64,7 +66,7 @@ class RehearseDirectory:
         return self.read_started_clock(state)
 
     def read_started_clock(self, state: ClockState) -> ClockState:
-        """Return the clock `state`, as it runs if it has waited for the first request and a node has received one."""
+        """Return the mocked clock `state` as running if some node has called `start_clock` for it, or else unchanged."""
         with suppress(FileNotFoundError, IndexError):
             if state.start_id:
                 return state.start(int((self._path / f"start-{state.start_id}").read_bytes().split()[0]))

@@ -29,7 +29,10 @@ class RequestKeys:
     """The first keys that a request names. A script may use any key, so in a small database it gets all of them."""
 
     def __init__(self, database: Database, parts: Parts, now_ms: int, digest_value: ValueDigester | None) -> None:
-        """Take the request `parts`, which is about to run. Without `digest_value`, it gets no digests or changes."""
+        """Record the state of the keys of the commands `parts` before they run, to report later what they changed.
+
+        If `digest_value` is None, `compute_digests` and `list_changes` report nothing.
+        """
         self._database, self._parts, self._digest_value = database, parts, digest_value
         self._keys = list(dict.fromkeys(key for part, args in parts if part.key_index for key in part.get_keys(args)))
         del self._keys[_KEYS_MAX:]
@@ -48,13 +51,16 @@ class RequestKeys:
         return tuple(states)
 
     def list_changes(self, now_ms: int) -> tuple[Change, ...]:
-        """Return the quantities that the request has changed."""
+        """Return how the request has changed the existence, sizes and numeric values of its keys."""
         before, after = self._quantities_before, self._measure(now_ms)
         changes = (Change(subject, before.get(subject, 0), after.get(subject, 0)) for subject in before | after)
         return tuple(change for change in changes if change.before != change.after)
 
     def compute_digests(self, now_ms: int) -> Digests | None:
-        """Return the digests of the request, which has run. A script's code is left out: a retry may send its SHA-1."""
+        """Return digests of the request's arguments, and of its keys' values before and after it ran.
+
+        A script's code is left out, because a retry may send its SHA-1 instead.
+        """
         if self._digest_value is None:
             return None
         arguments = (arg for part, args in self._parts for arg in args[2 if part.name.startswith("eval") else 0 :])
@@ -70,7 +76,7 @@ class RequestKeys:
         return KeyState(self._database.index, key, self._find(key, now_ms) is not None, key in self._database.expires)
 
     def _measure(self, now_ms: int) -> dict[Quantity, float]:
-        """Return the current quantities of all watched keys."""
+        """Return the current existence, size and numeric values of each key that the request may change."""
         if self._digest_value is None:
             return {}
         appended = {args[1] for part, args in self._parts if part.name == "append"}
@@ -96,7 +102,10 @@ class RequestKeys:
 
 
 def _measure_value(key: bytes, value: Value, *, is_appended: bool) -> Iterator[tuple[Quantity, float]]:
-    """Yield the quantities of `value`. The length of a string counts only for APPEND, because SET changes it too."""
+    """Yield what can be measured about `key` with its `value`: its existence, its size and the numbers that it holds.
+
+    The length of a string counts only if `is_appended`, because SET changes the length too.
+    """
     yield Quantity(key, "existence"), 1
     fields: Iterable[tuple[bytes, bytes | bytearray | float]] = ()
     if isinstance(value, bytes | bytearray | int):

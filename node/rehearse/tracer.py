@@ -68,9 +68,9 @@ def _format_queued(args: Args) -> bytes:
 
 
 def trace_command(core: NodeCore, directory: RehearseDirectory, client: Client, args: Args, from_script: bool) -> None:
-    """Report the command `args` of `client` if that is an application.
+    """Append the command `args` to the trace file in `directory`, if `client` belongs to the application under test.
 
-    If that fails, the file is deleted, so that the controlling program knows that it is incomplete.
+    If writing fails, the file is deleted, so that its reader knows that the trace is incomplete.
     """
     if not client.is_application:
         return
@@ -216,7 +216,10 @@ class RequestTracer:
     def _on_reply(
         self, client: Client, command: Command, request: Arrived, keys: RequestKeys, effects: int | None, reply: Deferred
     ) -> None:
-        """Report `reply`. `effects` is `_count_effects` from before the request, or None if the reply was deferred."""
+        """Add `reply` and the effects of its `request` to the trace, and withhold the reply if it hits the breakpoint.
+
+        `effects` is the result of `_count_effects` before the request ran, or None if the reply was deferred.
+        """
         data = client.encode_reply(reply.value)[:_SUMMARIZED_BYTES_MAX]
         is_empty = data in _EMPTY_REPLIES
         if effects is None:

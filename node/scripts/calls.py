@@ -198,7 +198,7 @@ class ScriptCalls:
         return reply
 
     def _execute_checked(self, args: Args | None) -> Reply:
-        """Do the work of `execute`, and report the command and its reply to the debugger."""
+        """Check and run a script's command `args`, and return its reply or CommandError. Any debugger is shown both."""
         debugger = self.debugger
         try:
             if not args:

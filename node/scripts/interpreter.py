@@ -135,7 +135,7 @@ class Interpreter:
     # Loading ----------------------------------------------------------------------------------------------------------
 
     def _prepare(self, text: bytes) -> bytes:
-        """Return the source `text` as Lua must get it.
+        """Check the size of the Lua source `text`, and return it with the workarounds of `prepare_source` applied.
 
         Raises: CompileError if it is too long, or does not fit into Lua's memory.
         """

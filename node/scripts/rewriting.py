@@ -28,7 +28,11 @@ _NAMED_PARAMETERS_MAX = 3
 
 
 def prepare_source(text: bytes, keep_callers: bool = False) -> bytes:
-    """Return the source `text` as Lua must get it. `keep_callers` is for libraries that are written in Lua."""
+    """Rewrite the Lua source `text` to avoid the embedded Lua's problems with nested `[[` and with vararg functions.
+
+    With `keep_callers`, tail calls of `redis.call` and the like are rewritten too, so that errors keep their line numbers.
+    This is needed if those functions are implemented in Lua.
+    """
     if text.count(b"[[") > 1:
         text = _COMMENTS.sub(_allow_nested_brackets, text)
     if b"..." in text:
@@ -72,9 +76,10 @@ def _split_vararg_functions(text: bytes) -> bytes:
 
 
 def _split_header(header: bytes) -> tuple[bytes, bytes]:
-    """Return what replaces a function's `header` (from its name to its last parameter) and ")", and what follows its `end`.
+    """Return the Lua code that rewrites a vararg function with too many named parameters, as two fragments.
 
-    Both are empty if the function needs no change.
+    `header` is the source from the function's name to its last parameter. The first fragment replaces `header` and its ")".
+    The second goes after the function's `end`. Both are empty if the function needs no change.
     """
     header = _COMMENTS.sub(lambda match: re.sub(rb"[^\r\n]++", b" ", match[0]) if match[0][0] == ord("-") else b"?", header)
     name, _, parameters = header.partition(b"(")

@@ -94,7 +94,7 @@ class ScriptRunner:
         return self.calls.command_name
 
     def take_cross_slot_mark(self) -> bool:
-        """Return whether the last script has used keys of several slots, unless an earlier call has reported that."""
+        """Return whether the last script has used keys of several slots, and reset that flag."""
         is_cross_slot, self.calls.is_cross_slot = self.calls.is_cross_slot, False
         return is_cross_slot
 
@@ -273,7 +273,10 @@ class ScriptRunner:
     # For the native engine --------------------------------------------------------------------------------------------
 
     def attach_fast_path(self, set_native_lua: Callable[[Any], None]) -> None:
-        """Register the function that gives the native handlers `Interpreter.native` once it exists, or takes it away."""
+        """Register `set_native_lua`, the callback that gives the native command handlers access to the Lua interpreter.
+
+        It is called when the interpreter is created or dropped, and at once if there is one already.
+        """
         self._set_native_lua = set_native_lua
         if self._interpreter is not None:
             set_native_lua(self._interpreter.native)

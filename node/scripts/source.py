@@ -28,7 +28,7 @@ FLAGS = {flag.name.lower().replace("_", "-"): flag for flag in ScriptFlag if fla
 
 @cache
 def to_command_flags(flags: ScriptFlag) -> int:
-    """Return the flags of a command that the admission rules treat like a script that declares `flags`."""
+    """Convert a script's declared `flags` to the equivalent command flags: WRITE, DENYOOM and STALE."""
     implied = Flag.STALE if flags & ScriptFlag.ALLOW_STALE else Flag.NONE
     if not flags & ScriptFlag.NO_WRITES:
         implied |= Flag.WRITE if flags & ScriptFlag.ALLOW_OOM else Flag.WRITE | Flag.DENYOOM

@@ -43,7 +43,7 @@ def deletes_documents(args: Args) -> bool:
 
 
 def skips_initial_scan(args: Args) -> bool:
-    """Return whether the valid request `args` leaves the existing keys out of what it adds."""
+    """Return whether the FT.CREATE, FT.ALTER or FT.SYNUPDATE request `args` has SKIPINITIALSCAN. It must be valid."""
     name = args[0].upper()
     if name in (b"FT.CREATE", b"FT._CREATEIFNX"):
         return b"SKIPINITIALSCAN" in parse_schema(args[2:]).flags
@@ -129,7 +129,10 @@ _Change = Callable[[Definitions, Args], Definitions]
 
 
 def _unless_done(change: _Change, error: str) -> _Change:
-    """Return `change` as Redis sends it to replicas: instead of failing with `error`, it changes nothing."""
+    """Wrap the function `change` so that it leaves the index definitions unchanged where it would fail with `error`.
+
+    Redis sends such idempotent commands, like FT._CREATEIFNX, to its replicas.
+    """
 
     def apply(definitions: Definitions, args: Args) -> Definitions:
         """Apply the change, unless it has been made before."""

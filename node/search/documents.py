@@ -109,13 +109,16 @@ class JsonDocument:
     is_empty = False
 
     def __init__(self, value: json.Json) -> None:
-        """Read `value`, which stays closed if it is."""
+        """Create a reader for the fields of the JSON document `value`. A document that is stored as text stays text."""
         self._json = value
         self._roots: list[Any] = []
 
     @property
     def access_bytes(self) -> int:
-        """The cost of evaluating a first path, as the bytes that could be loaded instead. An open document's is a guess."""
+        """The estimated cost of the first JSONPath lookup in this document, as an equivalent number of bytes loaded.
+
+        It is proportional to the length of a document that must be parsed, and constant for one that is parsed already.
+        """
         return _OPEN_ACCESS_BYTES if self._json.text is None else _PARSING_FACTOR * len(self._json.text)
 
     def find_next_expiry_ms(self) -> int | None:
@@ -185,7 +188,10 @@ def open_document(value: Value, on_json: bool, cutoff_ms: int) -> Document | Non
 
 
 def load_all_fields(value: Value, cutoff_ms: int, as_array: bool) -> list[bytes]:
-    """Return what `load_all` does for the `value` of an indexed key."""
+    """Return all field names and values of the hash or JSON document `value`, alternating.
+
+    Hash fields that expire by `cutoff_ms` are left out. A JSON document is returned as the single field `$`.
+    """
     if type(value) is Hash and value.expiries is None:
         return value.flatten()
     document = open_document(value, type(value) is not Hash, cutoff_ms)

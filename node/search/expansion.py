@@ -20,7 +20,7 @@ _SIGMA, _FINAL_SIGMA = "\N{GREEK SMALL LETTER SIGMA}".encode(), "\N{GREEK SMALL 
 
 
 def expand(table: TermTable, pattern: Pattern, *, limit: int, is_text: bool, ignores_case: bool) -> Steps[list[bytes]]:
-    """Return the terms of `table` that match `pattern`, sorted. If it `is_text`, only words count.
+    """Return the sorted terms of `table` that match `pattern`. With `is_text`, stems and synonym groups are left out.
 
     Raises: CommandError if there are more than `limit`.
     """
@@ -45,9 +45,10 @@ def expand(table: TermTable, pattern: Pattern, *, limit: int, is_text: bool, ign
 
 
 def _compile_caseless(kind: str, text: bytes, distance: int) -> tuple[bytes, Callable[[bytes], object]]:
-    """Return what `_compile_pattern` does, for terms in lower case.
+    """Compile a case-insensitive pattern into the prefix that all matching terms share, and a predicate for terms.
 
-    A sigma has another lower case at the end of a word, and a pattern does not show where that is. So it matches both.
+    The terms must be in lower case. Greek sigma has a second lower-case form at the end of a word. A pattern does not show
+    where a word ends, so a sigma matches both forms.
     """
     text = fold_case(text).replace(_FINAL_SIGMA, _SIGMA)
     prefix, accepts = _compile_pattern(kind, text, distance)
@@ -60,7 +61,10 @@ def _compile_caseless(kind: str, text: bytes, distance: int) -> tuple[bytes, Cal
 
 
 def _compile_pattern(kind: str, text: bytes, distance: int) -> tuple[bytes, Callable[[bytes], object]]:
-    """Return what all terms that match a pattern start with, and the test for them."""
+    """Compile the pattern `text` into the prefix that all matching terms share, and a predicate for terms.
+
+    `kind` is PREFIX, SUFFIX, INFIX, FUZZY or WILDCARD. `distance` is the Levenshtein distance that FUZZY allows.
+    """
     if kind == "PREFIX":
         return text, bool
     if kind == "SUFFIX":

@@ -30,16 +30,17 @@ Pause = Callable[[], Steps[None]]
 
 
 def count_per_step(cost: int) -> int:
-    """Return how many scattered documents can be examined in one step, if each takes `cost` in a scan."""
+    """Return how many documents a graph search may examine between two pauses, if comparing one vector costs `cost`."""
     return max(1, _STEP_COST // (cost + _VISIT_COST))
 
 
 def search_graph(
     index: SearchIndex, clause: syntax.VectorClause, effort: int, affordable: int, pause: Pause
 ) -> Steps[Matches | None]:
-    """Return about the `effort` linked documents nearest to the vector of `clause`, and those in its range, if it has one.
+    """Search the HNSW graph for about `effort` documents that are nearest to the vector of `clause`.
 
-    Returns None if that takes more than the `affordable` number of comparisons.
+    If `clause` has a radius, the documents found within it are returned too. Returns None if the search needs more than
+    `affordable` comparisons.
     """
     walk = index.vectors[clause.field].walk_graph(clause.vector, effort, _compute_reach(index, clause))
     step = count_per_step(plan.estimate_distance_cost(clause.vector))
@@ -66,7 +67,11 @@ class FoundRangeOperator(plan.Operator):
     __slots__ = ("_exact", "_found", "_index", "_version")
 
     def __init__(self, index: SearchIndex, exact: plan.Operator, found: Matches, version: int) -> None:
-        """Match those documents that `exact` has `found` at a `version` of `index`, as long as it still matches them."""
+        """Create an operator that matches the documents that a graph search has `found` in a vector range.
+
+        `version` is the version of `index` during the search. If the index changes, the operator `exact` checks the
+        documents again.
+        """
         self._index, self._exact, self._found, self._version = index, exact, found, version
         self._set_cost(len(found), exact.cost)
 
@@ -83,7 +88,9 @@ def _list_ranges(clause: syntax.Clause) -> list[syntax.VectorClause]:
 
 
 def find_ranges(index: SearchIndex, tree: syntax.Clause, scan_cost: int, pause: Pause) -> Steps[dict[int, plan.Operator]]:
-    """Return operators for those vector ranges of the valid query `tree` that the graph finds sooner, by their `id`.
+    """Evaluate the vector range clauses of the query `tree` on the HNSW graph, where that is cheaper than a scan.
+
+    Returns an operator with the results of each such clause, keyed by `id(clause)`.
 
     `scan_cost` is the cost of the query without the graph, which is low if it has a selective filter.
     """

@@ -180,7 +180,10 @@ class SearchIndex:
     # Changes ----------------------------------------------------------------------------------------------------------
 
     def put(self, key: bytes, slot: int, document: Document, expiry_ms: int | None) -> None:
-        """Index the `document` of `key`, which changes by itself at `expiry_ms`. If it is invalid, remove it instead."""
+        """Add the `document` of `key` to the index, or remove `key` if the document is invalid or fails the FILTER.
+
+        `expiry_ms` is the next time at which the key or one of its fields expires, or None.
+        """
         if self._passes_filter is not None and not self._passes_filter(key, document):
             return self.remove(key)
         try:

@@ -140,7 +140,10 @@ class Indexer:
             self.schedule()
 
     def _hand_over(self, old: SearchIndex, new: SearchIndex) -> None:
-        """Keep `old` until `new` is complete. If `old` is incomplete too, keep the index that it was to replace."""
+        """Let the index `old` keep answering queries while its replacement `new` is being built.
+
+        If `old` is still being built too, it is discarded, and its own predecessor keeps answering.
+        """
         new.inherit_fingerprints(old)
         scan = self._scans.pop(old, None)
         self._scans[new].previous = old if scan is None else scan.previous
@@ -148,11 +151,14 @@ class Indexer:
             self._discard([old])
 
     def list_maintained(self) -> list[SearchIndex]:
-        """Return all indexes that follow the keys, including the previous ones of those that are being built."""
+        """Return all indexes that must be updated when keys change, including old ones that serve during a rebuild."""
         return [*self.indexes.values(), *[scan.previous for scan in self._scans.values() if scan.previous is not None]]
 
     def release_previous(self) -> bool:
-        """Free a previous index, so that queries wait for its successor. Return False if there is none."""
+        """Free an old index that has been replaced or is being replaced. Return False if there is none.
+
+        If the replacement is still being built, queries then have to wait for it.
+        """
         for scan in self._scans.values():
             if scan.previous is not None:
                 self._discard([scan.previous])
@@ -185,9 +191,10 @@ class Indexer:
         self.define(self.definitions, skips_scan=False)
 
     def list_documents(self) -> dict[bytes, list[bytes]]:
-        """Return the keys of each index in the order of their last write, if a scan would not give the same results.
+        """Return the keys of each index, by index name, in the order in which they were last written.
 
-        That order breaks ties on a standalone server, and an index with SKIPINITIALSCAN lacks the older keys.
+        Only indexes that a new scan of the keys would not reproduce are included. On a standalone server, the write order
+        breaks ties in results. An index with SKIPINITIALSCAN lacks the older keys.
         """
         self.index_changed(len(self.changed_keys))
         listed = {}
@@ -201,7 +208,7 @@ class Indexer:
         return listed
 
     def restore_documents(self, listed: Mapping[bytes, Sequence[bytes]]) -> None:
-        """Build the indexes that `list_documents` has `listed` again, from those keys in that order."""
+        """Rebuild the indexes in `listed`, a result of `list_documents`, adding their keys in the listed order."""
         for name in listed.keys() & self.indexes.keys():
             old = self.indexes[name]
             self._create(name, old.definition, scans=True)
@@ -251,12 +258,12 @@ class Indexer:
                 self.schedule()
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Start again with empty indexes. They are filled later, when the database has its new keys."""
+        """Empty all indexes if `database` is the indexed one. They are rebuilt later, once it has its new keys."""
         if database is self.database:
             self.rebuild()
 
     def relieve_backlog(self) -> None:
-        """If too many keys are waiting, index as many as a batch of requests has added, and the rest if that is quick."""
+        """Index some changed keys right now if at least `BACKLOG_MAX` are waiting, so that the backlog stays bounded."""
         if (surplus := len(self.changed_keys) - BACKLOG_MAX + 1) >= BACKLOG_MAX:
             self.index_changed(4 * BACKLOG_MAX)
         elif surplus > 0:  # Few keys in a batch may be large documents.
@@ -277,7 +284,7 @@ class Indexer:
         return True
 
     def _count_step(self) -> Iterator[None]:
-        """Yield once for each key that one step has time for."""
+        """Limit a loop over keys: yield up to `_KEYS_PER_STEP` times, and stop early once `_BATCH_NS` has passed."""
         until_ns = self._io.ticks_ns() + _BATCH_NS
         for _ in range(_KEYS_PER_STEP):
             yield None
@@ -363,7 +370,7 @@ class Indexer:
         return len(database.slots[index.only_slot] if database.clustered and index.only_slot is not None else database.data)
 
     def has_long_scan(self, index: SearchIndex) -> bool:
-        """Return whether `index` is being built, and is too large to be worth waiting for."""
+        """Return whether `index` is still being built, and is too large or too slow for a query to wait for it."""
         if (scan := self._scans.get(index)) is None:
             return False
         size = self._count_keys(index) if scan.previous is None else len(scan.previous.documents)
@@ -374,7 +381,11 @@ class Indexer:
         return None if (scan := self._scans.get(index)) is None else scan.previous
 
     def choose_served(self, latest: SearchIndex, accepts: Accepts) -> SearchIndex | None:
-        """Return the index on which a query for `latest` runs, or None if it must wait for the scan."""
+        """Return the index that should answer a query for the index `latest`, or None if the query must wait.
+
+        A complete `latest` answers itself. During a long build, `accepts` decides whether the index that `latest` replaces,
+        or the incomplete `latest`, may answer.
+        """
         if latest not in self._scans:
             return latest
         if accepts is Accepts.LATEST or not self.has_long_scan(latest):
@@ -382,7 +393,7 @@ class Indexer:
         return self.get_previous(latest) or (latest if accepts is Accepts.INCOMPLETE else None)
 
     def find_current(self, name: bytes, accepts: Accepts) -> SearchIndex | None:
-        """Return what `catch_up` does if that takes no work, and otherwise None."""
+        """Return the index that answers queries for the name or alias `name` if it is up to date, and otherwise None."""
         index = self.find(name)
         if self._scans and index is not None:
             index = self.choose_served(index, accepts)
@@ -398,7 +409,10 @@ class Indexer:
         return not index.expiries.estimate(-math.inf, cutoff_ms) and cutoff_ms >= self._latest_lapse_ms
 
     def catch_up(self, name: bytes, accepts: Accepts = Accepts.LATEST) -> Steps[SearchIndex | None]:
-        """Return the index that serves the name or alias `name` once it is current, or None if there is none."""
+        """Bring the index with the name or alias `name` up to date in steps, and return it, or None if there is none.
+
+        While the index is being built, `accepts` decides whether its predecessor or an incomplete index will do.
+        """
         due_from = 0
         while (current := self.find_current(name, accepts)) is None and (latest := self.find(name)) is not None:
             cutoff_ms = self._context.expired_until_ms
@@ -437,7 +451,7 @@ class Indexer:
             self._io.scheduler.start(self._run_slice, _DELAY_MS)
 
     def _run_slice(self) -> int | None:
-        """Work for a millisecond. A `Job`."""
+        """Do one time slice of background indexing. Return the delay in ms until the next, or None if all is done."""
         self.is_scheduled = False
         delay_ms, until_ns = 0, self._io.ticks_ns() + STEP_NS
         try:

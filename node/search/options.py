@@ -58,7 +58,7 @@ class ArgumentReader:
         return is_next
 
     def _make_error(self, error: str, reason: str) -> CommandError:
-        """Return `error`, or if that is empty, the usual error for the current option with the `reason`."""
+        """Return a CommandError with the text `error`, or by default "Bad arguments for OPTION: `reason`"."""
         return CommandError(error or f"Bad arguments for {show(self._option)}: {reason}")
 
     def take(self, error: str = "") -> bytes:
@@ -132,7 +132,7 @@ def create_query_options(config: Config, args: Args) -> QueryOptions:
 
 
 def read_query_option(option: bytes, reader: ArgumentReader, options: QueryOptions) -> bool:
-    """If `option` is a shared one, read its arguments into `options` and return True.
+    """Parse `option` into `options` if FT.SEARCH and FT.AGGREGATE both have it. Return False for any other option.
 
     Raises: CommandError if they are invalid.
     """

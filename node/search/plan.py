@@ -39,7 +39,7 @@ class Operator(ABC):
 
     @abstractmethod
     def match(self, within: Domain) -> Matches:
-        """Return the documents `within` a domain that match, with their scores."""
+        """Return the matching documents among the candidates in `within`, with their scores."""
 
     def list_text_terms(self) -> list[bytes]:
         """Return the terms of TEXT fields that a match may have."""
@@ -58,7 +58,11 @@ class TermOperator(Operator):
     def __init__(
         self, documents: DocumentTable, table: TermTable, field: bytes | None, term: bytes, fields: bytes, weight: float
     ) -> None:
-        """Match `term` in the `table` of a TAG `field`, or if that is None, in the numbered TEXT `fields` (b"" for all)."""
+        """Create an operator that matches the documents that contain `term`, according to `table`.
+
+        For a tag, `field` is the TAG field. For text, `field` is None, and `fields` holds the numbers of the TEXT fields to
+        search, or b"" for all.
+        """
         self._documents, self.table, self.field, self.term, self.fields, self.weight = (
             documents,
             table,
@@ -161,7 +165,7 @@ class UnionOperator(Operator):
     __slots__ = ("_takes_highest", "operands")
 
     def __init__(self, operands: list[Operator], takes_highest: bool = False) -> None:
-        """Unite `operands`. A match has the sum of their scores, unless it `takes_highest`."""
+        """Create the union of `operands`. A document gets the sum of its scores, or the highest if `takes_highest`."""
         self.operands, self._takes_highest = operands, takes_highest
         self.count = self.cost = self.total_cost = 0
         for operand in operands:
@@ -245,7 +249,7 @@ class FilterOperator(Operator):
     __slots__ = ("_keep", "operand")
 
     def __init__(self, operand: Operator, keep: Callable[[Matches], Matches], cost: int) -> None:
-        """Match what `keep` returns of the matches of `operand`, for `cost` each."""
+        """Create an operator that filters the matches of `operand` through `keep`, which costs `cost` per document."""
         self.operand, self._keep = operand, keep
         self.count, self.cost, self.total_cost = (
             operand.count,
@@ -261,7 +265,7 @@ class FilterOperator(Operator):
 
 
 def filter_in_python(operand: Operator, accepts: Callable[[int], bool], cost: int = PYTHON_COST) -> FilterOperator:
-    """Return the operator for those matches of `operand` whose number `accepts` returns true for."""
+    """Return an operator that keeps a match of `operand` only if `accepts(document_number)` is true."""
 
     def keep(matches: Matches) -> Matches:
         """Remove the matches that are not accepted."""

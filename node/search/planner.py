@@ -165,7 +165,10 @@ class QueryPlanner:
         return field if field is not None and field.kind is kind and field.is_searchable else None
 
     def _number_fields(self, names: tuple[bytes, ...] | None) -> bytes | None:
-        """Return the numbers of the TEXT fields among `names` that INFIELDS allows: b"" for all, and None for none."""
+        """Convert the `names` of TEXT fields to field numbers, one per byte, leaving out fields that INFIELDS excludes.
+
+        Returns b"" if neither `names` nor INFIELDS restricts the search, and None if no field is left.
+        """
         allowed = self._allowed_fields
         if names is None and allowed is None:
             return b""

@@ -39,7 +39,10 @@ def add_statistics(parts: Iterable[TermStatistics]) -> TermStatistics:
 
 
 def choose_scoring(scorer: str, weight: float, count: int | None, statistics: TermStatistics) -> Scoring:
-    """Return how `scorer` scores a term that `count` documents have, or with None, a match of `*`."""
+    """Return the coefficients with which `scorer`, such as BM25STD, scores a term that occurs in `count` documents.
+
+    `count` is None for the query `*`.
+    """
     documents = statistics.document_count
     mean_length = statistics.total_length / documents if documents else 0.0
     if scorer == "BM25STD":

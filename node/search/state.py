@@ -69,7 +69,7 @@ class SearchState:
         return encode_request([b"CLUSTER", b"SYNCSLOTS", b"UNINDEXED", key, *chain.from_iterable(identities)])
 
     def skip_key(self, key: bytes, identities: Iterable[tuple[bytes, bytes]]) -> None:
-        """Apply the request that `encode_skip_request` has returned on another node."""
+        """Keep the migrated `key` out of the indexes `identities`, which had skipped it through SKIPINITIALSCAN."""
         self._require_indexer().skip_key(key, identities)
         self._observe()
 
@@ -80,16 +80,16 @@ class SearchState:
             self._observe()
 
     def list_documents(self) -> dict[bytes, list[bytes]]:
-        """Return what `restore_documents` needs to give the same results from the same keys."""
+        """Return the keys of the indexes in write order, from which `restore_documents` can rebuild equivalent indexes."""
         return {} if self.indexer is None else self.indexer.list_documents()
 
     def restore_documents(self, listed: Mapping[bytes, Sequence[bytes]]) -> None:
-        """Give the indexes the documents that `list_documents` has `listed`, in that order."""
+        """Rebuild the indexes from `listed`, a result of `list_documents`, unless they have those keys in that order."""
         if self.indexer is not None and listed and listed != self.indexer.list_documents():
             self.indexer.restore_documents(listed)
 
     def _observe(self) -> None:
-        """Observe the keys exactly while the indexer covers some."""
+        """Subscribe the indexer to key changes if it has any key prefix to watch, and unsubscribe it otherwise."""
         if self.indexer is not None:
             self._observers.set_observing(self.indexer, bool(self.indexer.prefixes))
 

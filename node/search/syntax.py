@@ -339,7 +339,10 @@ class _QueryParser:
         )
 
     def _parse_run(self, fields: tuple[bytes, ...] | None) -> Clause:
-        """Parse the plain words that are one operand in dialect 1. Only the first two can be numbers."""
+        """Parse consecutive plain words into one intersection, because dialect 1 treats them as a single operand.
+
+        A number ends the sequence, unless it is the first or second word.
+        """
         words: list[Clause] = [Word(self._resolve(self._advance()), fields=fields)]
         while self._is_plain_word_next() and (len(words) == 1 or not _DIALECT_1_NUMBER.fullmatch(self._token)):
             self._count_operands()
@@ -429,7 +432,10 @@ class _QueryParser:
         return tags
 
     def _accept_tag_wildcard(self) -> Pattern | None:
-        """Consume `w'...'` if it is next in dialect 1, which has no such token. As several words, it would match nothing."""
+        """Consume and return a wildcard pattern `w'...'` in a tag list of dialect 1. Return None if none is next.
+
+        Dialect 1 has no token for such a pattern. Split into several words, it would match nothing.
+        """
         match = _TOKEN.match(self._text, self._offset) if self._dialect == 1 and self._token == b"w" else None
         if match is None or match.lastgroup != "wildcard":
             return None

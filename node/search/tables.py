@@ -68,12 +68,12 @@ class Matches:
         return _collect(list(self.by_number.items())[start:stop])
 
     def take(self, pages: Pages) -> list[Any]:
-        """Return the value that `pages` have for each document."""
+        """Return each document's value from `pages`, a paged array that is indexed by document number."""
         places = [divmod(number, 1 << VALUE_PAGE_BITS) for number in self.by_number]
         return [pages[page][index] if page < len(pages) else None for page, index in places]
 
     def group_by(self, pages: Pages) -> dict[Any, Matches]:
-        """Return the documents that have each value in `pages`."""
+        """Group the documents by their values in `pages`, a paged array that is indexed by document number."""
         groups: dict[Any, list[tuple[int, float]]] = {}
         for value, pair in zip(self.take(pages), self.by_number.items(), strict=True):
             groups.setdefault(value, []).append(pair)
@@ -84,7 +84,7 @@ class Matches:
         return _collect(pair for pair in self.by_number.items() if pair[0] not in other.by_number)
 
     def keep_within(self, within: Domain) -> Matches:
-        """Return the documents that are `within` a domain."""
+        """Return the documents that are also in `within`, with their scores unchanged."""
         return _collect((number, self.by_number[number]) for number in _intersect(self.by_number, within))
 
     def keep_up_to(self, score_max: float) -> Matches:
@@ -92,7 +92,7 @@ class Matches:
         return _collect(pair for pair in self.by_number.items() if pair[1] <= score_max)
 
     def unite(self, others: list[Matches], takes_highest: bool) -> Matches:
-        """Return the union with `others`. A document's scores are added in order, or it `takes_highest` of them."""
+        """Return the union with `others`. A document gets the sum of its scores, or the highest if `takes_highest`."""
         united = dict(self.by_number)
         for other in others:
             for number, score in other.by_number.items():
@@ -126,7 +126,7 @@ def _collect(pairs: Iterable[tuple[int, float]]) -> Matches:
 
 
 def _intersect(numbers: Collection[int], within: Domain) -> list[int]:
-    """Return those of `numbers` that are `within` a domain, in order."""
+    """Return the document `numbers` that are also in `within`, in ascending order."""
     domain: Collection[int] = within if isinstance(within, range) else within.by_number
     if len(domain) <= len(numbers):
         return [number for number in domain if number in numbers]
@@ -209,7 +209,7 @@ class DocumentTable:
         self._free.append(number)
 
     def match_all(self, within: Domain, scoring: Scoring | None) -> Matches:
-        """Return the documents `within` a domain, scored as if each had a term once."""
+        """Return all existing documents in `within`, each scored as if it contained the searched term once."""
         rows = self.rows
         return _collect((n, _score(scoring, 1, rows[n].length) if scoring else 0.0) for n in _intersect(rows, within))
 
@@ -222,7 +222,7 @@ class DocumentTable:
         return [self.rows[number].key for number in matches.by_number]
 
     def list_sequences(self, matches: Matches) -> list[int]:
-        """Return a number for each of `matches` that is the higher the later it was written."""
+        """Return the write sequence number of each of `matches`. A document that was written later has a higher one."""
         return [self.rows[number].sequence for number in matches.by_number]
 
     def sum_lengths(self, matches: Matches) -> int:
@@ -230,8 +230,10 @@ class DocumentTable:
         return sum([self.rows[number].length for number in matches.by_number])
 
     def weigh_scores(self, matches: Matches, divisor: int) -> None:
-        """Multiply each score by the document's own, and divide it by nothing (0), the highest frequency (1) or the length
-        (2). If that is 0, so is the score.
+        """Multiply the score of each of `matches` by its document's own score, and normalize it, in place.
+
+        `divisor` selects what to divide by: 0 for nothing, 1 for the frequency of the document's most frequent term, and 2
+        for the document's length. A division by zero gives a score of 0.
         """
         for number, score in matches.by_number.items():
             row = self.rows[number]
@@ -321,9 +323,9 @@ class TermTable:
     def match(
         self, term: bytes, fields: bytes, within: Domain, scoring: Scoring | None, documents: DocumentTable
     ) -> Matches:
-        """Return the documents `within` a domain that have `term` in one of the numbered `fields`, or in any if b"".
+        """Return the documents in `within` that contain `term` in one of `fields`, with their scores.
 
-        The score counts the occurrences in all fields.
+        `fields` holds field numbers, or is b"" for all fields. The score always counts the occurrences in all fields.
         """
         postings, mask = self._postings.get(term, {}), sum(1 << field for field in set(fields)) or -1
         return _collect(
@@ -404,7 +406,7 @@ class NumberTable:
         return max(0, end - start)
 
     def match(self, low: float, high: float, within: Domain) -> Matches:
-        """Return the documents `within` a domain that have a value from `low` to `high`."""
+        """Return the documents in `within` that have a value from `low` to `high`, inclusive."""
         start, end = self._find_range(low, high)
         if end - start < len(within):
             return Matches(_intersect({number for _, number in self._sorted[start:end]}, within))
@@ -476,7 +478,7 @@ class VectorTable:
         return distance if distance == distance else math.inf
 
     def measure(self, query: bytes, within: Domain) -> Matches:
-        """Return the documents `within` a domain that have a vector, each scored with its least distance from `query`."""
+        """Return the documents in `within` that have vectors, with the distance from `query` to the nearest as score."""
         decoded = _decode_vector(self._kind, query)
         scale = _invert_norm(decoded)
         return _collect(
@@ -485,7 +487,7 @@ class VectorTable:
         )
 
     def match_unlinked(self, within: Domain) -> Matches:
-        """Return the documents `within` a domain whose vectors are not in the graph."""
+        """Return the documents in `within` whose vectors are not in the HNSW graph."""
         return Matches(_intersect(self._vectors, within))
 
     def link_next(self) -> bool:
@@ -501,8 +503,9 @@ class GraphWalk:
     """A search of the graph of a `VectorTable`, which may change between its steps."""
 
     def advance(self, comparisons: int) -> Matches | None:
-        """Make about this many `comparisons`. Return None if there is more to do, and else the documents, without scores.
+        """Continue the graph search for about `comparisons` vector comparisons.
 
-        Some of them may have been changed or removed since they were found.
+        Returns None if the search is unfinished, and otherwise the documents found, without scores. Some of them may have
+        been changed or removed since they were found.
         """
         return Matches()

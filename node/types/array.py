@@ -53,7 +53,7 @@ class Array:
         return clone
 
     def freeze(self) -> Array:
-        """Return a read-only array that keeps the present values, without copying them."""
+        """Return a read-only, copy-on-write snapshot of the array, which later changes do not affect."""
         frozen = Array()
         frozen._slices, frozen._slice_numbers = dict(self._slices), list(self._slice_numbers)
         frozen.count, frozen.length = self.count, self.length

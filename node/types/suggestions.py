@@ -104,7 +104,10 @@ class Suggestions:
             position = 0
 
     def iter_similar_prefixes(self, prefix: str) -> Iterator[str]:
-        """Yield prefixes that cover every entry with a prefix at most one insertion, deletion or substitution away."""
+        """Yield the prefixes to look up for a fuzzy match: `prefix`, and its variants that are one edit away.
+
+        A letter is inserted or substituted only where some entry continues with that letter.
+        """
         yield prefix
         for length in range(len(prefix)):
             head, rest = prefix[:length], prefix[length:]

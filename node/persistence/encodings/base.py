@@ -68,7 +68,7 @@ class ValueChunks:
 
 
 def transform_chunks(chunks: Iterator[bytes], transform: Callable[[Iterator[bytes]], Iterator[bytes]]) -> Iterator[bytes]:
-    """Return `transform(chunks)`, which can be detached from the value if `chunks` can."""
+    """Return `transform(chunks)`. If `chunks` is a `ValueChunks`, so is the result, with the same `detach`."""
     result = transform(chunks)
     return ValueChunks(result, chunks.detach, chunks.retained) if isinstance(chunks, ValueChunks) else result
 

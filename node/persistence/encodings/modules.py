@@ -153,7 +153,7 @@ class PartReader:
             yield
 
     def read_records(self, count: int, record_bytes: int, consume: Callable[[bytearray], object]) -> Loading[None]:
-        """Read a string of `count` records, and pass them to `consume` in whole numbers as they arrive."""
+        """Read a string of `count` records of `record_bytes` each, passing complete records to `consume` as they arrive."""
         size = count * record_bytes
         for _ in self.wait_for(1):
             available = min(size, len(self._open_string) // record_bytes * record_bytes)

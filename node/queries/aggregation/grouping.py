@@ -98,7 +98,10 @@ class Grouper(RowHolder):
         self._pending_rows = 0
 
     def merge(self, key: Any, states: list[list[Any]]) -> None:
-        """Add `states`, which it takes over, to the group `key`. Raises CommandError if there are too many groups."""
+        """Merge the reducers' partial `states` into the group `key`. The caller must not use `states` afterwards.
+
+        Raises CommandError if there are too many groups.
+        """
         known = self._states.setdefault(key, states)
         if known is states:
             check_row_count(len(self._states))

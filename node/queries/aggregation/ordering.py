@@ -29,7 +29,10 @@ _INVERTED = bytes(range(255, -1, -1))
 def make_sort_columns(
     values: list[Any], is_descending: bool, is_none_last: bool = True
 ) -> tuple[Iterable[int], Iterable[Any]]:
-    """Return two columns whose pairs, in ascending order, put `values` in the wanted order."""
+    """Return sort keys for `values` as two parallel lists: the rank of each value's type, and its key within that type.
+
+    Sorting the pairs in ascending order puts `values` in the requested order.
+    """
     if set(map(type, values)) == {float} and (total := sum(values)) == total:
         return [_NUMBER] * len(values), list(map(neg, values)) if is_descending else values
     none_key = _LAST if is_none_last or is_descending else _FIRST, 0.0
@@ -38,7 +41,7 @@ def make_sort_columns(
 
 
 def _make_sort_key(value: Value, is_descending: bool) -> tuple[int, float | bytes]:
-    """Return the pair of `make_sort_columns` for one value."""
+    """Return the sort key of `value`: the rank of its type, and a key that is inverted if `is_descending`."""
     if isinstance(value, float):
         return (_NUMBER, -value if is_descending else value) if value == value else (_NAN, 0.0)
     kind, text = (_STRING, value) if isinstance(value, bytes) else (_LIST, repr(value).encode())

@@ -14,7 +14,10 @@ from hashslot.node.search.index import SearchIndex
 
 
 def run_plan(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
-    """Return the total and the rows of `plan`, as `finish_plan` does."""
+    """Run the FT.AGGREGATE `plan` on all shards of `index`, and return the total count and the result rows.
+
+    If it is cheaper, the rows are selected first, and their fields are loaded in a second round trip.
+    """
     if shard.core.clustered and (late := _list_late_sources(plan)):
         ranking = replace(plan, sources=plan.sources | dict.fromkeys(late, Source(Origin.KEY, b"")))
         for _ in range(late_loading.ATTEMPTS):
@@ -30,7 +33,11 @@ def _run_phase(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan
 
 
 def _list_late_sources(plan: Plan) -> list[bytes]:
-    """Return the properties to load in a second phase. It can detect a change only if the rows still have all sources."""
+    """Return the properties that are worth loading in a second round trip, only for the rows that pass the LIMIT.
+
+    The list is empty unless the final rows still hold all properties that were read from the documents. Otherwise a
+    document that changes between the two round trips could go unnoticed.
+    """
     step = plan.find_merge_step()[1]
     if not isinstance(step, Arrange) or step.count is None or not plan.loaded.issuperset(plan.sources):
         return []
@@ -44,7 +51,11 @@ def _list_late_sources(plan: Plan) -> list[bytes]:
 def _load_columns(
     shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan, batches: list[Batch]
 ) -> Steps[bool]:
-    """Replace the keys in the late columns of `batches` with values. Return False if another column is out of date."""
+    """Fetch the postponed properties of the rows in `batches` from the shards, and fill them in.
+
+    Until then, those columns hold the documents' keys. Returns False if a document no longer matches, or if a property that
+    was read earlier has changed.
+    """
     late = _list_late_sources(plan)
     sources = {name: each for name, each in plan.sources.items() if each.origin is not Origin.SCORE}
     loading = replace(plan, sources=sources, steps=[Arrange(names=list(sources))])

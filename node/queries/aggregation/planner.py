@@ -39,7 +39,7 @@ SOURCES_MAX = 1024
 
 
 def build_plan(request: AggregateRequest, schema: Schema, query: PreparedQuery, seed: int) -> Steps[Plan]:
-    """Return the plan for `request`, whose steps it takes over.
+    """Return the execution plan for the FT.AGGREGATE `request`. The plan reuses and modifies the request's steps.
 
     Raises: CommandError if an expression is malformed, or a step needs a property that its rows lack.
     """
@@ -96,7 +96,7 @@ class _Planner:
                 self._is_loaded.pop(ARRAY_OF + step.name, None)
 
     def _require_array(self, name: bytes) -> bool:
-        """Return whether the reply has an array in place of the property `name`, and add its source if necessary."""
+        """Return whether the reply shows the property `name` as a JSON array, and arrange to load that array if so."""
         if not self._returns_arrays:
             return False
         source = self._sources[name] if self._is_loaded[name] else None
@@ -105,13 +105,18 @@ class _Planner:
         return ARRAY_OF + name in self._is_loaded
 
     def _keep_arrays(self, step: Group) -> None:
-        """Make `step` pass on the arrays for its FIRST_VALUE reducers, and for its keys those of each group's first row."""
+        """Add hidden reducers to the GROUPBY `step`, so that properties shown as JSON arrays keep that form.
+
+        This applies to the results of FIRST_VALUE, and to the group's keys, which get the arrays of the group's first row.
+        """
         for each in [Reduction("FIRST_VALUE", name, name) for name in step.names] + step.reductions:
             if each.function == "FIRST_VALUE" and each.source is not None and self._require_array(each.source):
                 step.reductions.append(replace(each, name=ARRAY_OF + each.name, source=ARRAY_OF + each.source))
 
     def _require(self, names: Iterable[bytes], error: str) -> frozenset[bytes]:
-        """Add a source for each of `names` that the rows lack, and return those of them that have their source's values.
+        """Make the properties `names` available to the next step, by loading the ones that the rows lack.
+
+        Returns the names whose values come straight from the documents, and were not computed by a step.
 
         Raises: CommandError with the text `error` for a property that has no source. LOAD, which has none, passes "".
         """

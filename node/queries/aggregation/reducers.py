@@ -50,7 +50,7 @@ def _sum_exactly(numbers: list[float]) -> list[float]:
 
 
 def _sort(items: Sequence[Any]) -> Steps[Sorter]:
-    """Return a sorter that holds `items`."""
+    """Add `items` to a new `Sorter` in batches, and return it. Iterating over it gives the items in order."""
     sorter = Sorter()
     for batch in split_batches(items):
         yield from sorter.add(batch)
@@ -69,7 +69,7 @@ class Reducer(ABC):
         return ranks if self._reduction.source is None else columns[self._reduction.source]
 
     def summarize(self, inputs: list[Any]) -> list[Any]:
-        """Return the state of a group that has only these `inputs`, of which there is at least one."""
+        """Reduce the non-empty `inputs` of one group to a partial state, which `merge` and `compute` accept."""
         return [number for number in _to_numbers(inputs) if number == number]
 
     def merge(self, state: list[Any], other: list[Any]) -> None:

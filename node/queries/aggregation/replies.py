@@ -42,9 +42,9 @@ class ResultRows(RowHolder):
         return batches
 
     def take_reply(self, count: int, protocol: int, encodes: bool) -> Steps[Reply]:
-        """Remove the next `count` rows at once, and return the steps that build their reply for this RESP version.
+        """Remove the next `count` rows now, and return a generator that builds their reply for RESP version `protocol`.
 
-        If `encodes`, the steps also encode the rows, which would otherwise be done without a pause.
+        With `encodes`, the generator also encodes the rows. Otherwise they are encoded later, without a pause.
         """
         taken: list[Batch] = []
         self._count = max(0, self._count - count)

@@ -75,7 +75,7 @@ def parse_request(args: list[bytes], options: QueryOptions) -> AggregateRequest:
 
 
 def apply_result_limits(request: AggregateRequest, config: Config) -> int:
-    """Shorten the sorts of `request` to `search-max-aggregate-results`, and return the most rows without a cursor.
+    """Cap each SORTBY of `request` at `search-max-aggregate-results`. Return the row limit of a reply without cursor.
 
     Raises: CommandError if a LIMIT exceeds a lowered setting. As in Redis, `search-max-search-results` limits the offset.
     """
@@ -119,7 +119,7 @@ def _read_load(reader: ArgumentReader) -> Load:
 
 
 def _find_arrange(request: AggregateRequest) -> Arrange:
-    """Return the step that SORTBY and LIMIT share until the next GROUPBY, adding it if there is none yet."""
+    """Return the sort-and-limit step of `request` that follows its last GROUPBY, appending one if there is none."""
     for step in reversed(request.steps):
         if isinstance(step, Arrange):
             return step

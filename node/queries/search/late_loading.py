@@ -16,7 +16,10 @@ _EAGER_ROWS_MAX = 32
 
 
 def is_worth_a_phase(candidates: int) -> bool:
-    """Return whether another round trip costs less than the documents of that many `candidates` from each shard."""
+    """Return whether `candidates` matches per shard are so many that their fields should be loaded afterwards.
+
+    That costs a second round trip, but loads only the documents that are in the reply.
+    """
     return candidates > _EAGER_ROWS_MAX
 
 

@@ -19,7 +19,7 @@ class LoadingBudget:
     __slots__ = ("_count", "_count_max", "_left")
 
     def __init__(self) -> None:
-        """Assume that the documents are small."""
+        """Create a limit on the bytes that one batch of documents may load. Batches shrink only once one exceeds it."""
         self._count, self._count_max, self._left = 0, 1 << 30, 0
 
     def begin_batch(self, wanted: int) -> int:
@@ -30,7 +30,10 @@ class LoadingBudget:
         return self._count
 
     def spend(self, size: int) -> None:
-        """Count `size` bytes. Raises: BatchTooLarge if they exceed the budget, and the batch has several documents."""
+        """Deduct `size` loaded bytes from the budget of the current batch of documents.
+
+        Raises: BatchTooLarge if they exceed the budget, and the batch has several documents.
+        """
         self._left -= size
         if self._left < 0 and self._count > 1:
             self._count_max = max(1, self._count // 4)

@@ -26,13 +26,13 @@ class NearestFilter(Protocol):
     index: SearchIndex
 
     def pause(self) -> Steps[None]:
-        """Let the query be suspended."""
+        """Give the event loop a chance to suspend this query and serve other clients."""
 
     def split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
-        """Divide the document numbers into ranges that take one step each."""
+        """Split the document numbers into ranges that are each small enough to evaluate without a pause."""
 
     def evaluate(self, within: Domain) -> Matches:
-        """Return the documents `within` a domain that match."""
+        """Return the documents in `within` that match the KNN query's filter."""
 
     def visit(self, consume: Callable[[Matches], Steps[None] | None], size: int, extra_cost: int = 0) -> Steps[int]:
         """Pass all matches to `consume`."""
@@ -44,7 +44,10 @@ class NearestSearch:
     def __init__(
         self, query_filter: NearestFilter, clause: syntax.VectorClause, root: plan.Operator, ties_by_key: bool
     ) -> None:
-        """Prepare to search among the matches of `query_filter`, whose number and cost its operator `root` estimates."""
+        """Prepare to find the nearest neighbours for the KNN `clause` among the documents that match `query_filter`.
+
+        `root` is the filter's top operator, which estimates the number of matches and the cost of finding them.
+        """
         self._filter, self._clause, self._root, self._ties_by_key = query_filter, clause, root, ties_by_key
         self._table, self._cost = query_filter.index.vectors[clause.field], plan.estimate_distance_cost(clause.vector)
         self._best = BestRows(clause.count)

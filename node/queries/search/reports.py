@@ -41,7 +41,10 @@ Failure = tuple[bytes | None, int, bytes, bytes]
 def _select_everything(
     shard: LocalShard, name: bytes, fingerprint: bytes, scope: KeyScope, *fields: bytes, accepts: Accepts | None = None
 ) -> Steps[Selection]:
-    """Return the selection of all documents of the index `name` that are in `scope`, to read `fields`."""
+    """Start the query `*` on the index `name`, limited to the keys in `scope`, and return its `Selection`.
+
+    `fields` are the fields that the caller will read.
+    """
     prepared = PreparedQuery(
         QueryOptions(name, b"*", 2, 0, "DOCSCORE"),
         needs_scores=False,
@@ -72,7 +75,7 @@ class UsageTask(Struct):
     waits: bool = True
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[IndexUsage]:
-        """Return the size of the index that serves queries, and the progress of the latest."""
+        """Return this shard's part of FT.INFO: the index's sizes, its indexing failures, and the progress of any build."""
         accepts = Accepts.LATEST if self.waits else Accepts.INCOMPLETE
         selection = yield from _select_everything(shard, self.index, self.fingerprint, scope, accepts=accepts)
         count, index = (yield from selection.collect_statistics()).document_count, selection.index

@@ -108,7 +108,10 @@ def parse_search_request(config: Config, args: Args) -> tuple[QueryOptions, Sear
 
 
 def _parse_returned(earlier: list[tuple[bytes, bytes]], items: Args) -> list[tuple[bytes, bytes]]:
-    """Return the `earlier` fields to return and those of one more RETURN option. A name counts once."""
+    """Parse the `items` of a RETURN option, and return `earlier` extended by their (field, name in the reply) pairs.
+
+    If a name occurs twice, the first pair is kept.
+    """
     if len(earlier) + len(items) > 3 * RETURNED_FIELDS_MAX:
         raise CommandError(f"ERR RETURN takes at most {RETURNED_FIELDS_MAX} fields")
     sources, reader = {name: source for source, name in earlier}, ArgumentReader(items, 0)
@@ -237,7 +240,10 @@ def _list_sort_values(batch: MatchBatch, name: bytes) -> list[Any]:
 
 
 def _make_rows(request: SearchRequest, values: list[Any], ranks: list[Any], items: list[Any]) -> list[Row]:
-    """Return rows that end with `items` and sort as the reply does, by `values`: the scores, or those of SORTBY."""
+    """Return a sortable tuple for each of `items`, with the item as its last element.
+
+    `values` are the items' scores, or their SORTBY values if `request` has SORTBY. `ranks` break ties.
+    """
     if request.sort_by is None:
         return [(False, -value, rank, item) for value, rank, item in zip(values, ranks, items, strict=True)]
     down = request.is_descending
@@ -261,7 +267,10 @@ class _HitLoader(RowHolder):
         """How many documents to load between two pauses."""
 
     def _add_size(self, texts: Iterable[bytes | None]) -> None:
-        """Count `texts` as a part of the reply. Raises: CommandError if that is too large."""
+        """Add the lengths of `texts` to the running size of the reply, and check that size against its limit.
+
+        Raises: CommandError if that is too large.
+        """
         self._batch_bytes += sum(map(len, filter(None, texts)))
         if self._size + self._batch_bytes > REPLY_BYTES_MAX:
             raise CommandError("ERR The reply would be larger than 512 MB. Lower LIMIT, or RETURN fewer fields")
@@ -379,7 +388,10 @@ def run_search(
 
 
 def _loads_late(index: SearchIndex, prepared: PreparedQuery, request: SearchRequest) -> bool:
-    """Return whether the shards would otherwise send many documents that are not in the reply."""
+    """Return whether FT.SEARCH should rank the matches first, and load their fields in a second round trip.
+
+    It should if the shards would otherwise send many documents that do not end up in the reply.
+    """
     candidates = prepared.nearest_count or request.offset + request.count
     has_surplus = index.only_slot is None or candidates > request.count
     has_documents = request.count > 0 and (request.has_content or request.with_payloads)
@@ -389,7 +401,10 @@ def _loads_late(index: SearchIndex, prepared: PreparedQuery, request: SearchRequ
 def _load_page(
     shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest, hits: list[SearchHit]
 ) -> Steps[bool]:
-    """Give `hits` their fields and payloads. Return False if one no longer matches, or has another sort value."""
+    """Fetch the fields and payloads of `hits` from the shards, and store them in `hits`.
+
+    Returns False if a document no longer matches, or its sort value or distance has changed.
+    """
     for start in range(0, len(hits), late_loading.KEYS_PER_REQUEST):
         part = hits[start : start + late_loading.KEYS_PER_REQUEST]
         query = late_loading.restrict_to_keys(prepared, [hit.key for hit in part])
@@ -421,7 +436,7 @@ def _find_page(
 
 
 def _sort_hits(hits: list[SearchHit], count: int, request: SearchRequest | None) -> Steps[list[SearchHit]]:
-    """Return the first `count` of `hits` in the order of the reply to `request`, or with None, the nearest."""
+    """Sort `hits` as `request` asks, or by vector distance if `request` is None, and return the first `count`."""
     runs = []
     for start in range(0, len(hits), BATCH_SIZE):
         if start:

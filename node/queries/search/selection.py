@@ -87,9 +87,10 @@ def _iterate_fields(clause: syntax.Clause) -> Iterator[bytes]:
 def _wait_for_index(
     shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, accepts: Accepts | None
 ) -> Steps[tuple[SearchIndex, Accepts]]:
-    """Return the index on which a query runs, once that is current, and what the query `accepts`.
+    """Wait until the index of the query `prepared` is up to date, and return it with the effective `accepts`.
 
-    By default, it accepts a previous index that has all the fields which it names.
+    `accepts` says whether an older or incomplete index may answer during a rebuild. By default the older index may, if it
+    has all the fields that the query names.
 
     Raises: CommandError if the index has been dropped. TaskPostponed instead of a long wait, if `scope` allows that.
     """
@@ -113,7 +114,10 @@ def _wait_for_index(
 
 
 def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
-    """Raise CommandError (TRYAGAIN) if a query has begun with a `fingerprint` that `index` neither has nor extends."""
+    """Raise CommandError (TRYAGAIN) if `index` has been redefined since a query began, other than by extending it.
+
+    `fingerprint` identifies the definition with which the query began.
+    """
     if fingerprint and fingerprint not in index.fingerprints:
         raise CommandError(REDEFINED)
 
@@ -216,7 +220,10 @@ class Selection:
         accepts: Accepts | None = None,
         uses_graph: bool = True,
     ) -> Steps[Selection]:
-        """Wait for the index as `_wait_for_index` does, and plan the query. For vector ranges, that `uses_graph`."""
+        """Wait until the index is up to date, plan the query `prepared`, and return a `Selection` of its matches.
+
+        With `uses_graph`, vector ranges may be evaluated on the HNSW graph instead of by a scan.
+        """
         index, accepts = yield from _wait_for_index(shard, prepared, scope, accepts)
         self, tree = Selection(shard, index, prepared, scope, is_scored, accepts), prepared.get_tree(index)
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
@@ -300,7 +307,10 @@ class Selection:
             yield from self._catch_up()
 
     def split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
-        """Yield the windows for work that takes `total_cost` in all, and at most `cost` for each document."""
+        """Split the document numbers into ranges that are each small enough to evaluate without a pause.
+
+        `total_cost` is the estimated cost of the whole query, and `cost` the highest cost of one document.
+        """
         end = self.index.documents.end
         width = end
         if total_cost > _WINDOW_COST:
@@ -316,7 +326,7 @@ class Selection:
         return matches if self._excluded is None else matches.subtract(self._excluded.match(matches))
 
     def evaluate(self, within: Domain) -> Matches:
-        """Return the documents `within` a domain that match, apart from a KNN clause, with their final scores."""
+        """Return the documents in `within` that match the query, with their final scores. KNN is not applied."""
         matches, scorer = self._keep_scope(self._root.match(within)), self.prepared.options.scorer
         if self._is_scored and scorer in scoring.DIVISORS and (scorer != "BM25STD" or self.index.has_document_scores):
             if scorer == "DOCSCORE":
@@ -343,7 +353,10 @@ class Selection:
         return total
 
     def visit_matches(self, matches: Matches, consume: Callable[[Matches], Steps[None] | None], size: int) -> Steps[int]:
-        """Like `visit`, for `matches` that have just been found. Large documents make the batches smaller."""
+        """Pass `matches` to `consume` in batches of at most `size`, with pauses, and return how many were passed.
+
+        Large documents make the batches smaller. If the index changes meanwhile, the remaining matches are checked again.
+        """
         version, start, total = self.index.version, 0, 0
         while start < len(matches):
             count = self.budget.begin_batch(min(size, len(matches) - start))
@@ -469,7 +482,7 @@ class MatchBatch:
 
     @property
     def ranks(self) -> list[Any]:
-        """The keys in a cluster, and otherwise numbers in the order of the documents' last writes."""
+        """The values that break ties between these matches: their keys in a cluster, and otherwise their write order."""
         return (
             self.keys
             if self._selection.prepared.ties_by_key

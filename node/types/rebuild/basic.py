@@ -25,17 +25,17 @@ def rebuild_string(key: bytes, value: bytes | bytearray | int, recipient: Recipi
 
 
 def rebuild_list(key: bytes, value: List, recipient: Recipient) -> Commands:
-    """Return RPUSH commands."""
+    """Return the RPUSH commands that recreate the list `value` at `key`."""
     return _encode_in_batches(b"RPUSH", key, iter(value), 1)
 
 
 def rebuild_set(key: bytes, value: Set, recipient: Recipient) -> Commands:
-    """Return SADD commands."""
+    """Return the SADD commands that recreate the set `value` at `key`."""
     return _encode_in_batches(b"SADD", key, iter(value.as_mapping()), 1)
 
 
 def rebuild_sorted_set(key: bytes, value: ZSet, recipient: Recipient) -> Commands:
-    """Return ZADD commands."""
+    """Return the ZADD commands that recreate the sorted set `value` at `key`."""
     return _encode_in_batches(b"ZADD", key, _iter_scores_and_members(value), 2)
 
 

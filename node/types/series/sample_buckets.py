@@ -118,7 +118,7 @@ def _select_samples(samples: Samples, low: float, high: float) -> Samples:
 
 
 def _integrate_samples(samples: Samples, start: int, end: int, area: float) -> float:
-    """Return `area` plus that under the lines between the `samples` from the index `start` to before `end`."""
+    """Return `area` plus the integral, by the trapezoidal rule, of the `samples` with indexes in `range(start, end)`."""
     timestamps, values = samples
     for index in range(start + 1, end):
         area += (values[index - 1] + values[index]) * (timestamps[index] - timestamps[index - 1]) / 2
@@ -175,9 +175,10 @@ class WeightedAverage:
 
 
 def _weigh_inner_buckets(samples: Samples, index: int, duration: int, alignment: int, closed: Samples) -> int:
-    """Append to `closed` the start and the TWA of each bucket from `index` on, but the last. Return the last's first index.
+    """Compute the time-weighted average of each bucket of the ascending `samples` from `index` on, except the last.
 
-    The sample at `index` is the first of its bucket, and not the first of the ascending `samples`.
+    Each bucket's start and average are appended to `closed`. Returns the index of the last bucket's first sample. The
+    sample at `index` must be the first of its bucket, and `index` must not be 0.
     """
     timestamps, values = samples
     while True:

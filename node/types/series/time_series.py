@@ -133,7 +133,11 @@ class Rule:
         return find_bucket_start(timestamp, self.duration, self.alignment)
 
     def add(self, sample: Sample) -> Sample | None:
-        """Count the source's newest `sample`. Return the destination's sample for the bucket that it closes, if any."""
+        """Add the source series' newest `sample` to this compaction rule's current bucket.
+
+        If `sample` starts a new bucket, returns the previous bucket's aggregate for the destination series, and otherwise
+        None.
+        """
         closed, start = None, self.find_bucket(sample[0])
         if start != self.bucket_start:
             closed = self.compute(sample)
@@ -155,7 +159,10 @@ class Rule:
         return max(start, 0), compute_aggregate(self.aggregator, self.totals)
 
     def reopen(self, chunks: Sequence[Chunk], start: int) -> None:
-        """Make the bucket at `start` the open one, from the source's `chunks`. If it has no sample, none is open."""
+        """Make the bucket at `start` the rule's current one, and recompute its totals from the source series' `chunks`.
+
+        If that bucket has no samples, the rule is left without a current bucket.
+        """
         self.totals, self.weighted = create_totals(), None
         for samples in read_samples(chunks, start, start + self.duration - 1):
             fold_samples(samples, Aggregator.SUM, self.duration, self.alignment, start, self.totals, create_samples())
@@ -168,7 +175,7 @@ class Rule:
         self.bucket_start = start if self.totals[COUNT] else None
 
     def recompute(self, chunks: Sequence[Chunk], start: int) -> Sample | None:
-        """Return the destination's sample for the closed bucket at `start` of the source's `chunks`, unless it is empty."""
+        """Return the aggregated sample of the past bucket at `start` in the source series' `chunks`, or None if empty."""
         rule = Rule(self.destination, self.aggregator, self.duration, self.alignment)
         rule.reopen(chunks, start)
         return rule.compute(find_sample(chunks, start + self.duration, TIMESTAMP_MAX) if rule.weighted else None)
@@ -228,7 +235,7 @@ class TimeSeries:
         self.labels = labels
 
     def adopt_key(self, key: bytes) -> None:
-        """Prepare to be stored at `key`. Under a new name, as after COPY, a series is part of no rule."""
+        """Record that this series is stored at `key`. If the key differs, as after COPY, drop its compaction rules."""
         if key != self.key:
             self.key, self.rules, self.source = key, (), None
 

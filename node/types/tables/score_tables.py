@@ -57,7 +57,10 @@ class ScoreTable(Protocol):
         """Return the number of members whose score is below `score`, or also equal to it if `or_equal`."""
 
     def count_below_member(self, member: bytes, or_equal: bool, /) -> int:
-        """Like `SortedIndex.count_below_member`."""
+        """Return the number of members that sort bytewise before `member`, or also equal to it if `or_equal`.
+
+        The result is meaningful only if all scores are equal.
+        """
 
     def sample_members(self, count: int, random: RandomSource, /) -> list[bytes]:
         """Return `count` uniformly random members, possibly with repeats. The table must not be empty."""
