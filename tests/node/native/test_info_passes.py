@@ -16,10 +16,10 @@ from tests.support.harness import Harness
 
 
 def test_each_slot_makes_a_client_busy_in_both_engines_or_in_neither() -> None:
-    idle = Harness().connect()
-    clients = [idle]
-    for slot in idle.__slots__:
-        clients.append(copy(idle))
+    harness = Harness()
+    clients = [harness.connect()]
+    for slot in (*clients[0].__slots__, "last_seen_ms", "sent", "write_offset"):
+        clients.append(harness.connect())
         setattr(clients[-1], slot, 1)
     assert core.list_busy_clients(clients) == client_module._list_busy_clients(clients) != []
 
