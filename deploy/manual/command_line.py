@@ -53,7 +53,7 @@ def _describe_command(context: click.Context) -> Iterator[str]:
 
 
 def render_page() -> str:
-    """Return the Markdown of the page."""
+    """Return the manual's reference page for the `hashslot` command line, as Markdown."""
     contexts = list(_list_commands(click.Context(main, info_name="hashslot")))
     summaries = [
         (f"[{each.command_path}](#{each.command_path.replace(' ', '-')})", escape_text(each.command.get_short_help_str(120)))

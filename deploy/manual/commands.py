@@ -95,7 +95,7 @@ def read_differences() -> list[tuple[list[str], str]]:
 
 
 def render_page() -> str:
-    """Return the Markdown of the page."""
+    """Return the manual's page that lists the Redis commands and their deliberate differences, as Markdown."""
     groups: dict[str, list[tuple[Command, Command]]] = {heading: [] for heading in _GROUPS.values()}
     for command, parent in _list_commands():
         prefix, dot, _ = command.name.partition(".")

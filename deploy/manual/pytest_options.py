@@ -54,7 +54,7 @@ def _describe_option(flag: str, details: dict[str, Any], ini_names: set[str]) ->
 
 
 def render_page() -> str:
-    """Return the Markdown of the page."""
+    """Return the manual's reference page for the pytest plugin's options, as Markdown."""
     parser = _RecordingParser()
     plugin.pytest_addoption(cast(pytest.Parser, parser))
     sections: dict[str, list[tuple[str, str, str]]] = {}

@@ -174,5 +174,5 @@ def _describe_tools() -> Iterator[str]:
 
 
 def render_page() -> str:
-    """Return the Markdown of the page."""
+    """Return the manual's reference page for the Python API, as Markdown."""
     return join_page(_INTRODUCTION, [*_describe_servers(), *_describe_tools()])

@@ -125,7 +125,10 @@ def _build_command_table(config: Config) -> CommandTable:
 
 
 def preload_commands(config: Config) -> None:
-    """Give the native engine the usual commands, if nodes with `config` have those, so that forked nodes need not."""
+    """Load the command table into the native engine before forking, so that each forked node need not do so.
+
+    Does nothing if `config` calls for a modified table, as with `rename-command`.
+    """
     table = _build_command_table(config)
     if table is COMMANDS or table is _get_test_commands():
         prefer_native("preload_commands", lambda table: None)(table)
@@ -422,7 +425,7 @@ class Node:
         self.migrations.cleaner.discard_slots(slots, DiscardCause.CLAIM)
 
     def _on_full_sync_loaded(self, records: RecordLoader) -> None:
-        """Notify the migrations, and serve the blocked readers once the new keys are in place."""
+        """Update the slot migrations after a full sync has loaded `records`, and schedule a retry of blocked clients."""
         self.migrations.on_full_sync_loaded(records)
         self.io.call_later(0, self.blocking.retry_all)
 
@@ -451,7 +454,10 @@ class Node:
         self.migrations.answer_handovers()
 
     def _set_offset_frozen(self, is_frozen: bool) -> None:
-        """Keep the replication stream of an unconfirmed primary from growing, or catch up once it is confirmed."""
+        """Freeze the replication offset while this primary is unconfirmed, or unfreeze it once it is confirmed.
+
+        While the offset is frozen, nothing may be added to the replication stream.
+        """
         if is_frozen and self.propagator.is_grouping:
             return  # A long script must first propagate what it has written.
         self.flags.set(SlowPathFlags.OFFSET_FROZEN, is_frozen)
@@ -463,7 +469,10 @@ class Node:
                 self.replication.ping_if_stream_empty()
 
     def _on_owners_changed(self, cluster: ClusterMachine, primary: Member, state: tuple[int, str]) -> None:
-        """The part of `on_slots_changed` that depends only on `state`: the slot map's version, and the shard's `primary`."""
+        """Update subscriptions, tracking, blocked clients and migrations after the slot map or shard's primary changed.
+
+        `state` holds the slot map's version and the ID of `primary`, and is stored to detect the next change.
+        """
         if primary.id != self._seen_slot_state[1]:
             self.pubsub.on_slots_lost(lambda slot: False)  # As in Redis, a failover ends all shard subscriptions.
         self._seen_slot_state = state

@@ -122,7 +122,10 @@ class ShutdownController:
             self._finish()
 
     def _follow_failover(self, now_ms: int) -> None:
-        """Begin to linger if a replica has taken over. Otherwise ask the next replica once the present wait has ended."""
+        """Check on the failover that precedes a shutdown, and ask the next replica if the current attempt has timed out.
+
+        Once a replica has taken over, the node stays up for `_LINGER_AFTER_FAILOVER_MS` to redirect its clients.
+        """
         assert self._core.cluster is not None
         if not self._is_voter:
             self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS

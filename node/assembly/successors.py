@@ -17,7 +17,10 @@ class Successors:
     """The replicas that one shutdown has yet to ask. Each is asked at most once."""
 
     def __init__(self, cluster: ClusterMachine, replication: Replication, now_ms: int) -> None:
-        """Count a replica as caught up once it has acknowledged the present offset, at or after the time `now_ms`."""
+        """Prepare to choose the replicas that this primary asks to take over before it shuts down.
+
+        A replica counts as caught up once it has acknowledged the current offset, at or after the time `now_ms`.
+        """
         self._cluster, self._replication = cluster, replication
         self._offset, self._since_ms = replication.offset, now_ms
         self._asked: set[NodeId] = set()
@@ -28,7 +31,10 @@ class Successors:
         return [replica for replica in connected if not replica.is_failed and replica.id not in self._asked]
 
     def is_choice_clear(self) -> bool:
-        """Return whether further acknowledgements would show no better candidate."""
+        """Return whether a replica can be chosen for the failover now, without waiting for more acknowledgements.
+
+        That is so if there is at most one candidate, or if an in-sync candidate has caught up.
+        """
         candidates = self.list_candidates()
         if len(candidates) < 2:
             return True

@@ -37,7 +37,10 @@ def _mask_url(argument: str) -> str:
 
 
 def hide_passwords(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Return the arguments and the additional variables with which to start `hashslot` instead of with `arguments`."""
+    """Return `arguments` with their passwords masked, and the environment variables that carry the real arguments.
+
+    A `hashslot` process that is started with both shows no password in its command line.
+    """
     masked = mask_passwords(arguments)
     if masked == list(arguments):
         return masked, {}

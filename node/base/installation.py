@@ -60,9 +60,9 @@ class PinnedModules:
         self._specs: dict[str, ModuleSpec] = {}
 
     def add_package(self, package: str, directory: str, imported: ModuleType | None = None) -> None:
-        """Read the modules and subpackages of `package` from `directory`, except those that have been imported.
+        """Read the code of `package` and its subpackages from `directory` into memory, for later imports.
 
-        `imported` is the package itself, if it has been imported.
+        Modules that are already imported are skipped. `imported` is the package's module object, if it has been imported.
         """
         entries = {entry.name: entry for entry in os.scandir(directory)}
         if "__init__.py" not in entries:

@@ -98,12 +98,15 @@ def only_in_valkey(release: str) -> Releases:
 
 @cache
 def expand_since(since: Since) -> Releases:
-    """Return the releases that `since` stands for."""
+    """Convert `since` to a `Releases` object. A plain string is the Redis release that introduced a feature."""
     return Releases(since) if isinstance(since, str) else since
 
 
 def is_later(since: Since, version: Version | None) -> bool:
-    """Return whether the emulated `version` lacks what the release `since` has added. None, no emulation, lacks nothing."""
+    """Return whether a feature introduced in the release `since` is too new for the emulated server `version`.
+
+    Always False if `version` is None, which means that no version is emulated.
+    """
     if version is None:
         return False
     first = expand_since(since)

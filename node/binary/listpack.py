@@ -117,7 +117,10 @@ def _decode_wide_int(data: bytes, pos: int, size: int) -> bytes:
 
 
 def decode(data: bytes) -> list[bytes]:
-    """Return what `decode_in_python` does. The native engine decodes the listpack, unless it is empty or invalid."""
+    """Return the items of the listpack `data`, with integers as their decimal digits.
+
+    The native engine decodes it if possible. An empty or invalid listpack is left to `decode_in_python`.
+    """
     return (_decode_native is not None and _decode_native(data)) or decode_in_python(data)
 
 

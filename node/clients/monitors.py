@@ -39,7 +39,10 @@ class Monitors:
         self._flags.set(SlowPathFlags.MONITORED, bool(self.clients or self._observer))
 
     def notify_observer(self, client: Client, args: Args, *, from_script: bool = False) -> None:
-        """Pass `args` to the observer, which unlike MONITOR also gets administrative commands, and a target's refusals."""
+        """Pass the request `args`, with passwords redacted, to the callback registered with `set_observer`, if any.
+
+        Unlike MONITOR, the observer also gets administrative commands, and requests that a target has refused.
+        """
         if self._observer is not None:
             self._observer(client, self._redact(args), from_script)
 

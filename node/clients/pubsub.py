@@ -212,9 +212,10 @@ class PubSub:
 
     @contextmanager
     def hold_messages(self, client: Client) -> Iterator[list[EncodedReply]]:
-        """Like `buffer_own_messages`, while the blocked request of `client` runs again.
+        """Collect the push messages for `client` in the yielded list while its blocked request is being retried.
 
-        The request that has woken it has not ended yet, so the messages for that request's client are still buffered too.
+        This is separate from `buffer_own_messages`, which may still be collecting for the client whose request woke
+        `client`.
         """
         self._woken_client, self._held = client, []
         try:

@@ -18,10 +18,10 @@ _SLICES_PER_ESTIMATE = 16
 
 
 def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0) -> Reply:
-    """Return the result of `steps`, or a `Deferred` for it if they take more than one slice. A handler returns that.
+    """Run the query generator `steps`, and return its reply, or a `Deferred` if it has to continue in the background.
 
-    After `timeout_ms`, unless that is 0, the reply is an error, as it is above `maxmemory-queries`.
-    In a transaction or script nothing is suspended.
+    The query fails after `timeout_ms` (0 for no limit), or when queries use more than `maxmemory-queries`. In a transaction
+    or script, it is never suspended.
 
     Raises: CommandError from the first slice, or if the steps must wait where that is not allowed.
     """
@@ -60,7 +60,10 @@ def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0) -> Reply:
 
 
 def _check_memory(memory: WorkingMemory, account: MemoryAccount, steps: Steps[Reply], slices: int) -> None:
-    """Measure the active query, which has run that many `slices`. Raises: CommandError if it must end to free memory."""
+    """Update the memory `account` of a query that has run for `slices` time slices, and enforce `maxmemory-queries`.
+
+    Raises: CommandError if it must end to free memory.
+    """
     memory.activate(account)
     if not slices % _SLICES_PER_ESTIMATE:
         account.estimate(steps)
@@ -92,7 +95,7 @@ class _SuspendedQuery:
         self._io.scheduler.start(self._run_slice)
 
     def _run_slice(self) -> None:
-        """Continue the query on its account. Abandon it if the client has gone."""
+        """Run the query's next time slice, or abandon the query if it has been answered or its client has disconnected."""
         if self._reply.ready or self._client.id not in self._clients:
             self._steps.close()
             self._account.close()

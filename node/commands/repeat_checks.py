@@ -30,31 +30,34 @@ Check = Callable[[Context, Command, Args], None]
 
 
 def _check_keys(ctx: Context, command: Command, args: Args) -> None:
-    """Check a command that reads the whole of each key that it names."""
+    """Raise CommandError if a request such as MGET repeats keys so often that it would read too much data."""
     if len(args) > FREE_USES:
         check_repeats(command.get_keys(args), lambda key: estimate_key_size(ctx.database, key, 0))
 
 
 def _check_fields(ctx: Context, command: Command, args: Args) -> None:
-    """Check a command that replies with the value of each hash field that it names."""
+    """Raise CommandError if a request such as HMGET repeats hash fields so often that its reply would be too large."""
     if len(args) > FREE_USES and type(value := ctx.keys.get(args[1])) is Hash:
         check_repeats(args[2:], lambda field: len(value.get(field) or b""))
 
 
 def _check_entry_ids(ctx: Context, command: Command, args: Args) -> None:
-    """Check XCLAIM, which replies with each entry that it names. An entry is assumed to be as large as its stream."""
+    """Raise CommandError if XCLAIM repeats entry IDs so often that its reply could be too large.
+
+    Each entry is assumed to be as large as the whole stream.
+    """
     if len(args) > FREE_USES:
         ids = [_NUMBER_PADDING.sub(b"", arg).removesuffix(b"-") for arg in args[5:]]
         check_repeats(ids, lambda _: estimate_key_size(ctx.database, args[1]))
 
 
 def _check_command_names(ctx: Context, command: Command, args: Args) -> None:
-    """Check a command that describes each command that it names."""
+    """Raise CommandError if a request such as COMMAND INFO repeats names so often that its reply would be too large."""
     check_repeats([name.lower() for name in args[2:]], lambda _: _COMMAND_ENTRY_BYTES)
 
 
 def _check_random_count(ctx: Context, command: Command, args: Args) -> None:
-    """Check SRANDMEMBER and related commands, for which a negative count picks each element many times."""
+    """Raise CommandError if a negative count makes SRANDMEMBER or a related command repeat too much data."""
     count = -(parse_int(args[2]) or 0) if len(args) > 2 else 0
     value: Any = ctx.keys.get(args[1]) if count > FREE_USES else None
     if type(value) is not _SAMPLED_TYPES[command.name] or count > _COUNT_CHECKED_MAX:
@@ -84,7 +87,7 @@ _CHECKS: dict[str, Check] = {
 
 
 def add_repeat_checks(groups: Iterable[CommandGroup]) -> None:
-    """Put its check in front of the handler of each command in `groups` that has one."""
+    """Wrap the handlers in `groups` that `_CHECKS` lists, so that they refuse requests that repeat too much data."""
     for group in groups:
         for parent in group.commands:
             for command in (parent, *parent.subcommands.values()):

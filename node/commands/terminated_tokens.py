@@ -21,7 +21,7 @@ _RETRIED_BY_HANDLER = ("set",)
 
 
 def accept_terminated_tokens(groups: Iterable[CommandGroup]) -> None:
-    """Make each core command in `groups` that has tokens accept them with a NUL byte and anything after it."""
+    """Make the core commands in `groups` ignore a NUL byte in an option keyword, and whatever follows it there."""
     for group in groups:
         for parent in group.commands:
             for command in (parent, *parent.subcommands.values()):

@@ -78,7 +78,10 @@ class RecordLoader:
         self.library_sources: list[bytes] = []
 
     def add(self, record: RdbRecord) -> None:
-        """Store or keep `record`. Raises: RdbError if its database does not exist, or it is a malformed catalog."""
+        """Handle one RDB `record`: store a key in its database, or collect functions, indexes and metadata for later.
+
+        Raises: RdbError if its database does not exist, or it is a malformed catalog.
+        """
         if type(record) is KeyRecord:
             self._dataset.key_access.store_loaded_key(self.get_database(record), record)
         elif type(record) is FunctionRecord:

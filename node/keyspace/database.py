@@ -222,7 +222,7 @@ class Database:
         return next_ms
 
     def _is_current(self, check: Check) -> bool:
-        """Return whether the hash that `check` names still exists, and is scheduled for the time of `check`."""
+        """Return whether the queued field expiry `check` is still valid: its hash exists and is scheduled for that time."""
         when_ms, key = check
         value = self.data.get_object(self.get_slot(key), key)
         return type(value) is Hash and value.expiries is not None and value.expiries.scheduled_ms == when_ms

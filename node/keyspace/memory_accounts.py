@@ -42,7 +42,7 @@ class MemoryAccount:
         self._memory.on_change()
 
     def resize(self, size: int) -> None:
-        """Set the bytes that the account holds, unless it is closed."""
+        """Set the memory charged to this account to `size` bytes, and update its group's total. Ignored once closed."""
         if self.is_open:
             size = max(size, 0)
             self._memory.held_bytes += size - self.size
@@ -80,7 +80,10 @@ class AccountGroup:
         return previous
 
     def run_uncharged(self, steps: Generator[Yielded, None, Result]) -> Generator[Yielded, None, Result]:
-        """Run `steps`, by which a query changes the node's data, without charging that query."""
+        """Run the generator `steps` without charging its allocations to the running query's memory account.
+
+        This is for work that changes the node's own data, such as updating an index.
+        """
         with closing(steps):
             while True:
                 account = self.activate(None)

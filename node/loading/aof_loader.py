@@ -200,10 +200,10 @@ class AofLoader:
                 return
 
     def _update_end_position(self) -> None:
-        """Advance `_end_position` past the requests of the current file, which has been read to its end.
+        """Record the replication position at the end of the AOF file that has just been read.
 
-        Without an `#AT` line, the position stays if the file has at most its opening SELECT, as after a power loss.
-        Any more is another server's work, after which the position is unknown.
+        A file without an `#AT` annotation leaves the position unchanged if it holds at most its opening SELECT, as after a
+        power loss. If it holds more, another server wrote it, and the position becomes unknown.
         """
         assert self._client is not None
         (position, later_bytes), database = self._valid_position, self._client.database.index

@@ -240,9 +240,11 @@ class RdbLoader:
 
     @property
     def _drops_expired(self) -> bool:
-        """Whether expired keys are left out. Not if their DELs must wait, as on a replica, or a mocked clock may go back.
+        """Whether keys that have already expired are skipped while the RDB file is loaded.
 
-        With `appendonly`, this file becomes the base of an AOF, which must record those DELs before any later write.
+        They are kept on a replica or an unconfirmed primary, which may not delete keys, and under a mocked clock, which may
+        go back. They are also kept with `appendonly`: this file becomes the base of an AOF, which must record their DELs
+        before any later write.
         """
         if self._core.config.appendonly:
             return False

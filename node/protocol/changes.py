@@ -63,7 +63,10 @@ Change = NewOptions | NewUsage | NewArity | NewReply
 
 
 def declare_new_fields(since: Since, names: str) -> NewReply:
-    """Return the change that has added the space-separated field `names` to the maps of a reply, at any depth."""
+    """Declare that the release `since` added the space-separated fields `names` to a command's reply.
+
+    For an older version, the returned `NewReply` removes these fields from the reply's maps, at any depth.
+    """
     fields = frozenset(names.encode().split())
 
     def omit_fields(reply: Reply) -> Reply:

@@ -94,7 +94,10 @@ class UnexpectedTlsError(ProtocolError):
 
 
 def make_refusal(text: str) -> CommandError:
-    """Return the error for a request that has not run. Of these, only ASK and TRYAGAIN depend on the data."""
+    """Return a CommandError with `text` for a request that was refused before it ran.
+
+    In synchronous mode such an error need not wait for a commit, except ASK and TRYAGAIN, which show whether keys exist.
+    """
     error = CommandError(text)
     error.reveals = Reveals.READ if error.code in ("ASK", "TRYAGAIN") else Reveals.NOTHING
     return error

@@ -53,17 +53,17 @@ OUTPUT_TYPES = (_NeutralOutput, _ReadOutput, bytes)
 
 
 def add_label(output: bytes, reveals: Reveals) -> bytes:
-    """Return `output`, which consists of complete RESP frames, with the label `reveals`."""
+    """Return the complete RESP frames `output`, marked as exposing a write, a read or no data, as `reveals` says."""
     return OUTPUT_TYPES[reveals](output)
 
 
 def get_label(output: bytes) -> Reveals:
-    """Return what `output` reveals."""
+    """Return whether a client's `output` exposes a write, a read or no data. Unmarked bytes count as a write."""
     return Reveals.WRITE if type(output) is bytes else getattr(output, "reveals", Reveals.WRITE)
 
 
 def replace_uncommitted(parts: Iterable[bytes], *, has_untyped_pushes: bool) -> bytes | None:
-    """Return the labelled `parts` of a client's output, with an error for each reply that reveals data.
+    """Join the `parts` of a client's withheld output, replacing each reply that exposes uncommitted data with an error.
 
     Return None if a push message reveals data, because only a closed connection shows a client that it has missed one.
     Invalidations are harmless, and stay. With `has_untyped_pushes`, as in RESP2 or MONITOR, any frame may be a push message.

@@ -254,7 +254,7 @@ class Command:
                 self.key_slice = slice(spec.begin, end or None, spec.step)
 
     def _choose_label(self) -> Reveals:
-        """Return the value of `reveals`."""
+        """Return whether this command's reply exposes a write, a read or no data, judging by its flags and keys."""
         if Flag.PUBSUB in self.flags:
             return Reveals.NOTHING
         if Flag.READONLY in self.flags or self.name in _UNFLAGGED_READS:
@@ -555,7 +555,7 @@ class CommandTable:
                 command.histogram.clear()
 
     def get_label(self, args: Args) -> Reveals:
-        """Return the most that the reply to the request `args` may reveal."""
+        """Return whether the reply to `args` may expose a write, a read or no data. An unknown command counts as a write."""
         command = self.spellings.get(args[0]) or self.by_name.get(args[0].lower())
         if command is not None and command.subcommands and len(args) > 1:
             command = command.subcommands.get(args[1].lower())
@@ -601,11 +601,17 @@ class CommandTable:
         return command
 
     def list_markers(self, command: Command) -> list[bytes]:
-        """Return the markers (see `NewUsage`) of the requests that the native handler of `command` must leave to Python."""
+        """Return the markers, such as option names, of requests for `command` that need the checks of version emulation.
+
+        The native handler leaves such requests to Python. This table emulates no version, so it has none.
+        """
         return []
 
     def resolve_in_version(self, args: Args) -> Command:
-        """Like `resolve`, but only for what the emulated version has. The caller must check the arity of the result."""
+        """Return the command or subcommand that the request `args` names. The caller must check the arity.
+
+        `EmulatedCommandTable` overrides this to hide the commands that its version lacks.
+        """
         return self.resolve(args)
 
     def make_unknown_command_error(self, args: Args) -> CommandError:

@@ -20,13 +20,16 @@ T = TypeVar("T", bound=Hashable)
 
 
 def check_repeated_bytes(size: int) -> None:
-    """Raise CommandError if `size`, the bytes of all uses beyond the free ones, is over the limit."""
+    """Raise CommandError if `size`, the bytes that a request repeats by naming values many times, exceeds the limit."""
     if size > REPEATED_BYTES_MAX:
         raise CommandError(TOO_REPETITIVE)
 
 
 def check_repeats(names: Collection[T], measure: Callable[[T], int]) -> None:
-    """Raise CommandError if `names` repeats too much data. `measure` returns the bytes that one name stands for."""
+    """Raise CommandError if `names` has so many duplicates that a request would process too much data repeatedly.
+
+    `measure(name)` returns the size of the named value in bytes. The first `FREE_USES` uses of each name do not count.
+    """
     if len(names) > FREE_USES and len(names) - len(set(names)) >= FREE_USES:
         uses = Counter(names)
         check_repeated_bytes(sum([(count - FREE_USES) * measure(name) for name, count in uses.items() if count > FREE_USES]))

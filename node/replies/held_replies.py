@@ -59,9 +59,11 @@ class HeldReplies(HeldRepliesFields):
         self.guard = guard
 
     def get_revealed_offset(self, stream_offset: int, write_offset: int) -> int:
-        """Return the offset that a client's replies wait for: the stream's end, or that of the client's own last write.
+        """Return the replication offset that must be safely stored before a client's replies may be sent.
 
-        Normally it is the former, so that no client sees data that could be lost. See `ReplyTracker.spares_readers`.
+        Normally that is `stream_offset`, the end of the stream, so that no client sees data that could be lost. With
+        `ReplyTracker.spares_readers` outside synchronous mode, it is only `write_offset`, that of the client's own last
+        write.
         """
         spares_readers = self.tracker.spares_readers and not self.is_synchronous
         return min(stream_offset, write_offset) if spares_readers else stream_offset
@@ -83,7 +85,10 @@ class HeldReplies(HeldRepliesFields):
         return verdict
 
     def call_when_released(self, offset: int, action: Callable[[bool], object]) -> None:
-        """Call `action(True)` once the data at `offset` may be revealed, which may be now, or `action(False)` if never."""
+        """Call `action(True)` once the writes up to the replication `offset` are safe to show to clients, possibly now.
+
+        Calls `action(False)` instead if those writes may be lost.
+        """
         verdict = self.decide(_HeldAction(action), offset)
         if verdict is not GuardVerdict.WAIT:
             action(verdict is GuardVerdict.PROCEED)
@@ -95,12 +100,15 @@ class HeldReplies(HeldRepliesFields):
     # Progress ---------------------------------------------------------------------------------------------------------
 
     def set_limit(self, policy: ReplyPolicy, offset: int) -> None:
-        """Let `policy` allow replies up to `offset`, and release the output that no longer has to wait."""
+        """Record that the writes up to the replication `offset` satisfy `policy`, and release the replies that may go."""
         if self.tracker.set_limit(policy, offset) and self.waiting:
             self._release()
 
     def set_on_disk(self, offset: int, *, spares_readers: bool) -> None:
-        """Let replies reveal data up to `offset`, which is on disk. See `ReplyTracker.spares_readers`."""
+        """Record that the writes up to the replication `offset` are on disk, and release the replies that may now be sent.
+
+        For `spares_readers`, see `ReplyTracker.spares_readers`.
+        """
         self.tracker.spares_readers = spares_readers
         self.set_limit(ReplyPolicy.ON_DISK, offset)
 

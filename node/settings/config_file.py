@@ -280,9 +280,10 @@ class ConfigLoader:
         return True
 
     def _load_user(self, name: str, *rules: str) -> None:
-        """Declare the user `name`, in place of an earlier declaration if just one of the two is in the main file.
+        """Record the `user` directive for the ACL user `name`, replacing any earlier one.
 
-        CONFIG REWRITE writes all users there, including those of other files and of the command line.
+        A user may be declared once in the main file, and once more in an included file or on the command line. That is
+        allowed because CONFIG REWRITE writes all users to the main file.
 
         Raises: SettingError for any other repeated declaration.
         """

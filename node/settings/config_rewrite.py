@@ -63,7 +63,11 @@ def rewrite_config_text(
 
 
 def _list_written(config: Config, in_file: Collection[str]) -> list[AnySetting]:
-    """Return the settings whose lines a rewrite updates. `in_file` has the names of those that need one in any case."""
+    """Return the settings that CONFIG REWRITE should consider.
+
+    A hidden setting is included only if it is named in `in_file` or differs from its default. `dir` is left out if
+    `config.has_relative_options`.
+    """
     return [
         setting
         for setting in SETTINGS

@@ -30,7 +30,10 @@ def is_bundled_with_stack(path: str) -> bool:
 
 
 def _normalize(name: str) -> str:
-    """Return `name` without what differs between the spellings of an argument and of its setting."""
+    """Return the canonical form of a module argument's or setting's `name`: in lower case, without `-` and `_`.
+
+    Names in `_RENAMED` are translated too, so that an argument and its setting get the same form.
+    """
     name = name.lower().replace("-", "").replace("_", "")
     return _RENAMED.get(name, name)
 

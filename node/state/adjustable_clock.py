@@ -64,7 +64,7 @@ class ClockState(Struct, frozen=True):
         return system_us + self.offset_ms * 1000 if self.frozen_ms is None else self.frozen_ms * 1000
 
     def start(self, system_ms: int) -> ClockState:
-        """Return the state of this clock if it runs on from its time at `system_ms`."""
+        """Return this clock unfrozen: it continues from the time that it shows when the system time is `system_ms`."""
         return self.move_to(self.read(system_ms), system_ms, frozen=False)
 
     def move_to(self, time_ms: int, system_ms: int, *, frozen: bool) -> ClockState:

@@ -195,9 +195,10 @@ class Context(ContextFields):
 
     @property
     def expired_until_ms(self) -> int:
-        """The latest expiry time that has passed.
+        """The Unix time in ms at or before which an expiry time counts as passed. Normally this is the current time.
 
-        Under a mocked clock, tests stop exactly at an expiry time. Redis and fakeredis keep the key in that millisecond.
+        Under a mocked clock it is 1 ms earlier. Tests stop exactly at an expiry time, and Redis and fakeredis keep the key
+        in that millisecond.
         """
         return self.now_ms - self.node.expiry.is_lazy
 

@@ -146,7 +146,7 @@ class ActiveExpiry(ExpiryFields):
         return sum(self._expire_some(database, visits_max) for database in self._databases if database.expires)
 
     def _expire_some(self, database: Database, visits_max: int) -> int:
-        """Do the work of `expire_keys` for one `database`."""
+        """Check up to `visits_max` keys with a TTL in `database`, delete the expired ones, and return their number."""
         rest = expired = database.data.find_expired(self._context.now_ms, visits_max)
         if expired and self._delete_natively is not None and not database.hidden:
             rest = self._delete_natively(database, expired)

@@ -71,7 +71,10 @@ class Pauses:
 
     @property
     def allows_redirects(self) -> bool:
-        """Whether a paused request is redirected at once. A failover's pause hides a change of the routes instead."""
+        """Whether a paused request for another node gets its redirect at once, as during CLIENT PAUSE or a shutdown.
+
+        During a failover's pause it waits instead, because the slots' owner is about to change.
+        """
         return self.pauses_replication and not self.admitted_client_id
 
     def get_remaining_ms(self, monotonic_ms: int) -> int:
@@ -154,5 +157,9 @@ class Pauses:
 
 
 def _can_be_paused(client: Client, flags: int) -> bool:
-    """Return False for replication, and for the launcher unless it writes: it must be able to inspect and unpause a node."""
+    """Return whether a pause may hold a command with `flags` from `client`.
+
+    Replication connections are never held. Only the writes of the launcher are, because it must be able to inspect and
+    unpause a node.
+    """
     return not (client.is_primary or client.is_replica) and (not client.is_controller or bool(flags & _WRITES))

@@ -24,9 +24,10 @@ REST_AFTER_NS, REST_MS = 3_000_000, 1
 
 
 def compute_share_ns(others_ns: int, others_cpu_ns: int, is_urgent: bool) -> tuple[int, int]:
-    """Return the elapsed time and the CPU time that a turn is due, given what other work has taken since the last one.
+    """Return how long background jobs should run in this turn, as elapsed time and as CPU time, in ns.
 
-    Without a share, busy clients would set the jobs' pace: answering them all can take as long as a hundred steps.
+    The times are proportional to `others_ns` and `others_cpu_ns`, which other work has taken since the last turn. Otherwise
+    busy clients would starve the jobs: answering them all can take as long as a hundred steps.
     """
     if is_urgent:
         return min(4 * others_ns, MAX_URGENT_SHARE_NS), 2 * others_cpu_ns
@@ -56,9 +57,9 @@ class Scheduler:
         self._yielded_ns = self._yielded_cpu_ns = self._unrested_ns = 0
 
     def start(self, job: Job, delay_ms: int = 0, *, is_urgent: bool = False) -> None:
-        """Run `job` from `delay_ms` on. If it is unfinished, only make sure that it takes another step.
+        """Start the background `job` after `delay_ms`. If it is already running, make sure that it takes another step.
 
-        While a job `is_urgent`, because the node is of little use without its result, the jobs get most of the time.
+        Set `is_urgent` if the node is of little use until the job ends. Background jobs then get most of the time.
         """
         is_new, self._jobs[job] = job not in self._jobs, True
         if is_urgent:
@@ -94,7 +95,11 @@ class Scheduler:
         self._call_later(rest_ms, self._run_turn)
 
     def _run_turn(self) -> None:
-        """Give each ready job one step as far as the budget allows, and more until the jobs have had their share."""
+        """Run steps of the ready background jobs in rotation, and then yield to the event loop.
+
+        Each job gets one step unless `BUDGET_NS` runs out. Further steps follow until the time from `compute_share_ns` is
+        used.
+        """
         began_ns, began_cpu_ns = self._ticks_ns(), self._cpu_ns()
         others_ns, others_cpu_ns = began_ns - self._yielded_ns, began_cpu_ns - self._yielded_cpu_ns
         unserved, spent_ns = len(self._ready), 0

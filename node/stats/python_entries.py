@@ -39,7 +39,7 @@ class PythonEntries:
         self.counts = array("q", [0] * len(EntryCause))
 
     def record(self, cause: EntryCause) -> None:
-        """Count one entry."""
+        """Count one occasion on which Python code had to run for `cause`, for the INFO field `python_entries`."""
         self.counts[cause] += 1
 
     def reset_stats(self) -> None:

@@ -16,7 +16,10 @@ Matches = dict[str, list[bytes]]
 
 
 def match_request(syntax: str, words: int, args: Sequence[bytes], key_positions: Container[int]) -> Matches:
-    """Return the arguments of the request `args` by their place in `syntax`, whose first `words` words name the command."""
+    """Match the request `args` against the command's `syntax` line, and return its arguments by syntax element.
+
+    The first `words` words of `syntax` are the command's name.
+    """
     return _run_matcher(syntax, words, args, key_positions).matches
 
 
@@ -66,7 +69,10 @@ class _RequestMatcher:
     """Each `match` method takes an index in the request, and returns the index after its match, or 0 if there is none."""
 
     def __init__(self, args: Sequence[bytes], key_positions: Container[int], tokens: Container[bytes]) -> None:
-        """Prepare to match `args`. A list of keys ends with `key_positions`, and any other list at one of `tokens`."""
+        """Prepare to match the request `args` against a command's syntax.
+
+        A list of keys ends at the first index that is not in `key_positions`. Any other list ends at a keyword in `tokens`.
+        """
         self._args, self._key_positions, self._tokens = args, key_positions, tokens
         self.matches: Matches = {}
         self.token_positions: set[int] = set()

@@ -95,9 +95,10 @@ def resolve_with(reply: Deferred, run: Callable[[], Reply]) -> None:
 
 
 def _run_when_voters_agree(ctx: Context, node: NodeId, run: Callable[[], Reply]) -> Reply:
-    """Return the reply of `run`, which takes `node` out of its shard, once the voters no longer need that node.
+    """Call `run`, which removes `node` from its shard, once that node's vote is no longer needed. Return the reply.
 
-    Tools send such a command right after a shard's last slot has moved. After `VOTER_WAIT_MS`, it runs and may be refused.
+    Tools send such a command right after a shard's last slot has moved. After `VOTER_WAIT_MS`, `run` is called anyway, and
+    may refuse.
     """
     operations, io = require_cluster(ctx).operations, ctx.node.io
     if not ctx.may_block or not operations.should_wait_for_voters(node):

@@ -24,7 +24,7 @@ _FLAGS = Flag.LOADING | Flag.STALE | Flag.NOSCRIPT
 
 
 def postpone_while_discarding(ctx: Context, args: Args, slots: Iterable[int]) -> None:
-    """Make the request `args`, which brings `slots` back, wait while their old keys are being saved and deleted.
+    """Postpone the request `args`, which gives `slots` back to this node, until their stale keys are saved and deleted.
 
     If the client cannot wait, the node finishes that work in one step once the slots have returned.
 
@@ -36,7 +36,10 @@ def postpone_while_discarding(ctx: Context, args: Args, slots: Iterable[int]) ->
 
 
 def _find_set(ctx: Context, name: bytes) -> DiscardedSet | None:
-    """Return the set called `name`, or None. Raises: CommandError if it is still being saved."""
+    """Return the saved set of discarded keys that is called `name`, or None.
+
+    Raises: CommandError if it is still being saved.
+    """
     require_cluster(ctx)
     found = ctx.node.discard_saver.directory.sets.get(name.decode("utf-8", "replace"))
     if found is not None and found.state is DiscardState.SAVING:
@@ -64,7 +67,7 @@ group.container(
     of="DISCARDED",
 )
 def discarded_list(ctx: Context, args: Args) -> Reply:
-    """Handle DISCARDED LIST: reply with the record of each set. It names no key."""
+    """Handle DISCARDED LIST: reply with the JSON metadata of each set of discarded keys. It contains no key names."""
     require_cluster(ctx)
     return [msgspec.json.encode(each) for each in ctx.node.discard_saver.directory.sets.values()]
 

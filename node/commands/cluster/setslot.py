@@ -92,10 +92,10 @@ def _brings_slot_here(ctx: Context, request: SetSlotRequest) -> bool:
 
 
 def _run(ctx: Context, request: SetSlotRequest, command: Args, client_id: int, timeout_ms: int) -> Reply:
-    """Propagate the SETSLOT `command` if its procedure asks for that, apply its parsed `request`, and return the reply.
+    """Carry out the parsed CLUSTER SETSLOT `request`, propagate `command` to replicas if needed, and return the reply.
 
-    As in Valkey 8, replicas apply a change first, so that one that is promoted during a migration can continue it. A move
-    between other shards waits neither for them nor for nodes.conf.
+    As in Valkey 8, replicas apply a change first, so that one that is promoted during a migration can continue it. A change
+    that concerns only other shards waits neither for the replicas nor for nodes.conf.
     """
     node, procedure = ctx.node, _choose_procedure(ctx, request)
     if procedure is Procedure.IGNORED:
@@ -249,7 +249,11 @@ def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
 
 
 def _commit_deletion_first(ctx: Context, request: SetSlotRequest, timeout_ms: int, run: Callable[[], Reply]) -> Deferred:
-    """Delete the old keys of the slot of `request`. Once the in-sync set has stored that, reply with the result of `run`."""
+    """Delete this node's stale keys in the slot of `request`, and call `run` once the replicas have the deletion.
+
+    Returns the deferred result of `run`, which is a NOREPLICAS error instead if the replicas do not confirm in
+    `timeout_ms`.
+    """
     if not request.may_wait:
         raise CommandError(
             f"ERR Can't import hashslot {request.slot} while old keys are being deleted: "
@@ -336,7 +340,7 @@ def _ask_target_first(
     hints=NONDETERMINISTIC,
 )
 def handovers(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER HANDOVERS: reply with this node's records, followed by its shard's pending handovers."""
+    """Handle CLUSTER HANDOVERS: reply with the committed slot handovers that this node knows, then the pending ones."""
     state = require_cluster(ctx).handovers
     if len(args) > 3:
         raise subcommand_arity_error(args)

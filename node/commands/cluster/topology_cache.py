@@ -19,7 +19,7 @@ _entries: dict[tuple[Hashable, ...], tuple[object, Any]] = {}
 
 
 def build_cached(cluster: ClusterMachine, other_state: object, build: Callable[..., _T], *args: Hashable) -> _T:
-    """Return `build(cluster.view(), *args)`, or its earlier result, which the caller must not change.
+    """Return `build(cluster.view(), *args)`, cached until the topology changes. The caller must not modify the result.
 
     The result may depend on the slots, and on the nodes' IDs, addresses, flags and shards. `other_state` must change
     whenever anything else that it depends on does.

@@ -75,7 +75,10 @@ def _remove_matches(pattern: bytes, lines: bytes) -> bytes:
 
 
 def declare_client_line_changes(edit_lines: Callable[[Callable[[bytes], bytes], Any], Reply]) -> list[NewReply]:
-    """Return the changes of a reply with CLIENT LIST lines. `edit_lines(edit, reply)` must apply `edit` to those lines."""
+    """Declare which release added each field of a CLIENT LIST line, so that older versions' replies omit the field.
+
+    `edit_lines(edit, reply)` must apply `edit` to the CLIENT LIST lines within a command's `reply`.
+    """
     return [
         NewReply(since, partial(edit_lines, partial(_remove_matches, pattern))) for since, pattern in _LATER_FIELDS.items()
     ]

@@ -283,9 +283,12 @@ def restore_asking(ctx: Context, args: Args) -> Reply:
     keys=KEY_UPDATE,
 )
 def restore_chunk(ctx: Context, args: Args) -> Reply:
-    """Run RESTORE-CHUNK: add `data` to the payload at `key`. LAST replaces it with its value; an expiry time of 0 is none.
+    """Run RESTORE-CHUNK: append one chunk to the DUMP payload that a slot migration is assembling at a key.
 
-    See `migration/value_chunks.py`. Raises: CommandError, leaving the key as it was, if the chunk is misplaced or invalid.
+    With LAST, the payload is replaced by the decoded value, with the given expiry time (0 for none). See
+    `migration/value_chunks.py`.
+
+    Raises: CommandError, leaving the key as it was, if the chunk is misplaced or invalid.
     """
     if not ctx.client.is_primary:
         raise CommandError("ERR RESTORE-CHUNK should only be used by slot migration clients: use RESTORE")

@@ -30,9 +30,10 @@ def get_filter_settings(ctx: Context) -> FilterSettings:
 
 
 def propagate_creation(ctx: Context, args: Args, reserve: bytes, options: str) -> None:
-    """If settings may have shaped the filter that `args` creates, propagate the command `reserve` with all its `options`.
+    """Propagate the creation of a filter by `args` as the command `reserve`, such as BF.RESERVE, with explicit `options`.
 
-    A replica or an AOF then gives the same filter under other settings.
+    A replica or an AOF then creates the same filter under other settings. Does nothing if all filter settings have their
+    defaults.
     """
     if ctx.node.config.has_filter_settings:
         ctx.propagate(reserve, args[1], *options.encode().split())

@@ -49,7 +49,10 @@ def ft_aggregate(ctx: Context, args: Args) -> Reply:
 
 
 def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: int, encodes: bool) -> Steps[Reply]:
-    """Return the reply to `request`. See `ResultRows.take_reply` for `protocol` and `encodes`."""
+    """Run the FT.AGGREGATE `request`, and return its reply for RESP version `protocol`, with a cursor if requested.
+
+    With `encodes`, the rows are also encoded step by step.
+    """
     from hashslot.node.queries.aggregation.phases import run_plan
     from hashslot.node.queries.aggregation.planner import build_plan
     from hashslot.node.queries.aggregation.replies import ResultRows
@@ -103,7 +106,10 @@ def _choose_cursor_id(node: Node) -> int:
 
 
 def _read_cursor(node: Node, cursor_id: int, cursor: Cursor, protocol: int, encodes: bool) -> Steps[Reply]:
-    """Return the reply with the next rows of `cursor`. Keep the cursor, unless they are its last or are lost to an error."""
+    """Return the next rows of `cursor` and the cursor ID for the next read, which is 0 after the last rows.
+
+    The cursor is deleted after its last rows, or if building the reply fails.
+    """
     node.cursors.put(cursor_id, cursor)
     magnitude = len(cursor.rows).bit_length()
     steps = cursor.rows.take_reply(cursor.count, protocol, encodes)

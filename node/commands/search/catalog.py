@@ -28,7 +28,7 @@ _NO_ACCESS = "NOPERM User does not have the required permissions to query the in
 
 
 def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
-    """Wait until this node has every change that its cluster has acknowledged. A primary with slots normally has.
+    """Fetch the newest index definitions from the other primaries, if this node's may be outdated or `asks_all` is set.
 
     Raises: CommandError if a shard is unavailable.
     """
@@ -103,7 +103,9 @@ def change_catalog(ctx: Context, args: Args) -> Reply:
 
 
 def edit_catalog(data: bytes, args: Args) -> tuple[bytes, bool]:
-    """Return a catalog's `data` after the command `args`, and whether that skips the existing keys.
+    """Apply the command `args`, such as FT.CREATE, to the encoded index definitions `data`.
+
+    Returns the new encoded definitions, and whether the command has SKIPINITIALSCAN.
 
     Raises: CommandError if the command is invalid.
     """
@@ -119,7 +121,7 @@ def _change_locally(node: Node, args: Args) -> None:
 
 
 def run_change(ctx: Context, steps: Steps[Reply]) -> Reply:
-    """Start the `steps` of a client's or a forwarded change, and return its reply or a `Deferred` for it.
+    """Run `steps`, which change the index definitions, and return the reply or a `Deferred` for it.
 
     If this node is or becomes a replica, the outcome depends only on the primaries. The reply then waits for no commit
     here, which in a synchronous shard would replace it with UNCOMMITTED.
@@ -140,7 +142,10 @@ def run_change(ctx: Context, steps: Steps[Reply]) -> Reply:
 
 
 def _change_in_steps(node: Node, client: Client, args: Args) -> Steps[Reply]:
-    """Run the command `args` in a cluster, or one that also deletes documents."""
+    """Run the command `args`, which changes index definitions, where that may have to wait, and return OK.
+
+    This is for any change in a cluster, and for dropping an index together with its documents.
+    """
     from hashslot.node.queries.catalog_exchange import submit_change
     from hashslot.node.queries.search.deletion import DeleteDocuments, wait_until_writable
     from hashslot.node.search.changes import deletes_documents

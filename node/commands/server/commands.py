@@ -202,7 +202,10 @@ def time_command(ctx: Context, args: Args) -> Reply:
 
 
 def _get_request_time_us(ctx: Context, clock_us: int) -> int:
-    """Return the time nearest to `clock_us` in the request's millisecond. A transaction or script keeps its first result."""
+    """Return the time in microseconds for TIME: `clock_us`, clamped to the millisecond of the request's cached time.
+
+    Within a transaction or script, repeated calls return the same value.
+    """
     if not ctx.may_block and ctx.atomic_time_us // 1000 == ctx.now_ms:
         return ctx.atomic_time_us
     ctx.atomic_time_us = min(max(clock_us, ctx.now_ms * 1000), ctx.now_ms * 1000 + 999)

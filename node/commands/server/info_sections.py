@@ -471,7 +471,10 @@ _command_lines: dict[object, dict[Command, tuple[object, str]]] = {}
 
 
 def _format_used_commands(node: Node, format_line: Callable[..., str], *args: object) -> str:
-    """Join `format_line(command, *args)` for all used commands. Many have not been called since the previous INFO."""
+    """Return the INFO lines `format_line(command, *args)` of all commands that have been used.
+
+    Each line is cached until its command's statistics change.
+    """
     known, lines = _command_lines.setdefault(format_line, {}), []
     for command in node.commands.list_used():
         state, entry = (command.calls, command.nsec, command.rejected, command.failed, args), known.get(command)

@@ -95,7 +95,7 @@ def parse_fault(args: Args) -> InjectedFault:
 
 
 def _check_delay(delay_ms: int) -> int:
-    """Return `delay_ms`.
+    """Check that `delay_ms` is between 0 and one day, and return it.
 
     Raises: CommandError if it is out of range.
     """

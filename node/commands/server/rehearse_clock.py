@@ -79,7 +79,10 @@ def _read_system_ms(node: Node) -> int:
 
 
 def _adjust_stored_times(node: Node, delta_ms: int, has_time_passed: bool) -> None:
-    """Keep the uptime after the clock has jumped by `delta_ms`. Unless `has_time_passed`, keep timeouts and idle times."""
+    """Shift the node's start time after the clock has jumped by `delta_ms`, so that the uptime stays the same.
+
+    Unless `has_time_passed`, timeouts and the clients' timestamps are shifted too, so that the jump does not affect them.
+    """
     node.shift_start_time(delta_ms)
     if not has_time_passed:
         node.fault_injection.shift_timeouts(delta_ms)

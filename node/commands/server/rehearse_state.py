@@ -52,7 +52,7 @@ def record_startup_config(node: Node) -> None:
 
 
 def rehearse_baseline(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE BASELINE`: stand in for the first RESET on a node that has clients, and undo none of their changes.
+    """Handle `REHEARSE BASELINE`: prepare a node for later resets, without undoing what its clients have done so far.
 
     Later, RESET and ROLLBACK return to the state at startup. The reply describes the topology, as that of RESET does.
     """
@@ -255,7 +255,7 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
 
 
 def _handles_data(ctx: Context) -> bool:
-    """Return whether this request concerns the data: on a replica, only a request from the primary does."""
+    """Return whether this REHEARSE request should act on the keys. On a replica, only its primary's requests do."""
     return ctx.client.is_primary or not ctx.node.replication.is_replica
 
 

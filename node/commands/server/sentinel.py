@@ -58,7 +58,7 @@ def rehearse_monitor(ctx: Context, args: Args) -> Reply:
 
 
 def _get_service(ctx: Context) -> MonitoredService:
-    """Return what this endpoint reports.
+    """Return the monitored primary and the other instances that this Sentinel endpoint reports.
 
     Raises: CommandError if it has just started.
     """
@@ -210,7 +210,7 @@ _OVERRIDES: dict[str, _Override] = {"hello": _hello, "info": _info, "publish": _
 
 
 def _call_override(override: _Override, handler: Handler, ctx: Context, args: Args) -> Reply:
-    """Run a request as a Sentinel does, or for the launcher as the server does."""
+    """Run the request `args` with the Sentinel's `override`, or with the normal `handler` if the launcher sent it."""
     return handler(ctx, args) if ctx.client.is_controller else override(handler, ctx, args)
 
 

@@ -56,7 +56,10 @@ _NOT_A_SERIES = "the key is not a TSDB key"
 
 
 def _require_series(value: object) -> TimeSeries:
-    """Return the `value` of a key. Raises: CommandError if the key is missing or has another type."""
+    """Return `value`, a key's value or None, after checking that it is a time series.
+
+    Raises: CommandError if the key is missing or has another type.
+    """
     if isinstance(value, TimeSeries):
         return value
     raise build_error("the key does not exist") if value is None else CommandError(f"ERR {WRONG_TYPE}")
@@ -71,9 +74,10 @@ def _create_series(ctx: Context, key: bytes, options: Options) -> TimeSeries:
 
 
 def _add_sample(ctx: Context, series: TimeSeries, sample: Sample, policy: DuplicatePolicy, event: str) -> int:
-    """Add `sample` to `series`, apply its rules and report `event`. Return the timestamp, or the last if IGNORE applies.
+    """Add `sample` to `series`, apply the compaction rules, send the keyspace `event`, and return the timestamp.
 
-    `policy` overrides that of the series, unless it is UNSET.
+    If IGNORE drops the sample, the timestamp of the series' last sample is returned. `policy` overrides the series'
+    duplicate policy, unless it is UNSET.
 
     Raises: CommandError if the sample is too old, or a duplicate that the policy refuses.
     """

@@ -216,7 +216,10 @@ def _fold(runs: Iterable[Samples], aggregator: Aggregator, query: RangeQuery) ->
 def reduce_series(
     members: Iterable[tuple[Iterable[int], Iterable[float]]], reducer: Aggregator, query: RangeQuery
 ) -> Iterator[Samples]:
-    """Yield, in runs, the aggregate at each timestamp of the results `members` of `query`. NaN counts as no value."""
+    """Combine the samples of the series `members` with `reducer` at each timestamp (REDUCE), and yield them in batches.
+
+    NaN values are ignored.
+    """
     merged = heapq.merge(*[zip(*samples, strict=True) for samples in members], key=itemgetter(0), reverse=query.is_reverse)
     run, work = create_samples(), 0
     for number, (timestamp, samples) in enumerate(groupby(merged, itemgetter(0))):

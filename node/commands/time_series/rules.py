@@ -45,7 +45,10 @@ def is_source_of(source: object, destination: object) -> bool:
 
 
 def list_rules(ctx: Context, series: TimeSeries) -> list[Rule]:
-    """Return the rules of `series` that still hold, or whose destination may be on another node."""
+    """Return the compaction rules of `series` whose destination still refers back to it.
+
+    During a key-by-key migration, a rule with a missing destination is kept too, because that key may be on the other node.
+    """
     is_moving = _is_moving(ctx.node.core, ctx.slot)
     return [
         rule
@@ -63,7 +66,7 @@ def get_source_key(ctx: Context, series: TimeSeries) -> bytes | None:
 
 
 def find_latest(core: NodeCore, database: Database, series: TimeSeries, expired_until_ms: int) -> Sample | None:
-    """Return the sample that the open bucket of the source would add to `series` (LATEST), if there is one.
+    """Return the sample for LATEST: the aggregate of the unfinished bucket of the rule that writes to `series`, or None.
 
     As in RedisTimeSeries, there is none outside database 0.
 
