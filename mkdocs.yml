@@ -27,6 +27,11 @@ validation:
   omitted_files: warn
   unrecognized_links: warn
 
+# Earlier releases name these pages, which only point to their new places.
+not_in_nav: |
+  /access.md
+  /simulation-scenarios.md
+
 nav:
   - Home:
       - Contents: README.md
@@ -39,69 +44,36 @@ nav:
   - Guides:
       - Test your application:
           - testing.md
-          - test-seed-data.md
-          - test-options.md
-          - targets.md
-          - test-time.md
-          - test-migration.md
-          - test-environment.md
-          - test-without-pytest.md
-          - test-other-languages.md
-      - Inject faults in tests:
           - test-faults.md
-          - test-lost-writes.md
-          - test-errors.md
-          - test-resharding.md
-          - test-sentinel.md
-          - maintenance-notifications.md
-      - Find bugs automatically:
           - exploring.md
-          - exploring-fixes.md
-          - exploring-suites.md
-          - exploring-without-pytest.md
+          - targets.md
+          - test-other-languages.md
       - Start and connect:
           - running.md
-          - single-server.md
           - cli.md
           - containers.md
-          - replace-image.md
           - kubernetes.md
-      - Change a cluster:
-          - admin.md
-          - nodes.md
-          - balancing.md
-          - outgrowing.md
       - Protect your data:
           - durability.md
           - persistence.md
           - backups.md
           - security.md
-          - tls.md
           - verify.md
-          - verify-existing.md
       - Operate:
-          - memory.md
+          - admin.md
+          - balancing.md
           - monitoring.md
+          - memory.md
           - performance.md
-          - caching.md
+          - upgrading.md
+          - outgrowing.md
       - Repair:
           - recovery.md
           - troubleshooting.md
-      - Plan a cluster:
+      - Plan and experiment:
           - plan.md
-          - plan-tests.md
-          - plan-ci.md
-      - Experiment with real nodes:
           - lab.md
-          - lab-cache.md
-          - lab-traffic.md
-          - lab-existing.md
-          - lab-recording.md
-      - Simulate:
           - simulation.md
-          - simulation-scenarios.md
-          - simulation-hot-keys.md
-          - simulation-rebalance.md
   - Explanation:
       - concepts.md
       - explanation/failover.md
@@ -111,6 +83,7 @@ nav:
   - Reference:
       - Interfaces:
           - reference/command-line.md
+          - reference/success.md
           - api.md
           - reference/pytest-options.md
           - settings.md
@@ -121,36 +94,20 @@ nav:
           - scripts.md
           - search.md
           - time-series.md
-      - Tests in detail:
+      - Tests:
           - reference/fixtures.md
-          - reference/clock.md
           - reference/faults.md
-          - reference/control-port.md
-          - reference/exploration-runs.md
           - reference/exploration.md
-          - reference/exploration-suites.md
-      - Clusters in detail:
+      - Clusters:
           - reference/servers.md
-          - reference/success.md
-          - reference/client.md
           - reference/containers.md
-          - reference/kubernetes.md
-          - reference/resharding.md
-          - reference/balancing.md
-          - reference/migration.md
           - reference/replication.md
-          - reference/discarded-keys.md
-          - reference/persistence.md
+          - reference/resharding.md
           - reference/backups.md
-          - reference/security.md
-          - reference/memory.md
-          - reference/monitoring.md
-          - reference/performance.md
-      - Tools in detail:
+      - Tools:
           - reference/plan.md
           - reference/lab.md
           - reference/simulation.md
-          - reference/verify.md
       - For contributors:
           - internals/architecture.md
           - internals/contributing.md

@@ -1,4 +1,4 @@
-# The default image (docs/containers.md), and with `--target server` the image of one server (docs/replace-image.md).
+# The default image, and with `--target server` the image of one server. See docs/containers.md.
 # Builds with BuildKit and with the classic builder. The base image must provide apt-get and python3 (3.11 or newer) with
 # venv, pip and its headers.
 

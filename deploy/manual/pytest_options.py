@@ -15,7 +15,7 @@ _INTRODUCTION = """
 
 hashslot's pytest plugin adds these options. Most of them can also be set in the ini file, such as `pytest.ini` or the
 section `[tool.pytest.ini_options]` of `pyproject.toml`. An option on the command line overrides the ini file, and an
-argument of a [fixture factory](../api.md#factories) overrides both. [Testing with hashslot](../testing.md) introduces
+argument of a [fixture factory](../api.md#factories) overrides both. [Test with Redis fixtures](../testing.md) introduces
 the fixtures.
 """
 _SECTIONS = {

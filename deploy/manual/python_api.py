@@ -28,7 +28,7 @@ _INTRODUCTION = """
 # Python API
 
 This page lists the public classes and functions with their signatures. Everything else in the package is internal.
-[Testing with hashslot](testing.md) and [Test without pytest](test-without-pytest.md) show them in use.
+[Test with Redis fixtures](testing.md) shows them in use.
 
 ```python
 from hashslot import Cluster, ExplorationError, NodeHandle, NotStarted, RequestFault, SentinelGroup, Server

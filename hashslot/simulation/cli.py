@@ -79,7 +79,7 @@ def simulate(
       hashslot simulate                                      list the built-in scenarios
       hashslot simulate failover -o failover.svg             print and draw one run's timeline
       hashslot simulate failover node-timeout=1s,2s,5s loss=0,1% --seeds 10 -o failover.svg
-      hashslot simulate mine.toml                            run your own (docs/simulation-scenarios.md)
+      hashslot simulate mine.toml                            run your own (docs/simulation.md)
 
     Every combination of parameter values is run with every seed. Durations are in ms unless they have a unit.
     """

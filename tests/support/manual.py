@@ -22,13 +22,15 @@ _MARKED_BLOCK = re.compile(r"^(?:<!-- (commands?|file): (\S+) -->\n)?( *)```(\w*
 
 USER_PAGES = sorted(page for page in PAGES if re.fullmatch(r"README\.md|docs/(?!internals/).+", page))
 TUTORIALS = [page for page in USER_PAGES if page.startswith("docs/tutorials/")]
-SIMULATION_PAGES = [page for page in USER_PAGES if page.startswith(("docs/simulation", "docs/reference/simulation"))]
+SIMULATION_PAGES = ["docs/simulation.md", "docs/reference/simulation.md"]
+MOVED_PAGES = ["docs/access.md", "docs/simulation-scenarios.md"]
+"""Pages that an earlier release names, and that only point to their new places."""
 
 RUN_ELSEWHERE = {
     "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/short"},
-    "docs/replace-image.md": {"image": "tests/support/containers/engine.py"},
     "docs/containers.md": {
         "compose": "tests/deploy/containers/compose.py",
+        "server-image": "tests/deploy/containers/conftest.py",
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
     "docs/kubernetes.md": dict.fromkeys(
@@ -38,9 +40,8 @@ RUN_ELSEWHERE = {
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
     **{page: {"plot": "tests/hashslot/simulation/test_documentation.py"} for page in SIMULATION_PAGES},
-    "docs/test-options.md": {"options": "tests/hashslot/testing/test_documented_examples.py"},
     "docs/test-other-languages.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
-    "docs/testing.md": {"install": "tests/hashslot/testing/test_documented_examples.py"},
+    "docs/testing.md": dict.fromkeys(("install", "options"), "tests/hashslot/testing/test_documented_examples.py"),
     **{page: {"install": "tests/system/packaging/test_readme.py"} for page in TUTORIALS},
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""

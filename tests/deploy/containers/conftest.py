@@ -51,4 +51,4 @@ def server_image(engine: object, image: str) -> str:
     from tests.support.containers.engine import Engine, build_image
 
     assert isinstance(engine, Engine)
-    return build_image(engine, "replace-image.md")
+    return build_image(engine, "server-image")

@@ -68,7 +68,7 @@ def test_example_goes_from_a_log_to_tags_shards_and_a_replay(tmp_path: Path, mon
     printed = run_hashslot(*read_commands("plan"))
     assert re.sub(r"requests( in \S+ s)?,", "requests in 60 s,", printed, count=1) == next(blocks(PAGE, "text"))
     assert "Yes, with these tags" in run_hashslot(plan_with_tag) and "memory" in Path("report.html").read_text()
-    for example in (*blocks("docs/plan-ci.md", "python"), *blocks("docs/plan-tests.md", "python")):
+    for example in blocks(PAGE, "python"):
         exec(example, {})
 
     command = [sys.executable, "-m", *shlex.split(*read_commands("replay")), "--json"]

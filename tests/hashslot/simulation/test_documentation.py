@@ -14,7 +14,7 @@ from hashslot.simulation.sweep import run_sweep
 from tests.support.manual import SIMULATION_PAGES, blocks, shell_blocks
 from tests.support.tools import ROOT
 
-PAGE = "docs/simulation-scenarios.md"
+PAGE = "docs/simulation.md"
 COMMANDS = [block.text.strip() for page in SIMULATION_PAGES for block in shell_blocks(page) if block.marker == "plot"]
 
 

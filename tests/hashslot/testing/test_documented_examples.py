@@ -39,7 +39,7 @@ def command(mark: str) -> list[str]:
 
 
 def test_example_tests_pass(pytester: pytest.Pytester) -> None:
-    assert len(TESTS) == 16
+    assert len(TESTS) == 15
     require_library("freezegun", "freezegun")
     pytester.makepyfile(**{f"test_{number}": text for number, text in enumerate(TESTS)})
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function")
@@ -60,7 +60,7 @@ def test_example_programs_run() -> None:
 
 def test_nodejs_example_passes_between_up_and_down(tmp_path: Path) -> None:
     require_tool("node", "nodejs")
-    (script,) = re.findall(r"^```js\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    script = next(blocks("docs/test-other-languages.md", "js"))  # exploration/test_manual.py runs the others.
     (lines,) = re.findall(r"<!-- command: detach -->\n```sh\n(.*?)\n```", PAGE, re.DOTALL)
     (tmp_path / "cluster.test.mjs").write_text(script)
     (tmp_path / "node_modules").symlink_to(SCRIPTS_DIR / "node_modules")

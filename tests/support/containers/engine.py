@@ -165,9 +165,9 @@ def ensure_bases(engine: Engine) -> str:
     return name
 
 
-def build_image(engine: Engine, page: str = "containers.md") -> str:
-    """Build an image with the command on the manual's `page`, and return its name. Call `ensure_bases` first."""
-    command = page_commands("image", (ROOT / "docs" / page).read_text(encoding="utf-8"))[0]
+def build_image(engine: Engine, mark: str = "image") -> str:
+    """Build an image with the command under `mark` in the manual, and return its name. Call `ensure_bases` first."""
+    command = page_commands(mark)[0]
     environment = os.environ | engine.variables
     built = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=500, check=False)
     assert built.returncode == 0, built.stdout + built.stderr

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.real
     ("page", "name", "printed"),
     [
         ("README.md", "redis-py", "Ada {'visits': '2', 'city': 'London'} ok\n"),
-        ("docs/caching.md", "caching", "4\n"),
+        ("docs/performance.md", "caching", "4\n"),
         ("docs/tutorials/first-cluster.md", "first-cluster", "yellow\n"),
     ],
 )

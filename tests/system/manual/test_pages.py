@@ -44,18 +44,25 @@ hashslot logs | grep 'not in the in-sync set'  # after the node timeout
 hashslot cli -p 7000 cluster info | grep cluster_state:fail  # after the failure has spread
 """
 """A cluster with discarded keys, an open slot, and a shard whose replica has missed the last write of its lost primary."""
+SEPARATE_NODES = """
+for port in 7000 7001 7002 7003 7004 7005; do
+  mkdir $port && printf 'port %s\\ndir %s\\ncluster-enabled yes\\n' $port $port > $port.conf
+  hashslot node $port.conf --daemonize yes
+done
+hashslot cluster create 7000 7001 7002 --replicas 0 --yes
+for n in 0 1 2; do hashslot cluster add-node 700$((n + 3)) 7000 --replica-of 127.0.0.1:700$n --yes; done
+"""
 GIVEN = {
     "README.md": SHOP_FILES,
-    "docs/lab-existing.md": "hashslot up --nodes 3\n",
-    "docs/lab-traffic.md": SHOP_FILES,
-    "docs/plan-ci.md": "".join(
-        f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> shop.log\n"
+    "docs/lab.md": SHOP_FILES + "hashslot up --nodes 3\n",
+    "docs/plan.md": "".join(
+        f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> catalog.log\n"
         for request in ('"KEYS" "*"', '"MGET" "product:1" "product:2"')
     ),
     "docs/recovery.md": EMERGENCIES,
-    "docs/reference/persistence.md": "hashslot up --nodes 1 --dir ./data --detach\nhashslot cli set a 1\nhashslot down\n",
-    "docs/simulation-rebalance.md": "hashslot up\nhashslot cli set cart:1 tea\n",
-    "docs/verify-existing.md": "hashslot up\n",
+    "docs/simulation.md": "hashslot up\nhashslot cli set cart:1 tea\n",
+    "docs/upgrading.md": SEPARATE_NODES,
+    "docs/verify.md": "hashslot up\n",
 }
 """For each page, commands that provide the files and servers which it assumes that the reader has."""
 

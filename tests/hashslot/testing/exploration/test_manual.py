@@ -15,8 +15,8 @@ from tests.support.tools import ROOT, require_tool
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
 
-PAGE = "\n".join(read_page(f"docs/{name}.md") for name in ("exploring", "exploring-fixes", "exploring-without-pytest"))
-RUNS_PAGE = "docs/reference/exploration-runs.md"
+PAGE = "\n".join(read_page(f"docs/{name}.md") for name in ("exploring", "test-other-languages"))
+RUNS_PAGE = "docs/reference/exploration.md"
 
 
 def list_blocks(name, page=PAGE):

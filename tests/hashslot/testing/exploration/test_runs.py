@@ -169,6 +169,20 @@ def test_stale_replica_is_found(cluster, server, explore):
     assert report.startswith("Incomplete") and "there are no replicas" in report
 
 
+@pytest.mark.parametrize(
+    ("block", "options", "runs"),
+    [
+        pytest.param(lambda client: client.get("a"), {}, 4, id="read"),
+        pytest.param(lambda client: client.pipeline().set("a", 1).set("b", 2).execute(), {}, 6, id="transaction"),
+        pytest.param(lambda client: (client.set("beat:1", 1), client.set("a", 1)), {"ignore": "beat:*"}, 6, id="ignored"),
+        pytest.param(lambda client: client.set("a", 1), {"faults": ["closed", "lost-reply"], "pairs": True}, 6, id="pairs"),
+    ],
+)
+def test_number_of_runs_depends_on_the_request_and_the_options(server, explore, block, options, runs):
+    report = explore(server, block, client_options={"socket_timeout": 5}, **options)
+    assert report.startswith(f"{runs} runs with faults at 1 request")
+
+
 def test_pair_finds_what_single_faults_miss(server, explore):
     arguments = server, lambda client: client.incr("n"), lambda client: int(client.get("n")) <= 2
     assert "4 passed, and 1 ended" in explore(*arguments)
