@@ -1,4 +1,7 @@
-"""The cluster bus's sockets: split frames, feed events to the cluster state machine, and apply its effects. Performs I/O."""
+"""The cluster bus: feeds messages and ticks to the cluster state machine, and applies its effects. Performs I/O.
+
+`bus_connection.py` decodes the messages of each connection.
+"""
 
 from __future__ import annotations
 
@@ -16,39 +19,31 @@ from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.failover.lease import SUSPEND_THRESHOLD_MS
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.codec import (
-    HEADER_BYTES,
-    LinkDecoder,
-    LinkEncoder,
     decode_light_messages,
     encode,
     encode_light_messages,
-    frame_length,
 )
-from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message, Ping
 from hashslot.gossip.outbox import message_type
 from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.base.logs import NOTICE, log
-from hashslot.node.net import clock
 from hashslot.node.net.accepting import Listener
+from hashslot.node.net.bus_connection import BusConnection
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
-from hashslot.node.net.delayed_input import DelayedInput
+from hashslot.node.net.cluster_settings import WATCHED_SETTINGS, build_cluster_settings
 from hashslot.node.net.delegated_confirmation import DelegatedConfirmation
 from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
-from hashslot.node.net.transports import NodeConnection, TransportFactory, get_bus_port, get_replication_port
+from hashslot.node.net.transports import TransportFactory, get_replication_port
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replies.gate import LeaseGuard
-from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import ALL_PACKET_TYPES
 from hashslot.node.state.client import SlowPathFlags
-from hashslot.node.stats.python_entries import EntryCause
 
 if TYPE_CHECKING:
     from hashslot.node.native.core import NativeBus, StreamProbe
@@ -65,141 +60,6 @@ _LEVELS = {
     events.Level.NOTICE: NOTICE,
     events.Level.WARNING: logging.WARNING,
 }
-
-
-def build_cluster_settings(config: Config) -> MachineSettings:
-    """Extract the cluster state machine's settings from the node's configuration."""
-    return MachineSettings(
-        port=config.port,
-        bus_port=get_bus_port(config),
-        tls_port=config.tls_port,
-        tls_cluster=config.tls_cluster,
-        node_timeout_ms=config.cluster_node_timeout,
-        announce_ip=config.cluster_announce_ip,
-        announce_port=config.cluster_announce_port,
-        announce_tls_port=config.cluster_announce_tls_port,
-        announce_bus_port=config.cluster_announce_bus_port,
-        announce_hostname=config.cluster_announce_hostname,
-        announce_human_nodename=config.cluster_announce_human_nodename,
-        announce_client_ipv4=config.cluster_announce_client_ipv4,
-        announce_client_ipv6=config.cluster_announce_client_ipv6,
-        announce_client_port=config.cluster_announce_client_port,
-        announce_client_tls_port=config.cluster_announce_client_tls_port,
-        require_full_coverage=config.cluster_require_full_coverage,
-        allow_reads_when_down=config.cluster_allow_reads_when_down,
-        allow_pubsubshard_when_down=config.cluster_allow_pubsubshard_when_down,
-        allow_replica_migration=config.cluster_allow_replica_migration,
-        replica_no_failover=config.cluster_replica_no_failover,
-        link_sendbuf_limit=config.cluster_link_sendbuf_limit,
-        blacklist_ttl_s=config.cluster_blacklist_ttl,
-        replica_validity_factor=config.cluster_replica_validity_factor,
-        repl_ping_replica_period_s=config.repl_ping_replica_period,
-        migration_barrier=config.cluster_migration_barrier,
-        manual_failover_timeout_ms=config.cluster_manual_failover_timeout,
-        has_aof=config.appendonly,
-        sync_eligible=config.sync_eligible,
-        target_sync_replicas=config.target_sync_replicas,
-        min_sync_replicas=config.min_sync_replicas,
-    )
-
-
-class _BusConnection(NodeConnection):
-    """One cluster bus connection, inbound or outbound."""
-
-    def __init__(self, bus: ClusterBus, link: int, outgoing: bool) -> None:
-        """Create the protocol for one cluster bus connection. `link` is the ID by which the state machine knows it.
-
-        `outgoing` is True if this node opens the connection.
-        """
-        self.id = link
-        self.outgoing = outgoing
-        self.created_ms = clock.wall_ns() // 1_000_000
-        self._bus = bus
-        self._buffer = bytearray()
-        self._decoder = LinkDecoder()
-        self.encoder = LinkEncoder()
-        self._pending_writes: list[bytes] = []
-        self.delayed_input: DelayedInput | None = None
-        """Set once a test has made this node slow."""
-        self._reader = None if bus.native is None else bus.native.create_reader(self.data_received)
-        if self._reader is not None:
-            vars(self)["data_received"] = self._reader
-
-    def on_open(self) -> None:
-        """Report the new connection to the cluster state machine, and send the data queued while connecting."""
-        peer = self.transport.get_extra_info("peername") or ("",)
-        own = self.transport.get_extra_info("sockname") or ("",)
-        if self.outgoing:
-            self._bus.step(events.LinkOpened(self.id, own[0]))
-        else:
-            self._bus.step(events.LinkAccepted(self.id, peer[0], own[0]))
-        waiting, self._pending_writes = self._pending_writes, []
-        for data in waiting:
-            self.write(data)
-
-    def on_lost(self, error: Exception | None) -> None:
-        """Report the closed connection to the bus, which forgets it and informs the cluster state machine."""
-        if error is not None:
-            log.debug("Cluster bus link %d has failed: %r", self.id, error)
-        if self.delayed_input is not None:
-            self.delayed_input.take()
-            self.delayed_input = None
-        self._reader = None  # It forms a cycle with this object.
-        vars(self).pop("data_received", None)
-        self._bus.on_link_lost(self)
-
-    def data_received(self, data: bytes) -> None:
-        """Handle a chunk of input now or, if a test has made this node slow, after its latency."""
-        if (latency_ms := self._bus.faults.latency_ms) or self.delayed_input:
-            self.delayed_input = self.delayed_input or DelayedInput(asyncio.get_running_loop(), self._on_input)
-            self.delayed_input.add(data, latency_ms)
-        else:
-            self._on_input(data)
-
-    def _on_input(self, data: bytes) -> None:
-        """Decode each complete cluster bus message in the input received so far, and pass it to `ClusterBus.on_message`.
-
-        An incomplete message stays buffered. A malformed one closes the connection.
-        """
-        buffer = self._buffer
-        self._bus.python_entries.record(EntryCause.BUS)
-        if not buffer:
-            if len(data) >= HEADER_BYTES and (ping := self._decoder.recognize(data)) is not None:
-                self._bus.on_heartbeat(self, ping, len(data))
-                return
-            if not (data := self._bus.deliver_light_messages(self.id, data)):
-                if self._reader is not None and not self.delayed_input and (link := self._bus.gossip_links.get(self.id)):
-                    self._reader.allow(link)
-                return
-        is_split = bool(buffer)
-        buffer += data
-        try:
-            while (length := frame_length(buffer, self._bus.get_frame_limit(self.id))) is not None:
-                if len(buffer) < length:
-                    return
-                frame = bytes(memoryview(buffer)[:length])
-                del buffer[:length]
-                self._bus.on_message(self, self._decoder.decode(frame), length)
-                if not self.is_open:
-                    return
-                if is_split:  # The frame that the last chunk has split is complete, and a run of messages may follow.
-                    buffer[:], is_split = self._bus.deliver_light_messages(self.id, bytes(buffer)), False
-        except CodecError as error:
-            peer = self.transport.get_extra_info("peername") if self.is_open else None
-            log.log(NOTICE, "Closing bus link %s: %s", peer[0] if peer else "", error)
-            self.abort()
-
-    def write(self, data: bytes) -> None:
-        """Send `data`, or queue it until the link is connected."""
-        if not self.is_open:
-            self._pending_writes.append(data)
-        else:
-            super().write(data)
-
-    @property
-    def unsent_bytes(self) -> int:
-        """The number of bytes waiting to be sent on this link, including those queued while it is still connecting."""
-        return self.transport.get_write_buffer_size() if self.is_open else sum(map(len, self._pending_writes))
 
 
 class ClusterBus:
@@ -223,7 +83,7 @@ class ClusterBus:
         self._guard = guard
         assert node.replication.synchronous is not None
         self._synchronous = node.replication.synchronous
-        self._links: dict[int, _BusConnection] = {}
+        self._links: dict[int, BusConnection] = {}
         self.gossip_links = self._cluster.gossip.links
         self.native: NativeBus | None = None
         self.delegation: DelegatedConfirmation | None = None
@@ -267,7 +127,7 @@ class ClusterBus:
         )
         self._custody = node.migrations.cleaner.custody
         self._custody.attach_config_file(self._persist_if_possible)
-        node.config.after_change(_WATCHED_SETTINGS, self._apply_settings)
+        node.config.after_change(WATCHED_SETTINGS, self._apply_settings)
 
     def attach_native(self, native: NativeBus, probe: StreamProbe) -> None:
         """Let the native engine deliver the pub/sub messages that arrive on new links, and confirm writes with `probe`."""
@@ -470,13 +330,13 @@ class ClusterBus:
 
     # Links --------------------------------------------------------------------------------------------------------
 
-    def _accept(self) -> _BusConnection:
+    def _accept(self) -> BusConnection:
         """Create and register the protocol for an inbound bus connection."""
-        link = _BusConnection(self, self._cluster.new_link_id(), outgoing=False)
+        link = BusConnection(self, self._cluster.new_link_id(), outgoing=False)
         self._links[link.id] = link
         return link
 
-    def on_link_lost(self, link: _BusConnection) -> None:
+    def on_link_lost(self, link: BusConnection) -> None:
         """Remove a closed link, and report it to the state machine."""
         if self._links.pop(link.id, None) is not None:
             self.step(events.LinkClosed(link.id))
@@ -504,7 +364,7 @@ class ClusterBus:
                 node.deliver_message(channel, message, sharded)
         return data[size:]
 
-    def on_message(self, link: _BusConnection, message: Message, size: int) -> None:
+    def on_message(self, link: BusConnection, message: Message, size: int) -> None:
         """Pass a `message` received on `link` to the cluster state machine, and count its `size` in the bus statistics.
 
         The message is dropped if DEBUG DROP-CLUSTER-PACKET-FILTER matches it, or if a test has made its sender
@@ -523,7 +383,7 @@ class ClusterBus:
             return
         self.step(events.MessageReceived(link.id, message))
 
-    def on_heartbeat(self, link: _BusConnection, ping: Ping, size: int) -> None:
+    def on_heartbeat(self, link: BusConnection, ping: Ping, size: int) -> None:
         """Like `on_message`, for a `ping` that repeats an earlier one. A routine (`cluster/routine.py`) needs no step."""
         node, cluster, effects = self._node, self._cluster, None
         has_fault = self._failed is not None or self.faults.unreachable or node.debug.drop_packet_filter >= 0
@@ -553,7 +413,7 @@ class ClusterBus:
 
     def _connect(self, effect: events.Connect) -> None:
         """Start connecting to the cluster bus address in `effect`, in the background."""
-        link = self._links[effect.link] = _BusConnection(self, effect.link, outgoing=True)
+        link = self._links[effect.link] = BusConnection(self, effect.link, outgoing=True)
         encrypted, timeout_s = self._node.config.tls_cluster, max(1.0, self._cluster.settings.node_timeout_ms / 1000)
         self._transports.connect(link, effect.ip, effect.bus_port, encrypted=encrypted, timeout_s=timeout_s)
 
@@ -750,37 +610,3 @@ class ClusterBus:
         # The bus port stays when the client port changes.
         updated = replace(settings, bus_port=self._cluster.settings.bus_port)
         self._run_machine(lambda now_ms: self._cluster.reconfigure(updated, now_ms))
-
-
-_WATCHED_SETTINGS = (
-    "port",
-    "tls-port",
-    "tls-cluster",
-    "cluster-node-timeout",
-    "cluster-announce-ip",
-    "cluster-announce-port",
-    "cluster-announce-tls-port",
-    "cluster-announce-bus-port",
-    "cluster-announce-hostname",
-    "cluster-announce-human-nodename",
-    "cluster-announce-client-ipv4",
-    "cluster-announce-client-ipv6",
-    "cluster-announce-client-port",
-    "cluster-announce-client-tls-port",
-    "cluster-preferred-endpoint-type",
-    "cluster-require-full-coverage",
-    "cluster-allow-reads-when-down",
-    "cluster-allow-pubsubshard-when-down",
-    "cluster-allow-replica-migration",
-    "cluster-replica-no-failover",
-    "cluster-link-sendbuf-limit",
-    "cluster-blacklist-ttl",
-    "cluster-replica-validity-factor",
-    "repl-ping-replica-period",
-    "cluster-migration-barrier",
-    "cluster-manual-failover-timeout",
-    "appendonly",
-    "sync-eligible",
-    "target-sync-replicas",
-    "min-sync-replicas",
-)

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import BusHeader, MessageType, NodeFlag, Ping
-from hashslot.node.net.bus import _BusConnection
+from hashslot.node.net.bus_connection import BusConnection
 from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.transports import TransportFactory
 from hashslot.node.settings.config import Config
@@ -29,7 +29,7 @@ def create_transports() -> TransportFactory:
 def test_bus_link_to_an_invalid_hostname_is_reported_lost() -> None:
     async def connect() -> None:
         transports, lost = create_transports(), asyncio.Queue()
-        link = _BusConnection(SimpleNamespace(on_link_lost=lost.put_nowait, native=None), 7, outgoing=True)
+        link = BusConnection(SimpleNamespace(on_link_lost=lost.put_nowait, native=None), 7, outgoing=True)
         transports.connect(link, INVALID_HOSTNAME, 17000, encrypted=False, timeout_s=60)
         assert await lost.get() is link
         assert lost.empty() and not transports._outbound
