@@ -295,7 +295,7 @@ class Node:
         self.cursors = CursorTable(self.io, self.memory.working)
         self.shard = LocalShard(
             core, self.search, self.catalog_keeper, self.memory.working, propagator, replication, saver, self.key_transit,
-            self.migrations.paused_slots, self.executor.admission.check_writable, PeerLanes(self.io, self.memory.working),
+            self.migrations.pauses.slots, self.executor.admission.check_writable, PeerLanes(self.io, self.memory.working),
         )  # fmt: skip
 
     def _create_scripting(self) -> None:
@@ -445,13 +445,13 @@ class Node:
         may_lack_data = restarts.refuses_replica(cluster) and cluster.myself.owns_slots
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
-        self.migrations.pause_pending_slots()
+        self.migrations.pauses.pause_pending_slots()
         if cluster.is_confirmed == bool(self.flags.mask & _OFFSET_FROZEN):
             self._set_offset_frozen(not cluster.is_confirmed)
         primary = cluster.shard_primary(cluster.myself)
         if (state := (cluster.slotmap.version, primary.id)) != self._seen_slot_state:
             self._on_owners_changed(cluster, primary, state)
-        self.migrations.answer_handovers()
+        self.migrations.pauses.answer_handovers()
 
     def _set_offset_frozen(self, is_frozen: bool) -> None:
         """Freeze the replication offset while this primary is unconfirmed, or unfreeze it once it is confirmed.

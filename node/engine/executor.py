@@ -402,7 +402,7 @@ class Executor:
         """Return whether a request must wait, because its keys or their slot are being handed to another node."""
         if self._flags.mask & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
             return True
-        return bool(self._flags.mask & _EXPORTING) and self._node.migrations.must_postpone(client, command, args)
+        return bool(self._flags.mask & _EXPORTING) and self._node.migrations.pauses.must_postpone(client, command, args)
 
     def create_reply_budget(self, client: Client, spent_bytes: int = 0) -> ReplyBudget:
         """Return the limit for one transaction of `client`, whose replies so far have `spent_bytes`."""
@@ -447,7 +447,7 @@ class Executor:
 
     def _refuse_if_paused(self, client: Client, command: Command, args: Args) -> CommandError | None:
         """Return the error for a queued write to a slot whose handover an earlier command of its transaction has begun."""
-        if not self._node.migrations.must_postpone(client, command, args):
+        if not self._node.migrations.pauses.must_postpone(client, command, args):
             return None
         self._node.stats.record_error("TRYAGAIN")
         return CommandError("TRYAGAIN The slot is being handed over to another node")

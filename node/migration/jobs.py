@@ -16,8 +16,6 @@ from msgspec.structs import replace
 
 from hashslot.cluster.discarded_keys import DiscardCause
 from hashslot.cluster.events import ClusterError
-from hashslot.cluster.failover import write_confirmation
-from hashslot.cluster.ownership.setslot import SetSlotRequest
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.resharding.migration import (
     FINAL_STAGES,
@@ -34,31 +32,28 @@ from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.dataset.contents import AuxFields, RecordLoader
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.limit import MemoryLimiter
-from hashslot.node.migration.handover_waits import SETSLOT_TIMEOUT_MS, HandoverWaits
+from hashslot.node.migration.import_durability import ImportDurability
 from hashslot.node.migration.import_tasks import ImportTasks
-from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.migration.slot_pauses import SlotPauses
 from hashslot.node.migration.snapshot_slots import SnapshotSlots, read_snapshot_slots
 from hashslot.node.migration.stream_claims import StreamClaims
 from hashslot.node.migration.stream_marks import StreamMarks
 from hashslot.node.migration.value_chunks import PartialValues
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.protocol import resp
-from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.registry import Args
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
-from hashslot.node.replies.reply_tracker import ReplyPolicy
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.expiry import ActiveExpiry
@@ -98,10 +93,7 @@ class MigrationNetwork(Protocol):
 
 
 class SlotMigrations:
-    """All slot migration jobs of a node, newest first.
-
-    `paused_slots` maps each slot whose writes must wait to the number of reasons for the pause.
-    """
+    """All slot migration jobs of a node, newest first."""
 
     def __init__(
         self,
@@ -121,11 +113,12 @@ class SlotMigrations:
 
         The network layer sets `network` and `clock_ms` later.
         """
-        self._core, self._propagator, self._replication, self._aof = core, propagator, replication, aof
-        self._memory, self._expiry, self._blocking, self._announce_catalog = memory, expiry, blocking, announce_catalog
+        self._core, self._propagator, self._replication = core, propagator, replication
+        self._memory, self._expiry, self._announce_catalog = memory, expiry, announce_catalog
         self.encode_skip_request = encode_skip_request
         self.jobs: list[MigrationJob] = []
-        self.paused_slots = paused_slots
+        self.pauses = SlotPauses(core, blocking, paused_slots, self._update_slow_path_slots)
+        self._durability = ImportDurability(core, replication, aof)
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = cleaner
@@ -146,12 +139,6 @@ class SlotMigrations:
         self._client_seen_ms: dict[int, int] = {}
         self._unreplayed_imports: set[str] = set()
         """The names of the imports that nodes.conf listed at startup, and that the loaded data does not include."""
-        self._has_postponed_clients = False
-        self._handover_waits = HandoverWaits()
-        self._pending_bits = 0
-        """The bitmask of the slots whose writes are paused for a pending handover."""
-        self._inherited_bits = 0 if core.cluster is None else core.cluster.handovers.pending_bits
-        """The pending slots whose handover another process has begun. It may have committed it, so reads wait too."""
 
     def _exempt_payload_bytes(self, change: int) -> None:
         """Exempt `change` more bytes of partly received payloads from `maxmemory`, or fewer if it is negative."""
@@ -423,8 +410,7 @@ class SlotMigrations:
 
         An import that has already taken over the slots does not fail.
         """
-        if self._handover_waits:
-            self._handover_waits.limit_waits(client.id, self._core.io.monotonic_ms() + SETSLOT_TIMEOUT_MS)
+        self.pauses.on_client_closed(client)
         job = self._imports_by_client.pop(client.id, None)
         self._client_seen_ms.pop(client.id, None)
         if job is not None:
@@ -544,12 +530,12 @@ class SlotMigrations:
         elif effect is JobAction.WATCH_BACKLOG and sender is not None:
             sender.wait_for_drain()
         elif effect is JobAction.PAUSE:
-            self.set_writes_paused(job.slots, True)
+            self.pauses.set_writes_paused(job.slots, True)
             self.cleaner.announce_handover(job.target, job.ranges)
         elif effect is JobAction.GRANT:
             self._grant_slots(job)
         elif effect is JobAction.RESUME:
-            self.set_writes_paused(job.slots, False)
+            self.pauses.set_writes_paused(job.slots, False)
             if job.stage is not Stage.SUCCESS:
                 self.cleaner.announce_handover(None, job.ranges)
         elif effect is JobAction.DISCONNECT and sender is not None:
@@ -575,7 +561,7 @@ class SlotMigrations:
         cluster, io = self._core.cluster, self._core.io
         assert cluster is not None
         if effect is JobAction.SYNC_REPLICAS:
-            self._wait_for_replicas(job)
+            self._durability.call_when_stored(job, lambda: self.step(job, migration.ReplicasSynced()))
         elif effect is JobAction.TAKE_SLOTS:
             io.apply_effects(cluster.operations.take_slots(job.grant, io.monotonic_ms()))
         elif effect is JobAction.REQUEST_CANCELLATION:
@@ -615,51 +601,8 @@ class SlotMigrations:
         cluster, io = self._core.cluster, self._core.io
         assert cluster is not None
         io.apply_effects(cluster.operations.end_migration(job.name, io.monotonic_ms()))
-        self._replication.waits.cancel(job)
+        self._durability.cancel_wait(job)
         self.tasks.on_job_ended(job)
-
-    def _wait_for_replicas(self, job: ImportJob) -> None:
-        """Send `job` a `ReplicasSynced` event once the AOF, the replicas and their AOFs have the data. Does not block.
-
-        That way the data survives a power loss or failover after this node has taken the slots. The job has the timeout.
-        """
-        replication, aof = self._replication, self._aof
-        if not replication.request_replica_fsyncs():
-            replication.waits.start(job, lambda: not replication.is_stream_frozen, lambda: self._wait_for_replicas(job))
-            return
-        replication.flush()
-        offset = replication.offset  # The answer to a GETACK does not include that command itself.
-        replication.request_acks()
-        replication.flush()
-        aof_position = aof.request_fsync()
-
-        def is_safe() -> bool:
-            """Return whether the import still runs, and the AOF and every replica that could be elected have its data."""
-            limits = replication.held_replies.tracker.limits  # SENT is updated only while replies wait for it.
-            stored_offset = min(limits[ReplyPolicy.ON_DISK], limits[ReplyPolicy.COMMITTED])
-            is_stored = stored_offset >= offset and not aof.is_awaiting_fsync(aof_position)
-            return job.in_progress and not job.tracking and is_stored and self._have_candidates_reached(offset)
-
-        replication.waits.start(job, is_safe, lambda: self.step(job, migration.ReplicasSynced()))
-
-    def _have_candidates_reached(self, offset: int) -> bool:
-        """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
-
-        In a synchronous shard only the in-sync set could, and the committed offset accounts for that. The fsync of any
-        replica that has caught up is awaited too. Never true while this node refuses writes for lack of replicas.
-        """
-        core, cluster = self._core, self._core.cluster
-        assert cluster is not None
-        if core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
-            return False
-        online = self._replication.primary_side.online_replicas
-        if self._replication.held_replies.is_synchronous:
-            is_fsyncing = any(replica.is_fsyncing and replica.acked_offset >= offset for replica in online)
-            return cluster.sync.stage is SyncStage.ACTIVE and not is_fsyncing
-        candidates = write_confirmation.failover_candidates(cluster, core.io.monotonic_ms())
-        behind = {replica.address for replica in online if replica.acked_offset < offset or replica.is_fsyncing}
-        is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
-        return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
 
     def _unhide_slots(self, job: ImportJob) -> None:
         """Make the keys in the slots of the import `job` visible to clients again.
@@ -684,86 +627,15 @@ class SlotMigrations:
         self._propagator.propagate(core.databases[0], head + message)
         self._replication.flush()
 
-    # Pausing writes ---------------------------------------------------------------------------------------------------
-
-    def set_writes_paused(self, slots: Sequence[int], paused: bool) -> None:
-        """Pause client writes to `slots`, or undo one earlier pause if `paused` is false.
-
-        Pauses are counted per slot, and writes to a slot resume when its count reaches zero. Undoing a pause also
-        retries the requests that were waiting.
-        """
-        pause_counts = self.paused_slots
-        for slot in slots:
-            count = pause_counts.get(slot, 0) + (1 if paused else -1)
-            if count > 0:
-                pause_counts[slot] = count
-            else:
-                pause_counts.pop(slot, None)
-        self._update_slow_path_slots(slots)
-        if not paused:
-            self._resume_clients()
-
-    def _resume_clients(self) -> None:
-        """Retry the requests that `must_postpone` has held back."""
-        if self._has_postponed_clients:
-            self._has_postponed_clients = False
-            self._core.io.resume_clients()
-            self._blocking.retry_all()
-
-    def pause_pending_slots(self) -> None:
-        """Pause writes to exactly the slots whose handover this primary has begun or inherited."""
-        cluster = self._core.cluster
-        assert cluster is not None
-        if cluster.handovers.pending or self._pending_bits or self._inherited_bits:
-            before, bits = self._pending_bits, cluster.handovers.pending_bits
-            self._inherited_bits = bits if cluster.myself.is_replica else bits & self._inherited_bits
-            self._pending_bits = bits = bits if cluster.myself.is_primary else 0
-            for changed, is_paused in ((bits & ~before, True), (before & ~bits, False)):
-                if changed:
-                    self.set_writes_paused(bits_to_slots(changed), is_paused)
-        if self.paused_slots and not cluster.ok:
-            self._resume_clients()  # They get CLUSTERDOWN.
-
-    def wait_for_handover(self, client_id: int, request: SetSlotRequest, timeout_ms: int) -> Deferred:
-        """Return the pending reply to a SETSLOT NODE that has just begun a handover or asked for one."""
-        reply = self._handover_waits.add(client_id, request, timeout_ms and self._core.io.monotonic_ms() + timeout_ms)
-        self._update_slow_path_slots(())
-        return reply
-
-    def answer_handovers(self) -> None:
-        """Answer the SETSLOT NODEs whose handovers have ended. Call this when a step's effects have been applied."""
-        cluster = self._core.cluster
-        if self._handover_waits and cluster and self._handover_waits.answer_ended(cluster, self._core.io.monotonic_ms()):
-            self._update_slow_path_slots(())
-            self._resume_clients()
+    # Forwarding writes ------------------------------------------------------------------------------------------------
 
     def _update_slow_path_slots(self, slots: Iterable[int]) -> None:
         """Update which of `slots` the native engine must leave to Python: those being exported or with writes paused."""
         exporting = set[int]().union(*[job.slots for job in self._senders])
         for slot in slots:
-            self.slow_path_slots[slot] = slot in exporting or slot in self.paused_slots
-        self._core.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots or self._handover_waits))
+            self.slow_path_slots[slot] = slot in exporting or slot in self.pauses.slots
+        self._core.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.pauses.is_active))
         self._propagator.set_forwarder(self._forward_write if self._senders else None)
-
-    def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request of `client` must wait: it uses a paused slot, or follows a SETSLOT NODE.
-
-        A True result also arranges for the waiting clients to be resumed when a pause ends.
-        """
-        if not (self.paused_slots or self._handover_waits) or client.is_primary or client.is_replica:
-            return False
-        slot_of = self._core.databases[0].get_slot
-        postponed = may_modify_migrating_key(client, command, args, lambda key: slot_of(key) in self.paused_slots)
-        if (unreadable := self._inherited_bits & self._pending_bits) and not postponed:
-            requests = list_commands_to_run(client, command, args)
-            postponed = any(
-                unreadable >> slot_of(key) & 1 for each, argv in requests if each.key_index for key in each.get_keys(argv)
-            )
-        postponed = postponed or self._handover_waits.must_postpone(client.id, command, args)
-        self._has_postponed_clients |= postponed
-        return postponed
-
-    # Forwarding writes ------------------------------------------------------------------------------------------------
 
     def _forward_write(self, slot: int, args: Args) -> None:
         """Forward the write command `args` to the target of any migration that is exporting `slot`.

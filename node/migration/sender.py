@@ -154,9 +154,9 @@ class ExportSender:
             return
         previous, self._paused_slot = self._paused_slot, slot
         if slot >= 0:
-            self._migrations.set_writes_paused([slot], True)
+            self._migrations.pauses.set_writes_paused([slot], True)
         if previous >= 0:
-            self._migrations.set_writes_paused([previous], False)
+            self._migrations.pauses.set_writes_paused([previous], False)
 
     # Handover ---------------------------------------------------------------------------------------------------------
 

@@ -103,7 +103,7 @@ def _run(ctx: Context, request: SetSlotRequest, command: Args, client_id: int, t
     if procedure in (Procedure.HANDOVER, Procedure.REQUEST) and request.may_wait:
         _apply(ctx, request, is_batched=True)
         node.setslot_batch.defer_reply()
-        return node.migrations.wait_for_handover(client_id, request, timeout_ms)
+        return node.migrations.pauses.wait_for_handover(client_id, request, timeout_ms)
     is_wanted = procedure is Procedure.REPLICATED
     if procedure is Procedure.HINT:
         is_wanted = rules.is_hint_propagated(require_cluster(ctx)) and not node.replication.is_stream_frozen
@@ -143,7 +143,7 @@ def _apply(ctx: Context, request: SetSlotRequest, *, is_batched: bool) -> None:
         raise CommandError(str(error)) from None
     if effects or not is_batched:
         apply_cluster_effects(ctx, effects)
-    ctx.node.migrations.pause_pending_slots()
+    ctx.node.migrations.pauses.pause_pending_slots()
     if request.slot in ctx.node.databases[0].hidden:
         ctx.node.migrations.check_ownership()  # Old keys must go before the next request of the pipeline adds new ones.
 

@@ -146,7 +146,7 @@ def begin_handover(scene):
     """Migrate the slot until its writes are paused, and then keep the target's replies from arriving."""
     primary = scene.world.members[PRIMARY]
     primary.run("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
-    scene.world.until(lambda: primary.node.migrations.paused_slots)
+    scene.world.until(lambda: primary.node.migrations.pauses.slots)
     silence_other(scene)
 
 

@@ -263,7 +263,7 @@ def test_promoted_replica_does_not_save_the_rest_of_an_export(monkeypatch):
 def test_export_that_failed_after_its_announcement_does_not_excuse_a_later_claim():
     world = start_shards()
     migrate(world)
-    world.until(lambda: world.nodes[ME].node.migrations.paused_slots)
+    world.until(lambda: world.nodes[ME].node.migrations.pauses.slots)
     world.query(ME, "CLUSTER", "CANCELSLOTMIGRATIONS")
     world.advance(1000)
     assert not summarize(world) and not count_keys(world, B)
@@ -419,7 +419,7 @@ def test_copy_of_a_target_that_restarted_just_after_its_grant_is_saved_if_anothe
 def test_copy_of_an_import_is_not_saved_after_a_failover_if_the_source_has_kept_the_slots():
     world = start_shards()
     world.query(C, "SET", "a", 1)
-    world.nodes[ME].node.migrations._have_candidates_reached = lambda offset: False  # Keeps the import running.
+    world.nodes[ME].node.migrations._durability._have_candidates_reached = lambda _: False  # Keeps the import running.
     migrate(world, key_slot(b"a"), key_slot(b"a"), C, ME)
     world.until(lambda: (0, b"a") in world.nodes[D].content(), 5000)
     kill(world, ME)

@@ -102,7 +102,7 @@ def test_waiting_write_fails_when_the_cluster_goes_down(request_, no_commits):
     writer = world.send(ME, "SET b 1")
     world.nodes[C].loop.close()
     world.until(lambda: writer.replies, 6000)
-    assert writer.replies[0].startswith("-CLUSTERDOWN") and world.nodes[ME].node.migrations.paused_slots
+    assert writer.replies[0].startswith("-CLUSTERDOWN") and world.nodes[ME].node.migrations.pauses.slots
 
 
 @both_modes
@@ -141,7 +141,7 @@ def test_slot_stays_with_a_target_that_dies_after_its_grant(is_synchronous):
     begin(world, EXPORT)
     world.nodes[B].loop.close()
     world.advance(6000)
-    assert world.nodes[ME].node.cluster.slotmap.owner_of(SLOT) == B and not world.nodes[ME].node.migrations.paused_slots
+    assert world.nodes[ME].node.cluster.slotmap.owner_of(SLOT) == B and not world.nodes[ME].node.migrations.pauses.slots
     world.nodes[B] = world.node(PORTS[B], **world.nodes[B].settings)
     world.advance(8000)
     assert world.query(B, "GET", "b") == b"1"
@@ -162,7 +162,7 @@ def test_source_keeps_slot_and_keys_if_the_target_of_its_grant_is_forgotten(is_i
     no_commits.undo()
     world.advance(3000)
     node = world.nodes[source].node
-    assert node.cluster.slotmap.owner_of(SLOT) == source and not node.migrations.paused_slots
+    assert node.cluster.slotmap.owner_of(SLOT) == source and not node.migrations.pauses.slots
     assert list(world.nodes[source].content()) == [(0, b"b")]
 
 

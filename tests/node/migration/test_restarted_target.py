@@ -24,7 +24,7 @@ def start_shards(**settings):
 
 
 def restart_during_import(shards, slot):
-    shards.nodes[ME].node.migrations._have_candidates_reached = lambda offset: False  # Keeps the import running.
+    shards.nodes[ME].node.migrations._durability._have_candidates_reached = lambda _: False  # Keeps the import running.
     shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", ME)
     shards.until(lambda: slot in shards.nodes[D].node.databases[0].hidden, 5000)
     shards.query(ME, "BGREWRITEAOF")  # The AOF no longer has the start of the import.
@@ -101,7 +101,7 @@ def test_restarted_target_reports_the_failure_only_once_its_offset_may_grow():
 @pytest.mark.parametrize("is_source_dead", [True, False], ids=["dead source", "unassigned slot"])
 def test_restarted_target_hides_its_copy_until_the_grant_is_ruled_out(is_source_dead):
     shards = start_shards()
-    shards.nodes[B].node.migrations._have_candidates_reached = lambda offset: False
+    shards.nodes[B].node.migrations._durability._have_candidates_reached = lambda offset: False
     shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
     shards.until(shards.nodes[B].content, 5000)
     shards.nodes[B].loop.close()

@@ -90,7 +90,7 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
     node, remains = Harness(clustered=True), LazyFreeQueue()
     monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)
-    monkeypatch.setattr(node.node.migrations, "must_postpone", lambda *request: False)
+    monkeypatch.setattr(node.node.migrations.pauses, "must_postpone", lambda *request: False)
     for _ in range(40):
         target, sent, job = Harness(clustered=True), bytearray(), FakeExport()
         for _ in range(100):
@@ -112,7 +112,7 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
             for action in later:
                 action()
             for _ in range(rng.randrange(4)):
-                if not migrations.paused_slots or rng.random() < 0.2:  # The snapshot must not depend on the pause.
+                if not migrations.pauses.slots or rng.random() < 0.2:  # The snapshot must not depend on the pause.
                     change(node, rng)
         for _ in range(rng.randrange(20)):
             change(node, rng)

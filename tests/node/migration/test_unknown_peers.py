@@ -81,7 +81,7 @@ def test_replica_ignores_a_new_owner_that_it_does_not_know(world: Shards) -> Non
 
 
 def test_replica_saves_an_atomic_import_from_an_unknown_source(world: Shards) -> None:
-    world.nodes[ME].node.migrations._have_candidates_reached = lambda offset: False  # Keeps the import running.
+    world.nodes[ME].node.migrations._durability._have_candidates_reached = lambda _: False  # Keeps the import running.
     world.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", FOREIGN, FOREIGN, "NODE", ME)
     world.advance(200)
     world.nodes[D] = world.node(PORTS[D], **world.nodes[D].settings)

@@ -125,7 +125,7 @@ class Operator:
 
     def move_atomically(self, slot, source, target):
         old, new = get_database(self.cluster, source), get_database(self.cluster, target)
-        paused = self.cluster.nodes[source].node.migrations.paused_slots
+        paused = self.cluster.nodes[source].node.migrations.pauses.slots
         new.hidden.add(slot)
         for key in list(old.slots[slot]):
             new.store(key, b"v", None)

@@ -106,7 +106,7 @@ def test_key_whose_history_ends_with_a_past_expiry_time_is_gone_for_clients(expi
 def test_write_to_an_expired_key_is_replicated_while_a_migration_pauses_another_slot(requests):
     source = Harness(clustered=True)
     commands = record_propagation(source)
-    source.node.migrations.set_writes_paused([key_slot(b"other")], True)
+    source.node.migrations.pauses.set_writes_paused([key_slot(b"other")], True)
     for request in requests[:-1]:
         source.run(*request)
     source.advance(200)
@@ -117,7 +117,7 @@ def test_write_to_an_expired_key_is_replicated_while_a_migration_pauses_another_
 def test_expired_key_of_a_paused_slot_is_hidden_but_not_deleted():
     redis = Harness(clustered=True)
     redis.run("SET", "k", "v", "PX", 100)
-    redis.node.migrations.set_writes_paused([key_slot(b"k")], True)
+    redis.node.migrations.pauses.set_writes_paused([key_slot(b"k")], True)
     redis.advance(200)
     assert redis.run("GET", "k") is None and redis.run("DBSIZE") == 1
 

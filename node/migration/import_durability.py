@@ -1,0 +1,76 @@
+"""The wait of a slot import until its keys are stored safely, before the target takes over the slots.
+
+The source deletes its copy after the takeover. By then, the keys must be able to survive a power loss or a failover of the
+target.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.resharding.migration import (
+    ImportJob,
+    MigrationJob,
+)
+from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.replication.state import Replication
+from hashslot.node.replies.reply_tracker import ReplyPolicy
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
+
+
+class ImportDurability:
+    """Decides when the AOF and the replicas of a target have the keys that it has imported."""
+
+    def __init__(self, core: NodeCore, replication: Replication, aof: AppendOnlyFile) -> None:
+        """Watch the replicas of `replication`, and the node's own `aof`."""
+        self._core, self._replication, self._aof = core, replication, aof
+
+    def call_when_stored(self, job: ImportJob, done: Callable[[], None]) -> None:
+        """Call `done` once the AOF, the replicas and their AOFs have all that `job` has imported so far.
+
+        The wait has no timeout, because the job has one.
+        """
+        replication, aof = self._replication, self._aof
+        if not replication.request_replica_fsyncs():
+            replication.waits.start(job, lambda: not replication.is_stream_frozen, lambda: self.call_when_stored(job, done))
+            return
+        replication.flush()
+        offset = replication.offset  # The answer to a GETACK does not include that command itself.
+        replication.request_acks()
+        replication.flush()
+        aof_position = aof.request_fsync()
+
+        def is_safe() -> bool:
+            """Return whether the import still runs, and the AOF and every replica that could be elected have its data."""
+            limits = replication.held_replies.tracker.limits  # SENT is updated only while replies wait for it.
+            stored_offset = min(limits[ReplyPolicy.ON_DISK], limits[ReplyPolicy.COMMITTED])
+            is_stored = stored_offset >= offset and not aof.is_awaiting_fsync(aof_position)
+            return job.in_progress and not job.tracking and is_stored and self._have_candidates_reached(offset)
+
+        replication.waits.start(job, is_safe, done)
+
+    def cancel_wait(self, job: MigrationJob) -> None:
+        """End the wait of `job`, if it has one, without calling its callback."""
+        self._replication.waits.cancel(job)
+
+    def _have_candidates_reached(self, offset: int) -> bool:
+        """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
+
+        In a synchronous shard only the in-sync set could, and the committed offset accounts for that. The fsync of any
+        replica that has caught up is awaited too. Never true while this node refuses writes for lack of replicas.
+        """
+        core, cluster = self._core, self._core.cluster
+        assert cluster is not None
+        if core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
+            return False
+        online = self._replication.primary_side.online_replicas
+        if self._replication.held_replies.is_synchronous:
+            is_fsyncing = any(replica.is_fsyncing and replica.acked_offset >= offset for replica in online)
+            return cluster.sync.stage is SyncStage.ACTIVE and not is_fsyncing
+        candidates = write_confirmation.failover_candidates(cluster, core.io.monotonic_ms())
+        behind = {replica.address for replica in online if replica.acked_offset < offset or replica.is_fsyncing}
+        is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
+        return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
