@@ -1,8 +1,8 @@
-"""The replica's side of replication: loads full syncs and applies the primary's stream. It owns no socket.
+"""The replica's side of replication: takes the link to the primary from handshake to stream. It owns no socket.
 
-On a node without data, and always with `repl-diskless-load swapdb`, a full sync is loaded into temporary databases that
-replace the old ones when the payload is complete. Otherwise the node would hold two datasets, so the payload goes to a
-file first (`disk_load.py`); then the old data is dropped and the new data is loaded.
+On a node without data, and always with `repl-diskless-load swapdb`, a full sync is loaded as it arrives (`memory_load.py`).
+Otherwise the node would hold two datasets, so the payload goes to a file first (`disk_load.py`). `stream_applier.py`
+executes the commands that follow.
 
 The primary may use a database that this node lacks, as Valkey can in cluster mode. Redis and Valkey replicas then apply
 those writes to the previous database, and acknowledge them. This one stops before the first, and cannot be elected until
@@ -12,7 +12,6 @@ it has completed a full sync, which it requests once that database is empty.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover.failover_state import DataOrigin
@@ -23,35 +22,28 @@ from hashslot.node.binary.errors import RdbError
 from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.keyspace.database import Database
 from hashslot.node.native.shared_fields import ReplicaSideFields
-from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import RdbRecord
 from hashslot.node.protocol import resp
-from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, ProtocolError
-from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.errors import MissingDatabaseError, ProtocolError
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad, SyncProgress
-from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link
-from hashslot.node.replication.renames import restore_propagated_name
-from hashslot.node.replication.stream_parser import StreamParser
+from hashslot.node.replication.memory_load import MemoryLoad
+from hashslot.node.replication.stream_applier import StreamApplier
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
-from hashslot.node.state.client import Client, SlowPathFlags, Transaction
+from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication
 
 
-COMMANDS_PER_SLICE = 256
-"""Commands of the stream that are applied before other clients are served."""
 BYTES_PER_SLICE, _FIRST_BYTES = 16 * 1024, 1024
 """Payload bytes that are loaded before other clients are served.
 
 The first slice is smaller: its keys are parsed in Python, because the kind of sync is not known yet.
 """
-_LONG_COMMAND_BYTES, _SLICE_NS = 1024, 2_000_000
-"""A slice also ends once commands of this size have taken this long. Shorter ones are not worth timing."""
 _BUSY = int(SlowPathFlags.BUSY)
 _UNKNOWN_REPLICATION_ID = "f" * 40
 _FLUSHING_MODES = ("flush-before-load", "flushdb")
@@ -85,24 +77,17 @@ class ReplicaSide(ReplicaSideFields):
         self._core = core
         self._replication = replication
         self._session: SyncSession | None = None
-        self._parser = StreamParser()
+        self._applier = StreamApplier(core, replication)
         self._unprocessed: list[bytes] = []
         """Received bytes that have not been processed yet."""
-        self._transaction_bytes: list[bytes] = []
-        """The bytes of a transaction whose EXEC has not arrived. They do not count towards the offset yet."""
-        self._transaction_commands: list[list[bytes]] = []
-        self._disk_load: DiskLoad | None = None
         self._send: Callable[[bytes], None] | None = None
         self._close: Callable[[], None] | None = None
         self._read_rest: Callable[[], bytes] = bytes
-        self._records: RecordLoader | None = None
-        """Fills the temporary databases of a full sync."""
+        self._disk_load: DiskLoad | None = None
+        self._memory_load: MemoryLoad | None = None
         self._sync: sync_session.FullResync | None = None
         self._sync_read = 0
         self._sync_size = 0
-        self._sync_started_ms = 0
-        self._blocks_clients = False
-        """Whether clients get LOADING errors because of a full sync that is loaded from the socket."""
         self._draining = False
         self._extra_acks_left = 0
         self._acked_offset = 0
@@ -138,7 +123,7 @@ class ReplicaSide(ReplicaSideFields):
     @property
     def is_steady(self) -> bool:
         """Whether all input so far has been applied, and the next needs nothing but to be applied and forwarded."""
-        has_input = self._unprocessed or self._parser.buffered_bytes or self._transaction_bytes
+        has_input = self._unprocessed or self._applier.has_input
         return self.is_connected and not (has_input or self._extra_acks_left) and self._stalled_ms is None
 
     @property
@@ -235,7 +220,7 @@ class ReplicaSide(ReplicaSideFields):
     @property
     def _unapplied_bytes(self) -> int:
         """The bytes of the replication stream that have been received but not applied."""
-        return sum(map(len, self._unprocessed)) + self._parser.buffered_bytes if self.is_connected else 0
+        return sum(map(len, self._unprocessed)) + self._applier.parser.buffered_bytes if self.is_connected else 0
 
     def process_slice(self) -> bool:
         """Process a bounded amount of the input buffered from the primary: handshake replies, RDB bytes or commands.
@@ -270,15 +255,9 @@ class ReplicaSide(ReplicaSideFields):
         """The progress of the full sync that is being loaded, or None. Storing a payload in a file is not loading it."""
         if self._disk_load is not None:
             return self._disk_load.progress if self.is_loading else None
-        if self._records is None:
+        if (load := self._memory_load) is None:
             return None
-        return SyncProgress(self._sync_started_ms, self._sync_size, self._sync_read, self._records.aux_fields)
-
-    def _block_clients(self, blocks: bool) -> None:
-        """Start or end the LOADING errors of a full sync that is loaded from the socket."""
-        if blocks != self._blocks_clients:
-            self._blocks_clients = blocks
-            self._core.flags.set(SlowPathFlags.LOADING, blocks)
+        return SyncProgress(load.started_ms, self._sync_size, self._sync_read, load.records.aux_fields)
 
     def on_disconnected(self, reason: str = "") -> None:
         """Handle a lost or failed connection to the primary: apply the commands already received, and prepare to reconnect.
@@ -346,10 +325,11 @@ class ReplicaSide(ReplicaSideFields):
         self._session = None
         self._send = self._close = None
         self._read_rest = bytes
-        self._parser = StreamParser()
+        self._applier.discard_input()
         self._unprocessed = []
-        self._transaction_bytes, self._transaction_commands, self._records = [], [], None
-        self._block_clients(False)
+        memory_load, self._memory_load = self._memory_load, None
+        if memory_load is not None:
+            memory_load.set_clients_blocked(False)
         if not self.is_loading:
             self._abort_disk_load()
         client, self.client = self.client, None
@@ -408,7 +388,7 @@ class ReplicaSide(ReplicaSideFields):
                 self._begin_full_sync(event)
             case sync_session.PayloadComplete():
                 if self._disk_load is None:
-                    self._swap_in_temp_databases()
+                    self._finish_memory_load()
                 else:
                     self._disk_load.start_loading(self._on_disk_load_done)
             case sync_session.PartialResync(replid):
@@ -440,17 +420,16 @@ class ReplicaSide(ReplicaSideFields):
             set_files_aside(core.config, replication.offset)
         self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer
-        self._sync_read, self._sync_size, self._sync_started_ms = 0, 0, core.now_ms
+        self._sync_read = self._sync_size = 0
         self.database = core.databases[0]
         if self._session is None or self._session.raw_payload:
             return
-        temp_databases = [Database(database.index, database.clustered, core.config, database) for database in core.databases]
-        self._records = RecordLoader(replication.dataset, temp_databases)
-        self._session.set_bulk_loader(make_native_key_loader(temp_databases))
+        load = self._memory_load = MemoryLoad(core, replication)
+        self._session.set_bulk_loader(load.bulk_loader)
         if core.config.repl_diskless_load in _FLUSHING_MODES:
             replication.discard_data()
             self._has_history = False
-        self._block_clients(core.config.repl_diskless_load in ("on-empty-db", *_FLUSHING_MODES))
+        load.set_clients_blocked(core.config.repl_diskless_load in ("on-empty-db", *_FLUSHING_MODES))
 
     def _may_have_unique_writes(self, offer: sync_session.FullResync) -> bool:
         """Return whether this cluster node has keys of its shard from a history that `offer` may not include."""
@@ -469,42 +448,25 @@ class ReplicaSide(ReplicaSideFields):
         return not self._has_history or replid == replication.id or replication.accepts_history(offset)
 
     def _load_records(self, records: list[RdbRecord]) -> None:
-        """Store `records` parsed from a full sync's RDB. Keys go into the temporary databases that will replace the data.
-
-        Function libraries, slot imports and the catalog are kept until the RDB is complete. Disconnects if a key's database
-        does not exist, or the catalog is malformed.
-        """
-        assert self._records is not None
+        """Load `records`, which were parsed from a full sync's RDB, into memory. Disconnect if that fails."""
+        load = self._memory_load
+        assert load is not None
         try:
-            for record in records:
-                self._records.add(record)
-            if any(map(len, self._records.databases)) and not any(map(len, self._core.databases)):
-                self._block_clients(True)  # There is no old data to serve, and a key that exists would seem missing.
+            load.add_records(records)
         except RdbError as error:
-            if self._records.has_missing_database:
+            if load.records.has_missing_database:
                 self._give_up_history()
             self._disconnect(f"the payload cannot be loaded: {error}")
 
-    def _swap_in_temp_databases(self) -> None:
+    def _finish_memory_load(self) -> None:
         """Finish a full sync that was loaded in memory: replace the dataset and start applying the stream."""
-        assert self._sync is not None and self._records is not None
-        core, replication, records = self._core, self._replication, self._records
-        try:
-            records.install_libraries()
-        except RdbError as error:
-            self._disconnect(error.reason)
+        sync, load = self._sync, self._memory_load
+        assert sync is not None and load is not None
+        if error := load.install(sync.replid, sync.offset):
+            self._disconnect(error)
             return
-        self._block_clients(False)
-        replication.adopt_history(self._sync.replid, self._sync.offset)
-        for database, temp_database in zip(core.databases, records.databases, strict=True):
-            database.swap(temp_database)
-            self._replication.dataset.memory.drop_database(temp_database)
-        records.install_catalog()
-        self._replication.hooks.on_keys_replaced()
-        self._replication.dataset.expiry.update_next_field_expiry()
-        self._replication.rdb_saver.count_changes(sum(map(len, core.databases)))
-        self._records = self._sync = None
-        self._finish_full_sync(records)
+        self._memory_load = self._sync = None
+        self._finish_full_sync(load.records)
 
     def _on_disk_load_done(self, error: str, records: RecordLoader) -> None:
         """Finish a full sync after its RDB file was loaded: adopt the primary's offset and start applying its commands.
@@ -563,69 +525,28 @@ class ReplicaSide(ReplicaSideFields):
     def _buffer_commands(self, data: bytes) -> None:
         """Add `data`, a part of the replication stream, to the commands that have yet to be applied."""
         self._extra_acks_left = 0
-        self._parser.feed(data)
+        self._applier.parser.feed(data)
 
     def _apply_commands(self) -> bool:
         """Execute a bounded batch of the commands buffered from the primary. Return True if more may remain.
 
-        The executed commands are forwarded to the backlog, sub-replicas and the AOF.
+        Disconnects if the stream is malformed, or uses a database that this node lacks.
         """
         client = self.client
         if client is None:
             return False
-        parser = self._parser
-        replication = self._replication
-        spent_ns = 0
         try:
-            for _ in range(COMMANDS_PER_SLICE):
-                if replication.native_apply is not None:
-                    transaction = client.transaction
-                    if raw := parser.consume_with(partial(replication.native_apply, client)):
-                        client.last_seen_ms = self._core.now_ms
-                        self._forward_applied(client, raw, [], transaction)
-                    if len(raw) >= BYTES_PER_SLICE:
-                        return True
-                    if not parser.buffered_bytes:
-                        return False
-                if (request := parser.next_request()) is None:
-                    return False
-                (args, raw), transaction = request, client.transaction
-                began_ns = self._core.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
-                if args:
-                    _apply_replicated_command(self._core, replication.hooks, client, args)
-                if self.client is not client:
-                    return False
-                self._forward_applied(client, raw, args, transaction)
-                if began_ns is not None:
-                    spent_ns += self._core.io.ticks_ns() - began_ns
-                    if spent_ns >= _SLICE_NS:
-                        return True
+            return self._applier.apply_slice(client)
         except (ProtocolError, MissingDatabaseError) as error:
             if isinstance(error, MissingDatabaseError):
                 self._give_up_history()
-            self._parser = StreamParser()
+            self._applier.discard_input()
             self._unprocessed = []
             self._disconnect(error.text)
             return False
         finally:
-            replication.flush()
+            self._replication.flush()
             self.acknowledge_progress()
-        return True
-
-    def _forward_applied(self, client: Client, raw: bytes, args: Args, transaction: Transaction | None) -> None:
-        """Forward the applied bytes `raw`, but those of a transaction only once it has ended.
-
-        `args` is their command if Python has parsed it, and `transaction` is the one that was open before them.
-        """
-        self._transaction_bytes.append(raw)
-        if args:
-            self._transaction_commands.append(args)
-        if client.transaction is None:
-            if transaction is not None:  # The native engine may have queued some of them.
-                self._transaction_commands += [queued for _, queued in transaction.requests or ()]
-            self._replication.forward(self._transaction_bytes, self._transaction_commands)
-            self._transaction_bytes.clear()
-            self._transaction_commands.clear()
 
     def acknowledge_progress(self) -> None:
         """In a synchronous shard, send an ACK if more of the stream has been applied and stored since the last one."""
@@ -754,36 +675,6 @@ class ReplicaSide(ReplicaSideFields):
         """Return the reply to ROLE."""
         offset = self._replication.offset if self.client is not None else -1
         return [b"slave", self.host.encode(), self.port, self.state.value.encode(), offset]
-
-
-def _apply_replicated_command(core: NodeCore, hooks: ReplicationHooks, client: Client, args: list[bytes]) -> None:
-    """Execute the replicated command `args` as `client`, which represents this node's primary, and discard the reply.
-
-    The primary would take a reply for a request. Errors are logged, not raised; they mean that this replica's data may
-    differ from the primary's.
-
-    Raises: MissingDatabaseError if the command names a database that this node lacks.
-    """
-    client.last_seen_ms = core.now_ms
-    client.commands += 1
-    if core.commands.has_renames:
-        args = restore_propagated_name(core.commands, args)
-    try:
-        hooks.execute(client, args)
-    except MissingDatabaseError:
-        raise
-    except CommandError as error:
-        core.stats.record_error(error.code)
-        core.stats.unexpected_error_replies += 1
-        log.critical(
-            "This replica is sending an error to its master: '%s' after processing the command '%s'",
-            error.text,
-            args[0].decode("utf-8", "replace"),
-        )
-        return
-    except Exception:  # A bug must not break the link: the offset has to stay in step with the stream.
-        log.exception("Internal error while applying %r of the replication stream", args[0][:64])
-        core.context.discard_effects()
 
 
 def _discard_output(data: bytes) -> None:

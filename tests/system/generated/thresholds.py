@@ -25,7 +25,7 @@ _SMALL_VALUES = {
     "dataset.rdb_saver.BYTES_PER_SLICE": _BYTES,
     "dataset.rdb_saver.KEYS_PER_SLICE": (4, 32),
     "replication.disk_load.BYTES_PER_SLICE": _BYTES,
-    "replication.replica_side.COMMANDS_PER_SLICE": _COUNTS,
+    "replication.stream_applier.COMMANDS_PER_SLICE": _COUNTS,
     "queries.search.deletion._KEYS_PER_STEP": _COUNTS,
     "types.sizes.LARGE_ELEMENTS": (0, 0, 1, 4),
 }

@@ -1,0 +1,131 @@
+"""Applies the primary's replication stream on a replica, in slices between which other clients are served.
+
+Applied commands are forwarded to the backlog, sub-replicas and the AOF, which advances the offset. A transaction is
+forwarded only when it has ended, so that a partial resync never starts inside one.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from hashslot.node.base.logs import log
+from hashslot.node.protocol.errors import CommandError, MissingDatabaseError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.replication.hooks import ReplicationHooks
+from hashslot.node.replication.renames import restore_propagated_name
+from hashslot.node.replication.stream_parser import StreamParser
+from hashslot.node.state.client import Client, Transaction
+from hashslot.node.state.core import NodeCore
+
+if TYPE_CHECKING:
+    from hashslot.node.replication.state import Replication
+
+
+COMMANDS_PER_SLICE = 256
+"""Commands of the stream that are applied before other clients are served."""
+_NATIVE_BYTES_PER_SLICE = 16 * 1024
+"""A slice also ends once the native engine has applied this many bytes in one call."""
+_LONG_COMMAND_BYTES, _SLICE_NS = 1024, 2_000_000
+"""A slice also ends once commands of this size have taken this long. Shorter ones are not worth timing."""
+
+
+class StreamApplier:
+    """The commands that have arrived from the primary, from their parsing until they count towards the offset."""
+
+    def __init__(self, core: NodeCore, replication: Replication) -> None:
+        """Start with no input. The caller feeds the stream to `parser`."""
+        self._core = core
+        self._replication = replication
+        self.parser = StreamParser()
+        self._transaction_bytes: list[bytes] = []
+        """The bytes of a transaction whose EXEC has not arrived. They do not count towards the offset yet."""
+        self._transaction_commands: list[list[bytes]] = []
+
+    @property
+    def has_input(self) -> bool:
+        """Whether any input has yet to be applied, or belongs to a transaction that has not ended."""
+        return bool(self.parser.buffered_bytes or self._transaction_bytes)
+
+    def discard_input(self) -> None:
+        """Forget all input that does not count towards the offset yet. A running slice ends after its current command."""
+        self.parser = StreamParser()
+        self._transaction_bytes, self._transaction_commands = [], []
+
+    def apply_slice(self, client: Client) -> bool:
+        """Execute a bounded batch of commands as `client`, which represents the primary. Return True if more may remain.
+
+        Raises: ProtocolError if the stream is malformed, or MissingDatabaseError if this node lacks its database.
+        """
+        parser = self.parser
+        replication = self._replication
+        spent_ns = 0
+        for _ in range(COMMANDS_PER_SLICE):
+            if replication.native_apply is not None:
+                transaction = client.transaction
+                if raw := parser.consume_with(partial(replication.native_apply, client)):
+                    client.last_seen_ms = self._core.now_ms
+                    self._forward_applied(client, raw, [], transaction)
+                if len(raw) >= _NATIVE_BYTES_PER_SLICE:
+                    return True
+                if not parser.buffered_bytes:
+                    return False
+            if (request := parser.next_request()) is None:
+                return False
+            (args, raw), transaction = request, client.transaction
+            began_ns = self._core.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
+            if args:
+                _apply_replicated_command(self._core, replication.hooks, client, args)
+            if self.parser is not parser:  # The command has closed the link.
+                return False
+            self._forward_applied(client, raw, args, transaction)
+            if began_ns is not None:
+                spent_ns += self._core.io.ticks_ns() - began_ns
+                if spent_ns >= _SLICE_NS:
+                    return True
+        return True
+
+    def _forward_applied(self, client: Client, raw: bytes, args: Args, transaction: Transaction | None) -> None:
+        """Forward the applied bytes `raw`, but those of a transaction only once it has ended.
+
+        `args` is their command if Python has parsed it, and `transaction` is the one that was open before them.
+        """
+        self._transaction_bytes.append(raw)
+        if args:
+            self._transaction_commands.append(args)
+        if client.transaction is None:
+            if transaction is not None:  # The native engine may have queued some of them.
+                self._transaction_commands += [queued for _, queued in transaction.requests or ()]
+            self._replication.forward(self._transaction_bytes, self._transaction_commands)
+            self._transaction_bytes.clear()
+            self._transaction_commands.clear()
+
+
+def _apply_replicated_command(core: NodeCore, hooks: ReplicationHooks, client: Client, args: list[bytes]) -> None:
+    """Execute the replicated command `args` as `client`, which represents this node's primary, and discard the reply.
+
+    The primary would take a reply for a request. Errors are logged, not raised; they mean that this replica's data may
+    differ from the primary's.
+
+    Raises: MissingDatabaseError if the command names a database that this node lacks.
+    """
+    client.last_seen_ms = core.now_ms
+    client.commands += 1
+    if core.commands.has_renames:
+        args = restore_propagated_name(core.commands, args)
+    try:
+        hooks.execute(client, args)
+    except MissingDatabaseError:
+        raise
+    except CommandError as error:
+        core.stats.record_error(error.code)
+        core.stats.unexpected_error_replies += 1
+        log.critical(
+            "This replica is sending an error to its master: '%s' after processing the command '%s'",
+            error.text,
+            args[0].decode("utf-8", "replace"),
+        )
+        return
+    except Exception:  # A bug must not break the link: the offset has to stay in step with the stream.
+        log.exception("Internal error while applying %r of the replication stream", args[0][:64])
+        core.context.discard_effects()
