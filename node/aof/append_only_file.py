@@ -183,7 +183,7 @@ class AppendOnlyFile:
 
     @property
     def storage(self) -> str:
-        """The name of what these files guarantee after a restart (`persistence/storage.py`)."""
+        """The kind of storage (`persistence/storage.py`) that the AOF provides now, which says what survives a restart."""
         if not self._is_complete:
             return INCOMPLETE_STORAGE if self.lacks_synced_data else NO_STORAGE
         config = self._core.config
@@ -191,7 +191,7 @@ class AppendOnlyFile:
         return FSYNCED_AOF if is_always and self.writer.synced >= self._last_lazy_position else get_written_aof_storage()
 
     def _report_storage(self) -> None:
-        """Tell the cluster what these files guarantee now. Call this before acknowledging writes with less."""
+        """Report the AOF's current durability to the cluster. If it falls, call this before acknowledging more writes."""
         if self._replication.synchronous is not None and not self._core.flags.is_exiting:
             self._replication.synchronous.set_storage(self.storage)
 

@@ -252,7 +252,10 @@ class AofWriter(AofWriterFields):
     # Appends by the native engine -------------------------------------------------------------------------------------
 
     def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
-        """Set `direct` if its invariant allows that. Anything that makes the writer busy clears it again."""
+        """Let the native engine append to the AOF itself until `until_ms`, if this writer is idle and has no error.
+
+        This sets `direct`. Anything that makes the writer busy clears it again.
+        """
         file, must_sync = self._file, self.policy == "always"
         is_busy = self._queue or self._write_job or self._sync_job or self._sync_is_late or self._is_flushing_blocking
         if file is None or is_busy or self.error or self._base_is_missing or self._flush_sleep_us or not self.gates_replies:
@@ -322,7 +325,7 @@ class AofWriter(AofWriterFields):
 
     @property
     def has_base(self) -> bool:
-        """Whether the open file continues files that can be trusted, so that a restart would load what is fsynced."""
+        """Whether the AOF's base and earlier files are complete, so that a restart would load all that has been fsynced."""
         return not (self._base_is_missing or self.needs_new_base)
 
     @property

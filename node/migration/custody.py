@@ -41,7 +41,10 @@ class CustodyTracker:
         """How this node came to have orphaned data, if it has any."""
 
     def attach_config_file(self, save: Callable[[], object]) -> None:
-        """Use `save` to write nodes.conf. It may fail silently: after a restart, the node then only saves too much."""
+        """Register `save` as the function that writes nodes.conf.
+
+        It may fail silently. After a restart, the node then only saves some keys that it could have deleted unsaved.
+        """
         self._save_config = save
 
     @property
@@ -55,7 +58,10 @@ class CustodyTracker:
         return [slot for slot in slots if slot not in disposable]
 
     def find_outdated_bits(self) -> int:
-        """Return the bitmask of the disposable slots, without any that an edited nodes.conf also gives to the shard."""
+        """Return the bitmask of the slots whose keys may be deleted without saving them.
+
+        Slots that the shard holds are left out, even if an edited nodes.conf lists them as disposable.
+        """
         return self._cluster.custody.disposable & ~self._held_bits
 
     def find_unassigned_exports(self) -> int:
@@ -81,7 +87,7 @@ class CustodyTracker:
         self._primary_id, self._shard = primary_id, shard
 
     def on_handover_announced(self, target: NodeId | None, bits: int) -> None:
-        """Note that the shard's primary is about to grant the slots `bits` to `target`, or with None that it failed.
+        """Record that the shard's primary is about to grant the slots `bits` to `target`. None means that the grant failed.
 
         The target's claim may have arrived first.
         """
@@ -106,11 +112,14 @@ class CustodyTracker:
         self._save_config()
 
     def _set_disposable(self, bits: int) -> None:
-        """Make the slots `bits` the disposable ones, except those that the shard holds."""
+        """Record `bits` as the slots whose keys may be deleted unsaved, leaving out those that the shard owns or imports."""
         self._cluster.custody = KeyCustody(bits & ~self._held_bits, self._cluster.custody.orphaned_shard)
 
     def _find_held_bits(self) -> int:
-        """Return the bitmask of the slots that the shard of this node's data owns, or imports in either way."""
+        """Return the bitmask of the slots that this node's shard owns or is importing, atomically or key by key.
+
+        It is 0 while the node's data is still that of a former shard.
+        """
         cluster, slotmap = self._cluster, self._cluster.slotmap
         if self.has_orphaned_data:
             return 0
@@ -129,7 +138,10 @@ class CustodyTracker:
         return all(cluster.get_shard_name(cluster.members[node]) != self._shard for node in cluster.slotmap.owners())
 
     def _take_handed_over(self, left_bits: int) -> int:
-        """Return which of the slots `left_bits`, which have left the shard, it has handed over. Forget their grants."""
+        """Return the bitmask of those slots in `left_bits` that the shard has given away itself, and has not just lost.
+
+        `left_bits` are slots that have left the shard. Their announced grants are forgotten.
+        """
         if not left_bits:
             return 0
         bits = left_bits & self._find_committed_bits()

@@ -30,7 +30,7 @@ _FSYNC_EVERY_BYTES = 8 << 20
 
 
 def _measure_disk_room(directory: Path, written_bytes: int) -> int:
-    """Return the size that the disk allows for a set in `directory`, of which `written_bytes` are already there.
+    """Return how large a file of discarded keys may grow in `directory`, including its `written_bytes` so far.
 
     A set takes at most half of the space that would be free without it, because the node must still write nodes.conf and
     its AOF. Other nodes may be saving to the same disk, so the result can fall during a save.
@@ -70,7 +70,7 @@ class DiscardDirectory:
                     )
 
     def add(self, record: DiscardedSet) -> None:
-        """List `record`, in place of any earlier one of its set."""
+        """Add `record` to the known sets of discarded keys, replacing any earlier record with its name."""
         self.sets[record.name] = record
 
     def get_file(self, name: str) -> Path:
@@ -78,7 +78,10 @@ class DiscardDirectory:
         return self.path / f"{name}.rdb"
 
     def measure_room(self, size_max: int) -> tuple[int, str]:
-        """Return how many bytes a new set may take if all together may take `size_max`, and what limits that."""
+        """Return how many bytes a new set of discarded keys may take, and the error message for exceeding that.
+
+        `size_max` is the limit for all sets together.
+        """
         room = size_max - sum(each.size for each in self.sets.values())
         if (disk_room := _measure_disk_room(self.path, 0)) < room:
             return disk_room, DISK_IS_FULL

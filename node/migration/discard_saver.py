@@ -55,7 +55,7 @@ class DiscardSaver:
         self._saves: deque[_Save] = deque()
 
     def __bool__(self) -> bool:
-        """Return whether a set is being saved."""
+        """Return whether any discarded keys are being saved."""
         return bool(self._saves)
 
     def save(self, slots: Sequence[int], cause: DiscardCause, shard: str, on_done: Callable[[], None]) -> None:
@@ -163,7 +163,7 @@ class DiscardSaver:
             self._queue_outcome(save, snapshot.keys_written, save.limit if snapshot.is_truncated else "")
 
     def _queue_outcome(self, save: _Save, saved_count: int, error: str) -> None:
-        """Give the writer of `save` the record that says that `saved_count` keys were saved, and the others not: `error`."""
+        """Queue the final record of `save`: `saved_count` keys were saved, and `error` says why any others were not."""
         if not error and saved_count < save.record.key_count:
             error = "the keys were deleted before their turn"
         state = DiscardState.UNSAVED if not saved_count else DiscardState.PARTIAL if error else DiscardState.SAVED

@@ -70,12 +70,15 @@ class DiscardSnapshot:
             self._queue.append(_detach(KeyChunks(key, value, cursor.expires.get(key), self._options)))
 
     def before_flush(self, database: Database) -> None:
-        """Go on with the old keys, which only the snapshot holds from now on."""
+        """Detach the snapshot from `database`, which is about to be flushed, so that it can still save the old keys."""
         self._cursor.detached |= self._has_database_keys
         self._has_database_keys = False
 
     def before_swap(self, one: Database, other: Database) -> None:
-        """Go on with the old keys. In a cluster, a swap replaces the dataset, and they do not change afterwards."""
+        """Stop tracking changes, because a full sync is about to swap the snapshot's keys out of the dataset.
+
+        Those keys do not change afterwards, so the snapshot can still save them.
+        """
         self._has_database_keys = False
 
     # Producing output -------------------------------------------------------------------------------------------------

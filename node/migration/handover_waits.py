@@ -46,7 +46,7 @@ class HandoverWaits:
         return reply
 
     def limit_waits(self, client_id: int, deadline_ms: int) -> None:
-        """End the waits of a client that has disconnected by `deadline_ms`, even those without a timeout."""
+        """Make the waiting commands of the client `client_id` time out at `deadline_ms` at the latest."""
         waits = self._waits.get(client_id, {})
         for slot, wait in waits.items():
             waits[slot] = wait._replace(deadline_ms=min(wait.deadline_ms or deadline_ms, deadline_ms))

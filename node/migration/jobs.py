@@ -178,7 +178,7 @@ class SlotMigrations:
         return self._imports_by_client.get(client.id)
 
     def needs_full_sync(self) -> bool:
-        """Return whether this node may have an import that is not part of its data's replication history.
+        """Return whether this replica needs a full sync, because nodes.conf lists an import that its loaded data lacks.
 
         After a power loss, nodes.conf can be ahead of the AOF. A successor that never received the import accepts a partial
         resync, and never ends the import. If this node were elected later, it would delete the slots' keys as that import's.
@@ -351,7 +351,7 @@ class SlotMigrations:
             self.marks.propagate_open_slots()
 
     def describe_slots(self, *, is_full_sync: bool) -> AuxFields:
-        """Return the aux fields that account for the keys of a snapshot that starts now.
+        """Return the RDB aux fields that list the slot migrations in progress, for a snapshot that starts now.
 
         A file needs only the imports, because nodes.conf has the rest.
         """
@@ -423,7 +423,7 @@ class SlotMigrations:
             self.step(job, migration.JobFailure("The target may lack acknowledged writes, and accepts no data"))
 
     def on_confirmed(self) -> None:
-        """Catch up on what this primary had to leave undone while its offset was frozen."""
+        """Advance and propagate the migrations, now that this primary knows that no replica has more data than it has."""
         self.check_ownership()
         if self._replication.primary_side.replicas:
             self.propagate_active_imports()
@@ -435,7 +435,7 @@ class SlotMigrations:
                 self.step(job, migration.JobFailure("Data was flushed"))
 
     def check_ownership(self) -> None:
-        """Tell each unfinished migration job who owns its slots now, so that the job can advance, succeed or fail.
+        """Report the current owners of its slots to each unfinished job, so that the job can advance, succeed or fail.
 
         If slots that this node owns or imports again still hold old keys awaiting background deletion, delete those
         keys now. Call this whenever slots, roles or node states may have changed.

@@ -342,7 +342,10 @@ class KeyMigrator:
         return batch.deferred
 
     def encode_skip_request(self, slot: int, key: bytes) -> bytes:
-        """Return what `SearchState.encode_skip_request` does if `slot` is migrating to a hashslot node, and else b""."""
+        """Return the UNINDEXED request to send with `key`, or b"" if it needs none (`SearchState.encode_skip_request`).
+
+        The result is also b"" unless `slot` is migrating to a hashslot node.
+        """
         cluster, request = self.core.cluster, self._search.encode_skip_request(key)
         if not request or cluster is None or slot not in cluster.slotmap.migrating:
             return b""

@@ -52,7 +52,10 @@ _FROZEN_RETRY_MS = 10
 
 
 def _may_omit_claims(member: Member) -> bool:
-    """Return whether `member` is another server, or hashslot 0.4 or earlier, whose headers have no node timeout either."""
+    """Return whether `member`, as a primary, may gain slots without announcing that in its replication stream.
+
+    Other servers do, and so does hashslot up to 0.4, which is recognized by bus headers without a node timeout.
+    """
     return member.lacks_numbers or (member.verified_header is not None and not member.verified_header.timeout_ms)
 
 
@@ -171,7 +174,9 @@ class SlotCleaner:
         return slot not in self and self._deletion_offset <= self._replication.held_replies.tracker.offset
 
     def must_postpone_return(self, slots: Iterable[int]) -> bool:
-        """Return whether a request that brings `slots` back should wait, so that `finish_slots` need not stall the node.
+        """Return whether a request that brings `slots` back to this node must wait until their old keys are gone.
+
+        Otherwise `finish_slots` would stall the node to save and delete them.
 
         A True result also arranges for the waiting clients to be resumed.
         """
@@ -182,7 +187,7 @@ class SlotCleaner:
         return is_busy
 
     def on_data_loaded(self) -> None:
-        """After loading at startup, discard a primary's strays, which Valkey deletes. A replica keeps them.
+        """On a primary, discard the keys loaded at startup whose slots belong to other shards. Valkey deletes them too.
 
         The old keys of a slot that has returned meanwhile are deleted at once, or new ones would go with them.
         """
@@ -248,7 +253,10 @@ class SlotCleaner:
             self._on_promoted()
 
     def _on_promoted(self) -> None:
-        """Discard the strays of this new primary, unless its stream may have lacked marks or claims."""
+        """Discard this new primary's keys in slots that belong to other shards.
+
+        They are kept if its former primary may not have announced all imports and new slots in the replication stream.
+        """
         cluster = self._core.cluster
         assert cluster is not None
         shard = [member for member in cluster.members.values() if cluster.get_shard_name(member) == cluster.shard_name]
@@ -258,7 +266,7 @@ class SlotCleaner:
             self.discard_slots(self._find_stray_slots(), DiscardCause.PROMOTION)
 
     def tick(self) -> None:
-        """Start a save that had to wait for a load."""
+        """Start saving the keys of a dissolved shard, if that had to wait until the data was loaded."""
         self._save_orphaned_data()
 
     # Saving -----------------------------------------------------------------------------------------------------------
@@ -279,7 +287,7 @@ class SlotCleaner:
             self._saver.save(slots, cause, self._core.cluster.shard_name, on_saved)
 
     def _save_unconfirmed_slots(self) -> None:
-        """Start saving the slots in `_unconfirmed`."""
+        """Start saving the keys of lost slots, which has waited until this primary knew that it had not been replaced."""
         slots, self._unconfirmed = sorted(self._unconfirmed), set()
         self._save_slots(slots, DiscardCause.CLAIM)
 

@@ -38,7 +38,7 @@ class StreamMarks:
         return (bool(connected) or may_return) and all(each.capabilities.setslot for each in connected)
 
     def list_streamed(self) -> list[SetSlotRequest]:
-        """Return SETSLOTs that set the marks which a replica has when it has applied the whole stream."""
+        """Return the SETSLOT requests that give a new replica the importing and migrating states propagated so far."""
         assert self._core.cluster is not None
         if not self.may_propagate():
             return []  # The stream would never close them.

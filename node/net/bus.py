@@ -283,7 +283,7 @@ class ClusterBus:
             raise
 
     def _update_node(self) -> None:
-        """Bring the node up to date with the state machine. After a routine step, only lease and confirmation differ."""
+        """Apply the cluster state to the node: the slots that it serves, its lease, and the pause of unconfirmed writes."""
         node, cluster = self._node, self._cluster
         if node.replication.is_replica and cluster.myself.is_primary:
             return  # A promotion is applying the rest of the stream, and updates the node when that has ended.
@@ -384,7 +384,10 @@ class ClusterBus:
         self.step(events.MessageReceived(link.id, message))
 
     def on_heartbeat(self, link: BusConnection, ping: Ping, size: int) -> None:
-        """Like `on_message`, for a `ping` that repeats an earlier one. A routine (`cluster/routine.py`) needs no step."""
+        """Handle a `ping` that repeats an earlier one, without a step of the state machine if the cluster is idle.
+
+        `cluster/routine.py` decides that. Otherwise the ping goes to `on_message`.
+        """
         node, cluster, effects = self._node, self._cluster, None
         has_fault = self._failed is not None or self.faults.unreachable or node.debug.drop_packet_filter >= 0
         if cluster.routine is not None and cluster.confirmation.unconfirmed_since_ms is None and not has_fault:
@@ -434,7 +437,10 @@ class ClusterBus:
         link.write(self._encoded[1])
 
     def find_publish_transports(self, sharded: bool) -> list[asyncio.Transport] | None:
-        """Return the transports for pub/sub messages until the next step, or None unless all take a light header."""
+        """Return the transports to which pub/sub messages may be written directly, until the state machine's next step.
+
+        Return None if some receiver does not support light headers, or if the bus has stopped sending.
+        """
         light_links, full_links = self._cluster.list_publish_links(sharded)
         if full_links or self._failed is not None:
             return None

@@ -154,7 +154,7 @@ class Connection(asyncio.Protocol):
         )
         self._partition = None
         if is_held and not (self.client.closing or self.client.is_replica):
-            self._outlive_socket()
+            self._keep_as_orphan()
         else:
             self._remove_client()
 
@@ -263,8 +263,8 @@ class Connection(asyncio.Protocol):
             self._delay_output_if_needed()
             partition.reconnect()
 
-    def _outlive_socket(self) -> None:
-        """Keep the client, whose socket has been closed, for the requests that it has sent."""
+    def _keep_as_orphan(self) -> None:
+        """Keep the client after its socket has closed, until the requests that an injected fault holds back have run."""
         self.transport = OrphanedTransport(lambda: self._server.loop.call_soon(self._remove_orphan))
         self._node.fault_injection.add_orphan(self.client)
         self.client.fd, self.client.native_transport, self._delay_natively = -1, None, None
@@ -368,7 +368,7 @@ class Connection(asyncio.Protocol):
                     end = len(requests) - length_hint(remaining)
                     if self._held_replies.is_synchronous:
                         deferred.reveals = self._node.commands.get_label(requests[end - 1])
-                    self._record(requests[first:end], out)
+                    self._record_requests(requests[first:end], out)
                     self._defer(deferred, self._join_replies(requests[first : end - 1], out))
                     first, out = end, []
                 if client.closing or not length_hint(remaining):
@@ -390,7 +390,7 @@ class Connection(asyncio.Protocol):
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
         if self._node.recent_requests.is_enabled:
-            self._record([*requests[first:], *islice(self._pending_requests, int(client.postponed))], out)
+            self._record_requests([*requests[first:], *islice(self._pending_requests, int(client.postponed))], out)
         if self._was_interrupted and not (self._pending_requests or self._delayed_input):
             self._was_interrupted = False
         if self._partition is not None and client.is_controller:  # It has just logged in.
@@ -399,7 +399,7 @@ class Connection(asyncio.Protocol):
         if client.closing:
             self._close_after_replies()
 
-    def _record(self, requests: list[Args], replies: list[bytes]) -> None:
+    def _record_requests(self, requests: list[Args], replies: list[bytes]) -> None:
         """Add `requests` and their encoded `replies` to a test server's recent requests."""
         if self._node.recent_requests.is_enabled:
             self._node.recent_requests.add(self.client, clock.ticks_ns(), requests, replies)

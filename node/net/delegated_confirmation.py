@@ -37,17 +37,23 @@ class DelegatedConfirmation:
 
     @property
     def is_active(self) -> bool:
-        """Whether the probe has the writes."""
+        """Whether the native engine is tracking the unconfirmed writes, instead of the cluster state machine."""
         return self._writes is not None
 
     def start_if_possible(self) -> None:
-        """Hand the writes to the probe, if the state machine allows that. Call this after it has seen them acknowledged."""
+        """Delegate write confirmation to the native engine, if the cluster state machine allows that.
+
+        Call this after a replica's acknowledgement has been reported to the state machine.
+        """
         if self._writes is None and (found := self._find_terms()) is not None:
             self._writes = self._create_writes(*found, *write_confirmation.delegate(self._cluster))
             self._probe.watch(self._writes, self._on_late)
 
     def review(self) -> None:
-        """Renew the probe's terms, or take the writes back. Call this after each step that may have changed the cluster."""
+        """Extend the delegation to the native engine if its conditions still hold, and otherwise end it.
+
+        Call this after each step that may have changed the cluster.
+        """
         if self._writes is None:
             return
         if (found := self._find_terms()) and self._writes.renew(*found, monotonic_ms()):
@@ -56,14 +62,17 @@ class DelegatedConfirmation:
             self.stop()
 
     def stop(self) -> None:
-        """Give the unconfirmed writes back to the state machine, if the probe has them."""
+        """End the delegation, if there is one, and return the unconfirmed writes to the cluster state machine."""
         if (writes := self._writes) is not None:
             self._writes = None
             self._probe.watch(None, None)
             write_confirmation.end_delegation(self._cluster, *writes.finish(), monotonic_ms())
 
     def record_writes(self) -> bool:
-        """Have the probe watch the writes that Python is about to send. Return False if they must be reported instead."""
+        """Have the native engine track the writes that Python is about to send to the replicas.
+
+        Return False if it cannot. The caller must then report them to the cluster state machine.
+        """
         if not self._is_in_time():
             self.review()
         replication, writes, now_ms = self._replication, self._writes, monotonic_ms()
@@ -83,7 +92,7 @@ class DelegatedConfirmation:
         return self._writes is not None and self._writes.is_in_time(monotonic_ms())
 
     def _find_terms(self) -> tuple[list[ConnectedReplica], ProbeTerms] | None:
-        """Return the replicas that the probe must watch and its terms, or None if it must not have the writes."""
+        """Return the replicas that must acknowledge writes and the limits of a delegation, or None if none is allowed."""
         now_ms, held = monotonic_ms(), self._replication.held_replies
         terms = None if held else write_confirmation.find_probe_terms(self._cluster, now_ms)
         if terms is None or terms.until_ms <= now_ms:

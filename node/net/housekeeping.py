@@ -75,7 +75,7 @@ class Housekeeping:
         if is_heavy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
             self._busy_until_ms = now_ms + BUSY_MS
         if self.has_served_in_python:
-            self._follow_up(now_ms + (BUSY_MS if self._has_changes else FOLLOW_UP_MS))
+            self._stay_busy_until(now_ms + (BUSY_MS if self._has_changes else FOLLOW_UP_MS))
         self.has_served_in_python, self._ticked_ms = False, now_ms
         self.is_brief = now_ms < self._brief_until_ms and not node.flags.mask & ~_STEADY_FLAGS
         if expired or now_ms - self._changed_ms > BUSY_MS:
@@ -99,11 +99,11 @@ class Housekeeping:
         return True
 
     def _should_join_fsync(self, now_ms: int) -> bool:
-        """Return whether to start the round early, so that it shares a wake-up with each fsync of a long run of writes."""
-        return self._is_in_long_run() and self._node.aof.is_enabled and self._node.aof.writer.is_fsync_due(now_ms)
+        """Return whether to do the periodic work early, to share a wake-up with the AOF's fsync under steady writes."""
+        return self._has_steady_writes() and self._node.aof.is_enabled and self._node.aof.writer.is_fsync_due(now_ms)
 
-    def _is_in_long_run(self) -> bool:
-        """Return whether the last tick has seen changes, whose run has lasted for at least a round."""
+    def _has_steady_writes(self) -> bool:
+        """Return whether the data has kept changing for at least `ROUND_MS`, up to the last tick."""
         return self._has_changes and self._ticked_ms - self._writing_since_ms >= ROUND_MS
 
     def _count_usage(self) -> int:
@@ -111,8 +111,8 @@ class Housekeeping:
         stats = self._node.stats
         return stats.connections_received + stats.net_output_bytes + stats.net_repl_input_bytes
 
-    def _follow_up(self, until_ms: int) -> None:
-        """Do all the work in each tick before `until_ms`, and start a round after the last busy tick."""
+    def _stay_busy_until(self, until_ms: int) -> None:
+        """Have each tick before `until_ms` do all the periodic work, and start a new round after that."""
         self._busy_until_ms, self._active_until_ms = max(self._busy_until_ms, until_ms), max(self._active_until_ms, until_ms)
         self._brief_until_ms = self._next_round_ms = 0
 
@@ -156,12 +156,12 @@ class Housekeeping:
         node = self._node
         if self._has_changes and self._is_read_only_replica():
             return self._has_memory_policy()
-        if not self._is_in_long_run():
+        if not self._has_steady_writes():
             return True
         return bool(node.config.notify_keyspace_events or node.tracking.clients) or self._has_memory_policy()
 
     def _must_follow_requests(self) -> bool:
-        """Return whether the requests that have taken the fast path since the last tick need every tick."""
+        """Return whether recent fast-path requests call for periodic work in every tick, for eviction or for expiry."""
         return self._has_memory_policy() or (self._has_changes and self._is_expiry_near())
 
     def _has_memory_policy(self) -> bool:

@@ -62,7 +62,7 @@ class NativeClients:
             self._poller.embed_loop(os.fsencode(module.__file__ or ""), module.libuv_get_loop_t_ptr(loop))
 
     def close(self) -> None:
-        """Give the waiting back to the event loop, which is about to stop."""
+        """Stop the native engine from polling for events in place of the event loop, which is about to stop."""
         if self.owns_sockets:
             self._poller.release_loop()
 

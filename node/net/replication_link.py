@@ -151,7 +151,7 @@ class _PrimaryConnection(NodeConnection):
         self._link.replica_side.on_connected(self._send, self._close, self._read_rest)
 
     def _read_rest(self) -> bytes:
-        """Return the input that has arrived but has not been handled. While a test makes this replica lag, none has."""
+        """Return the input from the primary that has not been handled yet, or b"" while a test makes this replica lag."""
         self.leave_fast_path()
         if self._link.node.fault_injection.is_lagging:
             return b""

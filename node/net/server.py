@@ -223,7 +223,7 @@ class NodeServer:
             self.on_ready()
 
     def _list_data_sources(self) -> list[str]:
-        """Return the names of the storage (`persistence/storage.py`) that the data just loaded has all writes of."""
+        """Return the kinds of storage (`persistence/storage.py`) whose writes are all included in the data just loaded."""
         if not isinstance(self._loader, RdbLoader):
             return [FSYNCED_AOF] if self.node.aof.writer.has_fsync_failed else [FSYNCED_AOF, get_written_aof_storage()]
         return [get_rdb_storage(self._loader.saved_offset)] if self.node.rdb_saver.path.exists() else []

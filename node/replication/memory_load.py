@@ -1,6 +1,6 @@
 """Load a full sync straight from the socket into temporary databases, which replace the node's data at the end.
 
-As with Redis's `repl-diskless-load swapdb`, any old data can be served meanwhile, and survives a sync that fails.
+With `repl-diskless-load swapdb`, as in Redis, the old data can be served meanwhile, and survives a sync that fails.
 `disk_load.py` is the alternative that never holds two datasets.
 """
 

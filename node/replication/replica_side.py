@@ -122,7 +122,7 @@ class ReplicaSide(ReplicaSideFields):
 
     @property
     def is_steady(self) -> bool:
-        """Whether all input so far has been applied, and the next needs nothing but to be applied and forwarded."""
+        """Whether the link is up and has no unfinished work, so that the native engine may apply the next input."""
         has_input = self._unprocessed or self._applier.has_input
         return self.is_connected and not (has_input or self._extra_acks_left) and self._stalled_ms is None
 
@@ -138,7 +138,7 @@ class ReplicaSide(ReplicaSideFields):
         return contact_ms if contact_ms is None or self._stalled_ms is None else min(contact_ms, self._stalled_ms)
 
     def on_stalled(self, duration_ms: int) -> None:
-        """Note that this process has not run for `duration_ms`. What it reads next may be that old, and is no contact."""
+        """Record that this process has not run for `duration_ms`, so that old input does not count as recent contact."""
         if self._stalled_ms is None:
             self._stalled_ms = self._core.io.monotonic_ms() - duration_ms
 
@@ -351,7 +351,10 @@ class ReplicaSide(ReplicaSideFields):
             self._close()
 
     def _give_up_history(self) -> None:
-        """Stop counting as a copy of the primary, which uses a database that this node lacks. The data is kept."""
+        """Make this replica ineligible for partial resyncs and elections, because it lacks a database of its primary.
+
+        Its data is kept.
+        """
         self._lacks_database, self._has_history = True, False
         self._replication.set_offset_meaningful(False)
 

@@ -136,7 +136,7 @@ class Replication(ReplicationFields):
         on_link_up: Callable[[], None],
         on_replica_ack: Callable[[ConnectedReplica], None],
     ) -> None:
-        """Give the cluster its say in full syncs, and notify it of replication events. See the attributes of these names."""
+        """Register the cluster's callbacks: one that may refuse a full sync, and two for replication events."""
         self.accepts_history, self.on_link_up, self.on_replica_ack = accepts_history, on_link_up, on_replica_ack
 
     # The stream ---------------------------------------------------------------------------------------------------
@@ -396,7 +396,7 @@ class Replication(ReplicationFields):
 
     @contextmanager
     def mute(self) -> Iterator[None]:
-        """Keep the writes of the `with` block from the replicas and the AOF."""
+        """Do not propagate the writes of the `with` block to the replicas or the AOF."""
         was_feeding, self.is_feeding = self.is_feeding, False
         try:
             yield

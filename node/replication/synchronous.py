@@ -87,7 +87,10 @@ class SynchronousReplication(SynchronousFields):
     # The primary ------------------------------------------------------------------------------------------------------
 
     def on_ack(self, replica: ConnectedReplica, link: int) -> None:
-        """Commit what `replica`, which calls its connection `link`, has just acknowledged, if all the others have too."""
+        """Record the offset that `replica` has acknowledged, and commit the writes that the whole in-sync set now has.
+
+        `link` is the number by which the replica identifies its current connection.
+        """
         cluster = self._cluster
         if replica.sync_link not in (0, link):
             self.on_replica_closed(replica)
@@ -103,9 +106,9 @@ class SynchronousReplication(SynchronousFields):
     def on_replica_closed(self, replica: ConnectedReplica) -> None:
         """Start removing `replica`, whose connection has closed, from the in-sync set."""
         if self._cluster.sync.acks.pop(replica.sync_link, None) is not None and not self._core.flags.is_exiting:
-            self._core.io.call_soon(self._update_members)
+            self._core.io.call_soon(self._review_in_sync_set)
 
-    def _update_members(self) -> None:
+    def _review_in_sync_set(self) -> None:
         """Have the state machine review the in-sync set."""
         with suppress(OSError):
             self._step(self._cluster.on_sync_link_changed)
@@ -113,7 +116,10 @@ class SynchronousReplication(SynchronousFields):
     # The replica ------------------------------------------------------------------------------------------------------
 
     def accept_sync(self, *, is_full: bool) -> bool:
-        """Return whether this replica may take the sync that its primary offers. If so, save what that invalidates."""
+        """Return whether this replica may take the sync that its primary offers. If so, report it to the state machine.
+
+        Also returns False if nodes.conf cannot be saved.
+        """
         if not in_sync_set.may_sync_from_primary(self._cluster):
             return False
         try:
