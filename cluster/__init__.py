@@ -13,10 +13,13 @@ Times named `*_ms` are milliseconds on a monotonic clock that the caller supplie
 wall-clock times.
 """
 
+import os
 from typing import TYPE_CHECKING
 
+__path__.append(os.path.join(os.path.dirname(__path__[0]), "released", "in_cluster"))  # For `hashslot.cluster.admin`.
+
 # `from hashslot.cluster import Cluster` is a released way to import the test cluster. This lazy alias is the only
-# reference from this layer to a higher one.
+# import from this layer to a higher one.
 if TYPE_CHECKING:
     from hashslot import Cluster as Cluster
 else:

@@ -92,8 +92,8 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
     """Wait for all members, create the cluster unless it exists, and then delete the file `pending`."""
     from hashslot.admin.connection import AdminConnection, AdminError
     from hashslot.admin.create import ClusterCreator
+    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.replies import parse_info_fields
-    from hashslot.cluster.admin.observed import HostPort
     from hashslot.gossip.messages import SLOT_COUNT
     from hashslot.node.settings.config_file import ConfigFileError
 

@@ -20,15 +20,15 @@ from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import to_command_line_args
+from hashslot.admin.planning.checks import format_slots
+from hashslot.admin.planning.load_plan import LoadPlan
+from hashslot.admin.planning.moves import MoveError
+from hashslot.admin.planning.observed import HostPort
+from hashslot.admin.planning.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.checks import format_slots
-from hashslot.cluster.admin.load_plan import LoadPlan
-from hashslot.cluster.admin.moves import MoveError
-from hashslot.cluster.admin.observed import HostPort
-from hashslot.cluster.admin.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 
 _POLL_S = 0.05
 _MEMORY_DUTY_CYCLE = 0.1

@@ -24,8 +24,8 @@ from hashslot.admin.options import (
 from hashslot.formats.option_types import ADDRESS, NODE, TIMEOUT, Duration
 
 if TYPE_CHECKING:
+    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.options import ConnectOptions
-    from hashslot.cluster.admin.observed import HostPort
 
 
 @click.group("cluster")
@@ -109,8 +109,8 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     from hashslot.admin import display
     from hashslot.admin.discarded_sets import list_sets, listing_to_json
     from hashslot.admin.health_check import check_cluster
+    from hashslot.admin.planning.checks import has_errors
     from hashslot.admin.remote_cluster import RemoteCluster
-    from hashslot.cluster.admin.checks import has_errors
 
     with RemoteCluster(entry, connect_options) as remote:
         remote.let_gossip_settle(wait)
@@ -207,9 +207,9 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --from 3f2a --from 91c0 --to blue --slots 500 --dry-run
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
+    from hashslot.admin.planning import moves
+    from hashslot.admin.planning.observed import ObservedCluster
     from hashslot.admin.resharding import find_source_or_target, parse_slot_list
-    from hashslot.cluster.admin import moves
-    from hashslot.cluster.admin.observed import ObservedCluster
 
     if (slots is None) == (ranges is None) or (ranges is not None and sources):
         raise click.UsageError("give either --slots (optionally with --from) or --ranges")
@@ -321,9 +321,9 @@ def rebalance(
       hashslot cluster rebalance 127.0.0.1:7000 --by cpu
       hashslot cluster rebalance 127.0.0.1:7000 --by requests --watch
     """
+    from hashslot.admin.planning import moves
+    from hashslot.admin.planning.observed import ObservedCluster
     from hashslot.admin.resharding import find_primary, parse_weights
-    from hashslot.cluster.admin import moves
-    from hashslot.cluster.admin.observed import ObservedCluster
 
     named_weights = [(NODE(name), weight) for name, weight in parse_weights(weights)]
     _check_load_options(by, {"threshold": threshold, **more_options})
@@ -366,9 +366,9 @@ def _rebalance_by_load(
     **options: Any,
 ) -> None:
     """Run `rebalance --by` with the command's remaining `options`, of which those that were not given are None."""
+    from hashslot.admin.planning.watch_policy import WatchSettings
     from hashslot.admin.rebalance_by_load import run_rebalance_by_load
     from hashslot.admin.resharding import build_move_options
-    from hashslot.cluster.admin.watch_policy import WatchSettings
 
     given = {name: options[name] for name in ("threshold", *_WATCH_ONLY_OPTIONS) if options[name] is not None}
     run_rebalance_by_load(

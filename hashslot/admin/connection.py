@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from hashslot.admin.planning.observed import HostPort
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import NodeReplyError, is_connection_refusal
-from hashslot.cluster.admin.observed import HostPort
 from hashslot.formats.addresses import ServerAddress, parse_address
 
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"

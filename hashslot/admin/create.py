@@ -10,12 +10,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.membership import require_compatible_servers
+from hashslot.admin.planning.checks import Problem, find_zone_problems
+from hashslot.admin.planning.layout import PlannedShard, plan_layout
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.admin.results import require_working
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.checks import Problem, find_zone_problems
-from hashslot.cluster.admin.layout import PlannedShard, plan_layout
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.slots import expand_ranges
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.ids import NodeId

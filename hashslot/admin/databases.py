@@ -11,9 +11,9 @@ from itertools import count, takewhile
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
+from hashslot.admin.planning.checks import Problem, Severity
+from hashslot.admin.planning.observed import ObservedNode
 from hashslot.client.replies import parse_info_fields
-from hashslot.cluster.admin.checks import Problem, Severity
-from hashslot.cluster.admin.observed import ObservedNode
 from hashslot.gossip.ids import NodeId
 
 

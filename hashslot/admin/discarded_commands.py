@@ -14,10 +14,10 @@ from hashslot.admin.options import CLUSTER_ARGUMENT, OPTIONAL_CLUSTER_ARGUMENT, 
 
 if TYPE_CHECKING:
     from hashslot.admin.discarded_restore import SetRestorer
+    from hashslot.admin.planning.discarded import DiscardedListing, StoredSet
+    from hashslot.admin.planning.observed import HostPort
     from hashslot.admin.remote_cluster import RemoteCluster
     from hashslot.client.options import ConnectOptions
-    from hashslot.cluster.admin.discarded import DiscardedListing, StoredSet
-    from hashslot.cluster.admin.observed import HostPort
 
 discarded_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""
@@ -119,7 +119,7 @@ def dismiss_discarded(
 def _print_sets(remote: RemoteCluster, listing: DiscardedListing, sets: Sequence[StoredSet]) -> None:
     """Print a line for each of `sets`, and for each node that is missing from `listing`."""
     from hashslot.admin import display
-    from hashslot.cluster.admin.discarded import describe_set
+    from hashslot.admin.planning.discarded import describe_set
 
     for stored in sets:
         display.print_line(describe_set(remote.observed, stored))

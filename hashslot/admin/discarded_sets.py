@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.planning.discarded import DiscardedListing, StoredSet, sort_for_restore
 from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.cluster.admin.discarded import DiscardedListing, StoredSet, sort_for_restore
 from hashslot.cluster.discarded_keys import DiscardedSet
 
 

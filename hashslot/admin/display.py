@@ -12,12 +12,12 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 from rich.text import Text
 
-from hashslot.cluster.admin.checks import KeyCounts, Problem, Severity, format_slots
-from hashslot.cluster.admin.layout import PlannedShard
-from hashslot.cluster.admin.load_plan import LoadPlan
-from hashslot.cluster.admin.moves import Move
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
-from hashslot.cluster.admin.repairs import RepairPlan
+from hashslot.admin.planning.checks import KeyCounts, Problem, Severity, format_slots
+from hashslot.admin.planning.layout import PlannedShard
+from hashslot.admin.planning.load_plan import LoadPlan
+from hashslot.admin.planning.moves import Move
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.repairs import RepairPlan
 from hashslot.cluster.slots import format_range, slots_to_ranges
 
 _PIPE_WIDTH = 110

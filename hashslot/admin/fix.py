@@ -11,19 +11,19 @@ from hashslot.admin import display
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
-from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.admin.repairer import Repairer, introduce_nodes
-from hashslot.admin.results import report_evictions
-from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.checks import has_errors
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
-from hashslot.cluster.admin.repairs import (
+from hashslot.admin.planning.checks import has_errors
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.repairs import (
     RepairPlan,
     describe_surviving_replica,
     find_broken_slots,
     plan_meetings,
     plan_repairs,
 )
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.repairer import Repairer, introduce_nodes
+from hashslot.admin.results import report_evictions
+from hashslot.client.options import ConnectOptions
 from hashslot.gossip.messages import SLOT_COUNT
 
 _SETTLE_S = 15.0

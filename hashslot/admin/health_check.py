@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hashslot.admin.connection import AdminError
+from hashslot.admin.planning.discarded import DiscardedListing
+from hashslot.admin.planning.setting_differences import SAFETY_SETTINGS, find_setting_differences
+from hashslot.admin.planning.verdict import ClusterVerdict, judge_cluster
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
-from hashslot.cluster.admin.discarded import DiscardedListing
-from hashslot.cluster.admin.setting_differences import SAFETY_SETTINGS, find_setting_differences
-from hashslot.cluster.admin.verdict import ClusterVerdict, judge_cluster
 from hashslot.gossip.ids import NodeId
 
 

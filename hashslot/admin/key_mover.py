@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
+from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.cluster.admin.checks import format_slots
 from hashslot.gossip.ids import NodeId
 
 MIGRATE_TIMEOUT_S = 60.0

@@ -22,11 +22,11 @@ from msgspec import Struct
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.databases import count_slot_keys
 from hashslot.admin.memory_usage import choose_keys_per_slot, estimate_slot_bytes
+from hashslot.admin.planning.load_coverage import CommandTimes, find_unmeasured_node
+from hashslot.admin.planning.load_history import cap_spikes
+from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import reply_to_text
-from hashslot.cluster.admin.load_coverage import CommandTimes, find_unmeasured_node
-from hashslot.cluster.admin.load_history import cap_spikes
-from hashslot.cluster.admin.moves import SlotsByNode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 

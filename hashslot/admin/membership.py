@@ -7,11 +7,11 @@ from contextlib import suppress
 
 from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.discarded_sets import list_sets
+from hashslot.admin.planning.checks import format_slots
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.results import require_working
-from hashslot.cluster.admin.checks import format_slots
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
-from hashslot.cluster.admin.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.gossip.ids import NodeId
 from hashslot.node.net.sockets import is_loopback
 

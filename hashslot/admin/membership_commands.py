@@ -6,11 +6,11 @@ from typing import Any
 
 from hashslot.admin import display, membership, resharding
 from hashslot.admin.options import confirm_plan
+from hashslot.admin.planning.moves import plan_evacuation
+from hashslot.admin.planning.observed import HostPort
+from hashslot.admin.planning.zones import list_shard_zones
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.moves import plan_evacuation
-from hashslot.cluster.admin.observed import HostPort
-from hashslot.cluster.admin.zones import list_shard_zones
 
 
 def run_add_node(

@@ -113,7 +113,7 @@ def to_command_line_args(options: ConnectOptions) -> list[str]:
 
 def _replace_addresses(params: dict[str, Any]) -> list[ServerAddress]:
     """Replace each `ServerAddress` in click's `params` by its `HostPort`, and return the addresses."""
-    from hashslot.cluster.admin.observed import HostPort
+    from hashslot.admin.planning.observed import HostPort
     from hashslot.formats.addresses import ServerAddress
 
     addresses: list[ServerAddress] = []
@@ -163,8 +163,8 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
     """
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
-    from hashslot.cluster.admin.moves import MoveError
-    from hashslot.cluster.admin.observed import NodeLookupError
+    from hashslot.admin.planning.moves import MoveError
+    from hashslot.admin.planning.observed import NodeLookupError
 
     try:
         run()

@@ -8,11 +8,11 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply
+from hashslot.admin.planning.checks import find_problems
+from hashslot.admin.planning.observed import HostPort, ObservedCluster
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
-from hashslot.cluster.admin.checks import find_problems
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 

@@ -26,9 +26,7 @@ from hashslot.admin.databases import (
     parse_keyspace,
     require_databases,
 )
-from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import parse_info_fields, reply_to_text
-from hashslot.cluster.admin.checks import (
+from hashslot.admin.planning.checks import (
     Problem,
     Severity,
     find_conflicting_claims,
@@ -36,7 +34,7 @@ from hashslot.cluster.admin.checks import (
     find_problems,
     find_uncovered_slots,
 )
-from hashslot.cluster.admin.observed import (
+from hashslot.admin.planning.observed import (
     HostPort,
     NodeEntry,
     NodesReplyError,
@@ -45,6 +43,8 @@ from hashslot.cluster.admin.observed import (
     build_observed_node,
     parse_nodes_reply,
 )
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 
 from hashslot.admin.connection import AdminError
+from hashslot.admin.planning.checks import AOF_ERROR, format_slots
+from hashslot.admin.planning.moves import Move
+from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.replies import parse_info_fields
-from hashslot.cluster.admin.checks import AOF_ERROR, format_slots
-from hashslot.cluster.admin.moves import Move
-from hashslot.cluster.admin.observed import ObservedCluster
 from hashslot.gossip.ids import NodeId
 
 

@@ -15,11 +15,11 @@ from functools import partial
 from statistics import mode
 
 from hashslot.admin.options import to_command_line_args
+from hashslot.admin.planning.zones import choose_zones_for_shard
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
-from hashslot.cluster.admin.zones import choose_zones_for_shard
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.load import LoadGenerator

@@ -26,8 +26,8 @@ from hashslot.local.cluster_options import (
 )
 
 if TYPE_CHECKING:
+    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.options import ConnectOptions
-    from hashslot.cluster.admin.observed import HostPort
     from hashslot.lab.load_spec import LoadSpec
     from hashslot.lab.metrics import Frame
 

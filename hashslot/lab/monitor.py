@@ -15,9 +15,9 @@ from contextlib import suppress
 
 from msgspec import to_builtins
 
+from hashslot.admin.planning.observed import NodesReply, NodesReplyError, parse_nodes_reply
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
-from hashslot.cluster.admin.observed import NodesReply, NodesReplyError, parse_nodes_reply
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.lost_writes import LostWriteCounter

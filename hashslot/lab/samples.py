@@ -10,8 +10,8 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from hashslot.admin.planning.observed import NodeEntry, NodesReply, get_server_name
 from hashslot.admin.remote_cluster import reply_to_dict
-from hashslot.cluster.admin.observed import NodeEntry, NodesReply, get_server_name
 from hashslot.cluster.slots import expand_ranges
 from hashslot.gossip.messages import SLOT_COUNT
 

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
-from hashslot.cluster.admin.observed import (
+from hashslot.admin.planning.observed import (
     NodeEntry,
     parse_nodes_reply,
 )
+from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.slots import SlotRange
 from hashslot.cluster.synchronous.wait_advice import explain_wait
 from hashslot.gossip.messages import SLOT_COUNT

@@ -15,8 +15,8 @@ from enum import Enum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.cluster.admin.checks import format_slots
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.checks import format_slots
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag

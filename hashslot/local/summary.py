@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hashslot.cluster.admin.checks import AOF_ERROR, Problem, find_problems
-from hashslot.cluster.admin.discarded import DiscardedListing
-from hashslot.cluster.admin.observed import (
+from hashslot.admin.planning.checks import AOF_ERROR, Problem, find_problems
+from hashslot.admin.planning.discarded import DiscardedListing
+from hashslot.admin.planning.observed import (
     HostPort,
     ObservedCluster,
     ObservedNode,
@@ -14,7 +14,7 @@ from hashslot.cluster.admin.observed import (
     has_aof_error,
     parse_nodes_reply,
 )
-from hashslot.cluster.admin.verdict import Health, judge_cluster
+from hashslot.admin.planning.verdict import Health, judge_cluster
 from hashslot.gossip.ids import NodeId
 from hashslot.local.health import StatusFields, explain_not_ready, explain_not_serving
 

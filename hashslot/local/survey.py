@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.admin.discarded import DiscardedListing, StoredSet
+from hashslot.admin.planning.discarded import DiscardedListing, StoredSet
 from hashslot.local.health import StatusFields
 from hashslot.local.probe import StatusProbe
 from hashslot.local.summary import build_observed_cluster, summarize_health

@@ -9,8 +9,8 @@ from heapq import nlargest
 from itertools import count
 from operator import attrgetter
 
-from hashslot.cluster.admin.load_plan import plan_by_load
-from hashslot.cluster.admin.moves import Move, SlotsByNode
+from hashslot.admin.planning.load_plan import plan_by_load
+from hashslot.admin.planning.moves import Move, SlotsByNode
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.node.settings.target import Target
 from hashslot.plan.groups import OperationGroup

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from hashslot.cluster.admin.layout import plan_layout
-from hashslot.cluster.admin.moves import Move, SlotsByNode, plan_rebalance
-from hashslot.cluster.admin.observed import HostPort
+from hashslot.admin.planning.layout import plan_layout
+from hashslot.admin.planning.moves import Move, SlotsByNode, plan_rebalance
+from hashslot.admin.planning.observed import HostPort
 from hashslot.cluster.slots import expand_ranges
 from hashslot.gossip.ids import NodeId
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
 
-from hashslot.cluster.admin.moves import SlotsByNode
+from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.cluster.slots import key_slot
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.groups import OperationGroup

@@ -23,7 +23,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 _OLD_MODULES: dict[str, tuple[str, dict[str, str]]] = {
-    "cluster.admin.moves": ("hashslot.cluster.admin.moves", {"rebalance": "plan_rebalance"}),
+    "cluster.admin.moves": ("hashslot.admin.planning.moves", {"rebalance": "plan_rebalance"}),
     "cluster.slots": ("hashslot.cluster.slots", {}),
     "gossip.codec": ("hashslot.gossip.codec", {}),
     "gossip.ids": ("hashslot.gossip.ids", {}),

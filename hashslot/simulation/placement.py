@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from hashlib import blake2b
 
-from hashslot.cluster.admin import moves
+from hashslot.admin.planning import moves
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT

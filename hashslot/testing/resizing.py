@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import mode
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.admin.observed import HostPort
+from hashslot.admin.planning.observed import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.local.messages import LauncherCommand, NodeHandle
@@ -43,8 +43,8 @@ class ResizableCluster(MigratingCluster):
             primary = cluster.add_shard(slots=0)
             cluster.start_move("orders", to=primary)  # ASK now names a node that CLUSTER SLOTS does not list.
         """
-        from hashslot.cluster.admin.moves import plan_reshard
-        from hashslot.cluster.admin.zones import choose_zones_for_shard
+        from hashslot.admin.planning.moves import plan_reshard
+        from hashslot.admin.planning.zones import choose_zones_for_shard
 
         for name, value, limit in (("replicas", replicas, _REPLICAS_MAX), ("slots", slots, SLOT_COUNT)):
             if value is not None and not (isinstance(value, int) and 0 <= value <= limit):
@@ -92,7 +92,7 @@ class ResizableCluster(MigratingCluster):
         Raises: ValueError if it is the only shard, a slot is half migrated, or a node has a fault other than `slow`.
         """
         from hashslot.admin.membership import forget_everywhere
-        from hashslot.cluster.admin.moves import plan_evacuation
+        from hashslot.admin.planning.moves import plan_evacuation
 
         shards, member = self._list_settled_shards("remove a shard"), self.node(which)
         if len(shards) == 1:

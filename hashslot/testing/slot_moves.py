@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from hashslot.admin.planning.observed import HostPort, NodesReply, parse_nodes_reply
 from hashslot.client.options import ConnectOptions, TlsOptions
-from hashslot.cluster.admin.observed import HostPort, NodesReply, parse_nodes_reply
 from hashslot.gossip.ids import NodeId
 from hashslot.local.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -20,8 +20,8 @@ from hashslot.testing.state import DataLoader
 from hashslot.testing.topology import ClusteredServers
 
 if TYPE_CHECKING:
+    from hashslot.admin.planning.moves import Move
     from hashslot.admin.remote_cluster import RemoteCluster
-    from hashslot.cluster.admin.moves import Move
 
 _MIGRATE_TIMEOUT_MS = 20_000
 
@@ -167,7 +167,7 @@ class MigratingCluster(ClusteredServers):
 
     def _move_key_by_key(self, slot: int, source: NodeHandle, target: NodeHandle) -> None:
         """Move `slot`, which may be open already, with SETSLOT and MIGRATE."""
-        from hashslot.cluster.admin.moves import Move
+        from hashslot.admin.planning.moves import Move
 
         with self._administer(source) as remote:
             self._run_moves(remote, [Move(NodeId(source.id), NodeId(target.id), (slot,))], "classic")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 
-from hashslot.cluster.admin.observed import NodeEntry
+from hashslot.admin.planning.observed import NodeEntry
 from hashslot.local.health import (
     STATUS_REQUESTS,
     Layout,

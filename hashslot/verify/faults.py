@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec import Struct
 
+from hashslot.admin.planning.observed import NodeEntry, NodesReply, parse_nodes_reply
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
-from hashslot.cluster.admin.observed import NodeEntry, NodesReply, parse_nodes_reply
 from hashslot.local.faults import InjectedFaults
 from hashslot.local.health import STATUS_REQUESTS, is_healthy, parse_status
 from hashslot.local.local_cluster import LocalCluster

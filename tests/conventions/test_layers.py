@@ -95,7 +95,7 @@ def test_imports_point_down(name: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("name", ["gossip", "cluster", "cli"])
+@pytest.mark.parametrize("name", ["gossip", "cluster", "admin.planning", "cli"])
 def test_imports_form_no_cycle_even_for_type_checking(name: str) -> None:
     package = [source for source in sources() if f"{source.name}.".startswith(f"hashslot.{name}.")]
     assert package, f"no module in hashslot.{name}"
@@ -113,6 +113,14 @@ def test_gossip_and_cluster_do_no_io(name: str) -> None:
     wrong = [f"{source.path}:{finding}" for source in sources_in(name) for finding in find_impurities(source.tree)]
     assert not wrong, "\n".join(wrong)
     assert sources_in(name), f"no module in {name}/"
+
+
+def test_planning_does_no_io_and_imports_no_tool() -> None:
+    package = [source for source in sources() if source.name.startswith("hashslot.admin.planning.")]
+    allowed = ("hashslot.admin.planning", "hashslot.cluster", "hashslot.gossip")
+    imported = {module for source in package for _, module in find_imports(source.tree) if module.startswith("hashslot")}
+    assert imported and [module for module in imported if not module.startswith(allowed)] == []
+    assert [f"{source.path}:{finding}" for source in package for finding in find_impurities(source.tree)] == []
 
 
 def test_node_modules_do_io_only_if_their_docstring_says_so() -> None:

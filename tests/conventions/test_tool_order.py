@@ -16,7 +16,7 @@ TOOL_ORDER = (
     "testing verify simulation",
     "plan",
     "admin local",
-    "client formats released.scenario_files",
+    "admin.planning client formats released.scenario_files",
     " ".join(LAYERS),
 )
 """Highest rank first. Tools of the same rank do not import each other."""

@@ -26,7 +26,6 @@ LONGEST_FIRST = (
     "tests/system/interop/",
     *CPU_BOUND,
     "tests/system/",
-    "tests/cluster/admin/",
     "tests/conventions/",
     "tests/node/types/",
 )

@@ -21,6 +21,7 @@ TIERS = {
         "deploy/image",
         "deploy/manual/test_pages.py",
         "deploy/test_entrypoint.py",
+        "hashslot/admin/planning",
         "hashslot/admin/test_commands.py::test_nodes_can_be_added_and_removed",
         "hashslot/admin/test_commands.py::test_reshard_with_atomic_migration",
         "hashslot/admin/test_slot_mover.py",

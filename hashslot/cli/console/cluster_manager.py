@@ -12,6 +12,8 @@ from contextlib import closing
 
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable, parse_host_port
 from hashslot.admin.create import ClusterCreator
+from hashslot.admin.planning.checks import Problem, Severity, find_problems
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleError, ConsoleOptions, encode_arguments
 from hashslot.cli.console.connection import ServerUnavailable, build_tls_options
@@ -20,8 +22,6 @@ from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.checks import Problem, Severity, find_problems
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.standard_streams import get_standard_input

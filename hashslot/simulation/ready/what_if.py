@@ -25,8 +25,8 @@ from pathlib import Path
 from typing import Any
 
 from hashslot.admin.load_sampler import BYTES_IN, CPU_USEC, KEY_COUNT, MEMORY_BYTES
-from hashslot.cluster.admin.load_plan import plan_by_load
-from hashslot.cluster.admin.moves import Move, SlotsByNode, plan_rebalance
+from hashslot.admin.planning.load_plan import plan_by_load
+from hashslot.admin.planning.moves import Move, SlotsByNode, plan_rebalance
 from hashslot.cluster.slots import format_range
 from hashslot.gossip.ids import NodeId
 from hashslot.plan.layouts import apply_moves, divide_evenly, list_moves, plan_resize, sum_costs

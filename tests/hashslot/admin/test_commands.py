@@ -21,11 +21,11 @@ from redis.cluster import RedisCluster
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, NodeUnreachable
+from hashslot.admin.planning.layout import PlannedShard
+from hashslot.admin.planning.moves import MoveError
+from hashslot.admin.planning.observed import HostPort
 from hashslot.admin.resharding import parse_slot_list
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.layout import PlannedShard
-from hashslot.cluster.admin.moves import MoveError
-from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import key_slot
 from tests.support.admin_tool import run
 from tests.support.processes.cluster import ProcessCluster

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.cluster.admin.observed import parse_nodes_reply
+from hashslot.admin.planning.observed import parse_nodes_reply
 from hashslot.lab.samples import (
     ClusterInfoSample,
     ClusterSample,

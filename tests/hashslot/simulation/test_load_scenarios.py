@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from hashslot.cluster.admin.load_plan import plan_by_load
+from hashslot.admin.planning.load_plan import plan_by_load
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulate import run

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from hashslot import Cluster
-from hashslot.cluster.admin.observed import get_server_name
+from hashslot.admin.planning.observed import get_server_name
 from hashslot.cluster.slots import key_slot
 from hashslot.node.native.choice import NATIVE
 from tests.support import admin_tool

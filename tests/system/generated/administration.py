@@ -17,9 +17,9 @@ import hashslot.admin
 from hashslot.admin import connection as admin_connection
 from hashslot.admin.cli import cluster as cluster_command
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.failover import replica_migration
 from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding

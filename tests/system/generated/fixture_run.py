@@ -21,7 +21,7 @@ from redis.exceptions import AskError, MovedError, RedisError
 from redis.retry import Retry
 
 from hashslot import Cluster, NodeHandle
-from hashslot.cluster.admin.observed import NodesReply, parse_nodes_reply
+from hashslot.admin.planning.observed import NodesReply, parse_nodes_reply
 from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.system.generated.plan import Plan, Result

@@ -47,6 +47,12 @@ def test_built_in_what_if_evens_the_load_at_least_as_well_as_the_released_copy()
         assert new["busiest_percent"] <= old["busiest_percent"] < 40
 
 
+def test_copy_of_what_if_that_imports_the_planners_from_the_cluster_package_still_runs() -> None:
+    copy = Path(__file__).with_name("of_12f997a7") / "scenarios" / "what_if.py"
+    parameters = {"of": SHOP, "plan": ["rebalance", "even load"], "jobs": 1}
+    assert simulate.run(copy, **parameters).rows() == simulate.run("what-if", **parameters).rows()
+
+
 def test_released_copy_runs_in_worker_processes() -> None:
     parameters = SMALL_RUNS["hot-key"]
     assert (

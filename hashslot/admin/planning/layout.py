@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.observed import HostPort
+from hashslot.admin.planning.observed import HostPort
 from hashslot.cluster.slots import SlotRange
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.messages import SLOT_COUNT

@@ -7,9 +7,9 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.checks import Problem, Severity, sort_problems
-from hashslot.cluster.admin.discarded import DiscardedListing, find_discard_problems
-from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
+from hashslot.admin.planning.checks import Problem, Severity, sort_problems
+from hashslot.admin.planning.discarded import DiscardedListing, find_discard_problems
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 
 _DEGRADING_WARNINGS = frozenset(("discarded", "link", "loading", "snapshot-error", "unconfirmed"))
 """The kinds of warnings that mean that a copy of some data is missing, or that a node may refuse requests."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from hashslot.cluster.admin.checks import Problem, Severity
-from hashslot.cluster.admin.observed import ObservedCluster
+from hashslot.admin.planning.checks import Problem, Severity
+from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.gossip.ids import NodeId
 
 SAFETY_SETTINGS = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.cluster.admin.discarded import StoredSet, sort_for_restore
+from hashslot.admin.planning.discarded import StoredSet, sort_for_restore
 from hashslot.cluster.discarded_keys import DiscardedSet
 from tests.support.fakes.machines import ME
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import accumulate
 
-from hashslot.cluster.admin import moves
-from hashslot.cluster.admin.watch_policy import WatchPolicy, WatchSettings, WatchState
+from hashslot.admin.planning import moves
+from hashslot.admin.planning.watch_policy import WatchPolicy, WatchSettings, WatchState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from tests.support.generators.skewed_loads import PRIMARIES

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.checks import Problem, Severity, format_slots
-from hashslot.cluster.admin.observed import ObservedCluster
+from hashslot.admin.planning.checks import Problem, Severity, format_slots
+from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.cluster.discarded_keys import DiscardCause, DiscardedSet, DiscardState
 from hashslot.cluster.slots import expand_ranges, slots_to_ranges
 from hashslot.gossip.ids import NodeId

@@ -8,12 +8,12 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster.admin.load_history import cap_spikes
-from hashslot.cluster.admin.load_plan import plan_by_load, truncate_plan
-from hashslot.cluster.admin.moves import Move, MoveError
-from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode, parse_nodes_reply
-from hashslot.cluster.admin.watch_policy import WatchPolicy, WatchSettings, WatchState
-from tests.cluster.admin.model import ModelCluster, apply_moves
+from hashslot.admin.planning.load_history import cap_spikes
+from hashslot.admin.planning.load_plan import plan_by_load, truncate_plan
+from hashslot.admin.planning.moves import Move, MoveError
+from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode, parse_nodes_reply
+from hashslot.admin.planning.watch_policy import WatchPolicy, WatchSettings, WatchState
+from tests.hashslot.admin.planning.model import ModelCluster, apply_moves
 from tests.support.generators.skewed_loads import LOADS, compute_excess, hot_spot
 
 

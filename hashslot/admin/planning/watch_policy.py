@@ -20,11 +20,11 @@ from enum import Enum
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.checks import find_blocking_problems
-from hashslot.cluster.admin.load_history import MIN_RATE, MIN_SAMPLES, LoadHistory
-from hashslot.cluster.admin.load_plan import DEFAULT_THRESHOLD, LoadPlan, plan_by_load, select_participants, truncate_plan
-from hashslot.cluster.admin.moves import SlotsByNode
-from hashslot.cluster.admin.observed import ObservedCluster
+from hashslot.admin.planning.checks import find_blocking_problems
+from hashslot.admin.planning.load_history import MIN_RATE, MIN_SAMPLES, LoadHistory
+from hashslot.admin.planning.load_plan import DEFAULT_THRESHOLD, LoadPlan, plan_by_load, select_participants, truncate_plan
+from hashslot.admin.planning.moves import SlotsByNode
+from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.gossip.ids import NodeId
 
 _HISTORY_LENGTH = 30

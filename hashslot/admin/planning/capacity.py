@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.moves import Move
+from hashslot.admin.planning.moves import Move
 from hashslot.gossip.ids import NodeId
 
 

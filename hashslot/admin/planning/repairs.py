@@ -19,15 +19,15 @@ from collections.abc import Iterable
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hashslot.cluster.admin.checks import (
+from hashslot.admin.planning.checks import (
     KeyCounts,
     find_conflicting_claims,
     find_owner_disagreements,
     find_uncovered_slots,
     format_slots,
 )
-from hashslot.cluster.admin.moves import level_slot_counts
-from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
+from hashslot.admin.planning.moves import level_slot_counts
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.gossip.ids import NodeId
 
 

@@ -20,7 +20,7 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.moves import Move, MoveError, SlotsByNode
+from hashslot.admin.planning.moves import Move, MoveError, SlotsByNode
 from hashslot.gossip.ids import NodeId
 
 DEFAULT_THRESHOLD = 5.0

@@ -11,11 +11,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminError
-from hashslot.admin.resharding import find_source_or_target
-from hashslot.cluster.admin import moves
-from hashslot.cluster.admin.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
-from hashslot.cluster.admin.layout import plan_layout
-from hashslot.cluster.admin.observed import (
+from hashslot.admin.planning import moves
+from hashslot.admin.planning.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
+from hashslot.admin.planning.layout import plan_layout
+from hashslot.admin.planning.observed import (
     HostPort,
     NodeEntry,
     NodeLookupError,
@@ -25,12 +24,13 @@ from hashslot.cluster.admin.observed import (
     ObservedNode,
     parse_nodes_reply,
 )
-from hashslot.cluster.admin.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
+from hashslot.admin.planning.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
+from hashslot.admin.resharding import find_source_or_target
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from tests.cluster.admin.model import apply_moves
+from tests.hashslot.admin.planning.model import apply_moves
 
 NAMES = [NodeId(character * 40) for character in "abcdef012"]
 A, B, C, D = NAMES[:4]

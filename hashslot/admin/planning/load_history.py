@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from statistics import fmean, median
 
-from hashslot.cluster.admin.moves import SlotsByNode
+from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.gossip.ids import NodeId
 
 MIN_SAMPLES = 3
