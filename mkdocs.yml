@@ -21,12 +21,6 @@ markdown_extensions:
       permalink: true
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}  # The anchors that GitHub gives.
 
-validation:
-  absolute_links: warn
-  anchors: warn
-  omitted_files: warn
-  unrecognized_links: warn
-
 # Earlier releases name these pages, which only point to their new places.
 not_in_nav: |
   /access.md
