@@ -201,7 +201,7 @@ def delegate(core: ClusterCore) -> tuple[int, int]:
 
 
 def end_delegation(core: ClusterCore, oldest_ms: int, getack_sent_ms: int, now_ms: int) -> None:
-    """Resume tracking unconfirmed writes in the state machine, after `delegate` has left that to the caller.
+    """Make the state machine track unconfirmed writes again. Since `delegate`, the caller has tracked them.
 
     `oldest_ms` is the time of the oldest unacknowledged write, or 0 if there is none. `getack_sent_ms` is the time of the
     caller's last GETACK.

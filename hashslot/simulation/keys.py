@@ -105,7 +105,10 @@ def wrap_key_source(keys: Any) -> Any:
 
 
 def _open_key_source(name: str, *, assumes_keys: bool = False) -> KeySource:
-    """Return the source `name`. Raises: ScenarioError, with everything that `keys` accepts, if there is none."""
+    """Return the `KeySource` for `name`, such as the path of a MONITOR log or of a list of keys.
+
+    Raises: ScenarioError if `name` is not a valid source. The message lists the choices for a scenario's `keys` parameter.
+    """
     try:
         return KeySource(name, assumes_keys=assumes_keys)
     except ScenarioError as error:

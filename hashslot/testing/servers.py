@@ -377,7 +377,10 @@ class ManagedServers(ExplorableServers):
         return max(offsets, key=lambda replica: (offsets[replica], replica.id not in self._network.lagging), default=None)
 
     def _may_replace(self, primary: NodeHandle, replica: NodeHandle, info: Mapping[str, str], complete: bool) -> bool:
-        """Return whether `replica`, with the INFO replication `info`, may replace `primary`. See `_choose_successor`."""
+        """Return whether `replica` may be promoted in place of `primary`.
+
+        `info` holds the replica's INFO replication fields. With `complete`, it must have all the writes of `primary`.
+        """
         return not complete or int(info["master_repl_offset"]) >= self._final_offsets.get(primary.number, 0)
 
     def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool, *, force: bool = False) -> None:

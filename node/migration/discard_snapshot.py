@@ -103,7 +103,10 @@ class DiscardSnapshot:
         return self._writer.take_output()
 
     def _write_small_keys(self, budget: int) -> int:
-        """Write keys of the cursor's batch until their cost reaches `budget` or a large one is queued. Return the cost."""
+        """Write the next few keys to the snapshot until the work `budget` is spent, and return how much was spent.
+
+        A collection or a large string ends the call early, and is queued to be written in chunks.
+        """
         cursor, cost = self._cursor, 0
         keys = cursor.slots[cursor.slot]
         for key in list(islice(cursor.batch, min(budget, 64))):

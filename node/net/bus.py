@@ -552,7 +552,10 @@ class ClusterBus:
         self._loop.call_soon(self._wait_for_held_replies)
 
     def _wait_for_held_replies(self) -> None:
-        """Report the pause of a manual failover once no reply waits for a commit, because stepping down would drop it."""
+        """Let a manual failover continue once this primary has released the replies that wait for a synchronous commit.
+
+        Becoming a replica would drop those replies, so the state machine learns only then that writes are paused.
+        """
         replication = self._node.replication
         if replication.held_replies.is_synchronous and replication.held_replies:
             replication.held_replies.call_when_released(

@@ -62,7 +62,10 @@ def _list_parts(client: Client, command: Command, args: Args) -> Parts:
 
 
 def _format_queued(args: Args) -> bytes:
-    """Return one command of a transaction. Of a long one, only the name and the first argument are shown."""
+    """Format `args`, a command queued in a transaction, as text for the trace.
+
+    A long command is shortened to its name and first argument.
+    """
     text = format_request(args)
     return text if len(text) <= _QUEUED_BYTES_MAX or len(args) <= 2 else format_request(args[:2]) + b" ..."
 

@@ -71,8 +71,8 @@ def rehearse_baseline(ctx: Context, args: Args) -> Reply:
 def rehearse_keep(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE KEEP [LOADED]`: copy all keys, functions and index definitions in memory, for RESET to restore.
 
-    The command is propagated, so that each replica saves its own copy. LOADED first returns to the definitions with which
-    the node has started, because other nodes may have passed it theirs since.
+    The command is propagated, so that each replica saves its own copy. LOADED first restores the index definitions that
+    this node loaded at startup, because definitions from other nodes may have replaced them.
     """
     if len(args) > 2 and args[2].upper() != b"LOADED":
         raise CommandError(SYNTAX)

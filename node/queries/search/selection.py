@@ -123,9 +123,10 @@ def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
 
 
 def gather_from_index(shard: LocalShard, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
-    """Return the results of `task` from the shards of `index`.
+    """Run `task` on each shard that `index` covers, and return the results.
 
-    Raises: CommandError as `gather` does, or if the index has been replaced, which a shard of an older release ignores.
+    Raises: CommandError if `gather` fails, or if the index has been redefined meanwhile. That is checked here because
+    shards that run an older release do not check it.
     """
     results = yield from gather(shard, task, index.only_slot)
     if shard.search.indexer is not None and (current := shard.search.indexer.find(index.name)) is not None:
