@@ -291,7 +291,7 @@ class ClusterMachine(ClusterCore):
         self.is_confirmed = restarts.is_confirmed(self)
 
     def _is_idle(self) -> bool:
-        """Return whether the last step has left nothing to wait for. A node that uses synchronous mode is never idle."""
+        """Return whether the state machine has no pending work. Always false if synchronous replication is in use."""
         return self.idle_until_ms > 0 and not self.sync.is_in_use
 
     def _finish_routine_step(self, now_ms: int) -> list[Effect]:
@@ -382,7 +382,10 @@ class ClusterMachine(ClusterCore):
 
     @property
     def postponed_confirmation_ms(self) -> int | None:
-        """The time at which a caller that skips ticks must call `on_writes` again, to confirm the last writes. Or None."""
+        """When to call `on_writes` again so that the replicas are asked to confirm the latest writes, or None.
+
+        It is set only while the node is idle, because the caller may then skip the ticks that would ask them.
+        """
         return write_confirmation.postponed_request_ms(self) if self.idle_until_ms else None
 
     def new_link_id(self) -> LinkId:

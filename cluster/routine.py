@@ -86,7 +86,10 @@ class Routine:
         return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0
 
     def is_current(self) -> bool:
-        """Return whether this routine is still valid: no full step has run or is needed, and the data state is the same."""
+        """Return whether this fast path for heartbeats may still be used, because nothing has changed since it began.
+
+        It may not once the state machine has run or needs a full step, or the state of the node's data has changed.
+        """
         outbox = self._outbox
         if outbox.needs_persist or outbox.needs_state_update or self._core.step_count != self._step_count:
             return False
@@ -180,7 +183,10 @@ class Routine:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """Send the heartbeats that are due, extend the lease and have writes confirmed. The caller finishes the step."""
+        """Handle a timer tick on the fast path: send due heartbeats, extend the lease and request write confirmation.
+
+        The effects stay in the outbox, for the caller to collect.
+        """
         core, gossip = self._core, self._gossip
         gossip.ticks += 1
         gossip.ticked_ms = gossip.caught_up_ms = now_ms

@@ -245,7 +245,10 @@ class Member(Struct, eq=False):
 
     @property
     def is_owner_or_voter(self) -> bool:
-        """Whether the member owns slots or is a voter. The two differ only while a shard joins or leaves the list."""
+        """Whether the member is a primary that owns slots or whose shard is in the voter list.
+
+        Normally both hold or neither, except while a shard joins or leaves the voter list.
+        """
         return bool(self.flags & PRIMARY) and (self.slot_count > 0 or self.is_listed is True)
 
     @property

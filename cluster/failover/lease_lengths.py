@@ -59,7 +59,10 @@ def on_timeout_changed(core: ClusterCore, previous_ms: int, now_ms: int) -> None
 
 
 def end_longer_leases(core: ClusterCore, now_ms: int) -> None:
-    """Stop honouring leases longer than the node timeout once they have ended, or no primary can have one."""
+    """Stop allowing for a primary's lease that is longer than this node's own node timeout, once that is safe.
+
+    It is safe when that lease has expired, or every other primary has reported a timeout no longer than this node's.
+    """
     lease = core.lease
     primaries = [member for member in core.gossip.members.others() if member.is_primary]
     has_ended = now_ms > lease.longer_since_ms + lease.longer_ms

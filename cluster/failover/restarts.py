@@ -348,7 +348,10 @@ def _abandon_failover(core: ClusterCore) -> None:
 
 
 def ping_awaited_node(core: ClusterCore, now_ms: int) -> None:
-    """Ping the node that this new primary waits for, if the wait is only to learn its role. Called on every tick."""
+    """Ping the node that may have been this shard's previous primary, if this new primary is unsure of its role.
+
+    Called on every tick.
+    """
     node = core.succession.former_primary
     member = None if node is None else core.members.get(node)
     if member is not None and _may_have_missed_promotion(core, member):

@@ -307,7 +307,7 @@ def _list_offers(core: ClusterCore) -> tuple[Record, ...]:
 
 
 def _mask_departed(core: ClusterCore, records: Iterable[Record]) -> tuple[Record, ...]:
-    """Return `records`, with `NO_SHARD` for each shard that has no member."""
+    """Return the handover `records`, replacing the name of each shard that has left the cluster with `NO_SHARD`."""
     shards = set(map(core.get_shard_name, core.members.values()))
     return tuple([each if each.shard in shards else each._replace(shard=NO_SHARD) for each in records])
 
@@ -384,9 +384,10 @@ def _keep_as_pending(core: ClusterCore, postponed: list[Record], allowed: int, n
 
 
 def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current: int, now_ms: int) -> None:
-    """Save the pending handovers of this replica's primary, or serve the requests and offers of another shard.
+    """Act on the slot handovers that `sender` reports in the `status` of its ping.
 
-    `current` is the result of `merge_records` for the same `status`.
+    A replica copies the pending handovers of its own primary. A primary handles the handovers that `sender` offers and its
+    requests for slots. `current` is the bitmask of slots that `merge_records` returned for the same `status`.
     """
     if sender is core.myself.primary and sender.is_primary:
         _mirror_pending(core, sender, status.pending, current, now_ms)

@@ -17,7 +17,10 @@ _FIRST, _LAST = attrgetter("first"), attrgetter("last")
 
 
 def make_records(bits: int, number: int, shard: str) -> list[Record]:
-    """Return the records of a handover of the slots in the bitmask `bits`."""
+    """Return records saying that `shard` received the slots in the bitmask `bits` under the handover `number`.
+
+    There is one record for each range of consecutive slots.
+    """
     return [Record(first, last, number, shard) for first, last in bits_to_ranges(bits)]
 
 

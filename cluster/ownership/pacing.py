@@ -83,7 +83,10 @@ def _get_expected_bits(core: ClusterCore, new_owner: Member) -> int:
 
 
 def _stores_writes(core: ClusterCore) -> bool:
-    """Return whether a restart may keep writes that are newer than nodes.conf, which is saved before each snapshot."""
+    """Return whether writes made since the last save of nodes.conf may survive a restart.
+
+    They may with an AOF or synchronous replication. Snapshots do not count, because nodes.conf is saved before each.
+    """
     return core.settings.has_aof or core.sync.is_in_use
 
 

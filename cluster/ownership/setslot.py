@@ -101,7 +101,12 @@ def _knows_shard_of(core: ClusterCore, node: str) -> bool:
 
 
 def _choose_for_mark(core: ClusterCore, request: SetSlotRequest) -> Procedure:
-    """Like `choose_procedure`, for SETSLOT MIGRATING and IMPORTING."""
+    """Return whether a SETSLOT MIGRATING or IMPORTING `request` is to be applied and replicated, or ignored.
+
+    A replica ignores certain outdated requests from its primary.
+
+    Raises: ClusterError if the request is refused.
+    """
     own_primary = core.shard_primary(core.myself)
     is_owner = core.slot_owner(request.slot) is own_primary
     is_migrating = request.action is SlotAction.MIGRATING
@@ -217,7 +222,9 @@ def find_target_to_close_first(core: ClusterCore, request: SetSlotRequest) -> No
 
 
 def find_target_to_open_first(core: ClusterCore, request: SetSlotRequest, procedure: Procedure) -> NodeId | None:
-    """Return the node to which `request` would hand a slot that has moved before, if this is a synchronous source.
+    """Return the node that must confirm SETSLOT IMPORTING before `request` hands a slot to it, or None.
+
+    This applies only if this node is synchronous and the slot has moved before.
 
     That target's shard may still have keys from when it owned the slot. It deletes them on its whole in-sync set before it
     confirms SETSLOT IMPORTING. Otherwise a replica could be promoted with the slot and those keys.

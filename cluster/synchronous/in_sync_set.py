@@ -156,7 +156,11 @@ def _has_committed_data(core: ClusterCore, replica: CountedReplica) -> bool:
 
 
 def _start_removal(core: ClusterCore, node: NodeId, replica: CountedReplica) -> None:
-    """Stop waiting for the replica `node` if it cannot be elected yet, and otherwise mark it for removal by a new epoch."""
+    """Begin removing the replica `node` from the in-sync set.
+
+    A replica that is still joining is dropped at once. Any other could be elected, so replies keep waiting for it until a
+    majority has confirmed a new sync epoch without it.
+    """
     if replica.membership is Membership.JOINING:
         _stop_counting(core, [node])
         return
@@ -175,7 +179,7 @@ def _stop_counting(core: ClusterCore, nodes: list[NodeId]) -> None:
 
 
 def on_epoch_won(core: ClusterCore) -> None:
-    """Carry the members that are not leaving over into the sync epoch that this primary has just won."""
+    """Record this primary's newly won sync epoch for each in-sync replica that is neither joining nor leaving."""
     for replica in core.sync.counted.values():
         if replica.membership is Membership.IN_SYNC:
             replica.epoch = core.sync.won

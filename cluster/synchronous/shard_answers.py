@@ -30,7 +30,7 @@ def ping_all(core: ClusterCore, now_ms: int) -> None:
 
 
 def group_by_shard(core: ClusterCore) -> dict[str, list[Member]]:
-    """Return the nodes that can answer a round, for each voting shard that follows these rules."""
+    """Map the name of each voting shard to those of its nodes that can vote on sync epochs and voter lists."""
     names = core.voters.current.shards or [core.get_shard_name(each) for each in core.list_owners() if not is_foreign(each)]
     shards: dict[str, list[Member]] = {name: [] for name in names}
     for member in core.gossip.members:

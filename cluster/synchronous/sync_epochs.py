@@ -354,7 +354,10 @@ def _list_agreeing_shards(core: ClusterCore) -> list[str]:
 
 
 def list_missing_answers(core: ClusterCore) -> list[Member]:
-    """Return the nodes whose answers this primary's open round lacks, in the shards that have not agreed."""
+    """Return the nodes that have yet to answer this primary's current request for a sync epoch.
+
+    Nodes of shards that have already agreed are left out.
+    """
     agreeing = _list_agreeing_shards(core)
     nodes = [node for shard, nodes in shard_answers.group_by_shard(core).items() if shard not in agreeing for node in nodes]
     return [node for node in nodes if node is not core.myself and node.id not in core.sync.answers]
@@ -379,7 +382,10 @@ def list_nodes_blocking_promotion(core: ClusterCore) -> list[Member]:
 
 
 def _win_election(core: ClusterCore) -> None:
-    """Take the sync epoch that a majority has promised, name the replicas that stay in the set, and seek confirmation."""
+    """Adopt the sync epoch for which this primary has won a majority, and begin the confirmation phase.
+
+    The replicas that stay in the in-sync set move to the new epoch too.
+    """
     sync = core.sync
     assert core.myself.is_primary and sync.stage is not SyncStage.FENCED, "only a primary that passes the fence wins"
     assert sync.confirmed <= sync.won <= sync.asked, "a primary's sync epochs never decrease"
@@ -493,7 +499,10 @@ def establish(core: ClusterCore, epoch: int) -> None:
 
 
 def force(core: ClusterCore) -> None:
-    """Let this primary lead its shard and answer for it even if it lacks acknowledged writes, as an operator has ordered."""
+    """Apply an operator's override: let this primary lead its shard even if it lacks acknowledged writes.
+
+    Its vote then counts for the whole shard. Does nothing unless synchronous replication is in use.
+    """
     if core.sync.is_in_use:
         core.sync.is_forced = True
         establish(core, core.sync.get_record(core.shard_name).accepted)

@@ -26,7 +26,7 @@ def needs_confirmation(core: ClusterCore) -> bool:
 
 
 def is_foreign(member: Member) -> bool:
-    """Return whether `member` is known to be a Redis or Valkey node, or a hashslot node without these rules."""
+    """Return whether `member` is known to lack synchronous replication: it runs Redis, Valkey or an older hashslot."""
     return member.verified_header is not None and not member.is_hashslot
 
 

@@ -107,7 +107,7 @@ def _list_owning_shards(core: ClusterCore) -> set[str]:
 
 
 def take(core: ClusterCore, voters: VoterList, now_ms: int) -> None:
-    """Count majorities over `voters` from now on, and have that saved and announced."""
+    """Adopt `voters` as the list of shards that count toward majorities, and request its saving and announcement."""
     state = core.voters
     if voters.shards or state.current.shards:
         counted = f"{len(voters.shards)} shard(s)" if voters.shards else "the primaries that own slots"

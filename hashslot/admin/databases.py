@@ -106,9 +106,11 @@ def check_replica_databases(
 
 
 def require_databases(holder: str, databases: Sequence[int], receivers: Iterable[AdminConnection]) -> None:
-    """Check that each of `receivers` has the `databases` in which the node named `holder` has keys for it.
+    """Check that every node in `receivers` has all the numbered `databases`, before keys are sent to it.
 
-    Raises: AdminError if one does not, or does not answer.
+    `holder` names the node that has the keys now, for the error message.
+
+    Raises: AdminError if a receiver lacks a database or does not answer.
     """
     for receiver in receivers:
         for database in databases:

@@ -257,7 +257,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         super()._handle_failure(unit, address)
 
     def _give_up(self, unit: RequestUnit) -> None:
-        """Finish `unit`, and count it as an error if it has only been redirected so far."""
+        """Stop retrying the requests in `unit`, and count one error unless it has already failed."""
         self._count(errors=not unit.has_failed)
         self._finish(unit)
 

@@ -15,7 +15,7 @@ class ShardTracker:
     """Gives each shard a number, which follows the promoted replica."""
 
     def __init__(self) -> None:
-        """Start without any known node."""
+        """Create a tracker that has not yet assigned a shard number to any node."""
         self._numbers: dict[str, int] = {}
 
     def group_nodes(self, nodes: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -36,7 +36,7 @@ class AcceptedProblems:
         self._rules = {text: _parse_rule(text) for text in rules}
 
     def __bool__(self) -> bool:
-        """Return whether there is a rule."""
+        """Return whether the user has given any rule for accepting problems."""
         return bool(self._rules)
 
     def accept(self, kind: str, command: str, keys: Sequence[bytes]) -> bool:

@@ -187,7 +187,10 @@ def _sum_by_tag(usages: Iterable[tuple[bytes, KeyUsage]], tags: TagRules) -> dic
 
 
 def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[bytes], bytes]) -> list[HotSpot]:
-    """Return the entries of `usages` with the highest value of `field`, under the names that `rename` gives them."""
+    """Return a `HotSpot` for each of the keys in `usages` that rank highest by the attribute `field`.
+
+    `rename` maps a key to the name to report. Keys whose `field` is 0 are left out.
+    """
     top = nlargest(
         _TOP_COUNT, zip(map(attrgetter(field), usages.values()), count(0, -1), usages, usages.values(), strict=False)
     )

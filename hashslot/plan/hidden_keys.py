@@ -29,7 +29,7 @@ def hide_key_names(report: PlanReport) -> None:
         return replace_segments(name)
 
     def replace_segments(name: str) -> str:
-        """Return `name` with placeholders. Equal segments get the same."""
+        """Replace each segment of the key `name` with a placeholder such as `k1`, always the same for equal segments."""
         return _SEGMENT.sub(lambda match: placeholders.setdefault(match[0], f"k{len(placeholders) + 1}"), name)
 
     for source in report.sources:

@@ -144,7 +144,10 @@ def _split_header(line: bytes, delimiter: str) -> list[str]:
 
 
 def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
-    """Return the form that the first of `lines` declares, or None if it is no header with a column of keys."""
+    """Detect the format of a key list from its header, the first of `lines`. Return None if that names no key column.
+
+    Raises: PlanError if the header has several columns, but none for counts or sizes.
+    """
     for delimiter in _DELIMITERS:
         names = _split_header(lines[0], delimiter)
         key, count, size, database = (

@@ -138,9 +138,11 @@ def group_operations(
 
 
 def _create_operation(request: LoggedRequest, command: Command | None, no_cluster: NoClusterScripts) -> LoggedOperation:
-    """Return the operation of `request`, which runs `command`. Add any script that it loads to `no_cluster`.
+    """Build a `LoggedOperation` from a logged `request`, using the metadata in `command` to find its keys.
 
-    Raises: PlanError if it lacks the arguments that hold its keys.
+    If the request loads a script or function with the flag `no-cluster`, that is recorded in `no_cluster`.
+
+    Raises: PlanError if a command that takes keys has too few arguments.
     """
     if command is None:
         return LoggedOperation(request, None, "", [])
@@ -166,7 +168,7 @@ class _Transactions:
         self._watched: dict[bytes, list[bytes]] = {}
 
     def queue(self, operation: LoggedOperation) -> bool:
-        """Add `operation` to its client's transaction, and return whether there is one."""
+        """Append `operation` to its client's open MULTI transaction. Return False if the client has none open."""
         transaction = self.open.get(operation.request.client)
         if transaction is not None:
             assert transaction.parts is not None

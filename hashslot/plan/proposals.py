@@ -165,7 +165,10 @@ class TagSearch:
             yield rules
 
     def _tag_ids(self) -> list[str]:
-        """Return the rules that fix the most operations with tags around IDs alone."""
+        """Return the user's tag rules plus rules that put a hash tag around an ID in the key, such as `user:{*}:*`.
+
+        Rules are added greedily, if they reduce the failing operations and break none of the sampled working ones.
+        """
         rules, scored = self._given.rules, self._fixable[:_MAX_SCORED_GROUPS]
         remaining = sum(group.count for group in scored)
         for group in scored[:_MAX_TRIED_GROUPS]:

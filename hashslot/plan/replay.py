@@ -225,7 +225,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
     # Sending ----------------------------------------------------------------------------------------------------------
 
     def _submit(self, unit: ReplayUnit) -> None:
-        """Start sending `unit`."""
+        """Send the logged requests in `unit` to the cluster, noting the start time and counting the unit as pending."""
         unit.began_s = time.monotonic()
         self._pending += 1
         self._send([unit])

@@ -100,7 +100,7 @@ def format_proposals(
 
 
 def _format_matches(all_matches: Sequence[TagMatches], indent: str) -> Iterator[str]:
-    """Yield one key of each tag before and after it is renamed, and the number of keys."""
+    """Yield report lines for each hash tag rule: an example key before and after renaming, and how many keys match."""
     for matches in all_matches:
         count = wording.describe_matches(matches)
         if not matches.keys:
@@ -149,7 +149,7 @@ def format_limits(report: PlanReport) -> Iterator[str]:
     """Yield the hottest keys and tags, the largest keys, and the limits that they set."""
 
     def describe_share(spot: HotSpot) -> str:
-        """Return the share of the requests that `spot` has, or its memory if there are none."""
+        """Format the share of all requests that go to the key or tag `spot`, or its memory use if it gets no requests."""
         return wording.format_request_share(report, spot.requests) if spot.requests else wording.format_bytes(spot.memory)
 
     about = " (estimated)" if "hot_keys" in report.estimated else ""

@@ -156,7 +156,10 @@ def _count_slot_problems(report: PlanReport) -> int:
 
 
 def describe_balance(report: PlanReport, tagged: Sequence[float], untagged: Sequence[float]) -> str:
-    """Return the `busiest_to_mean` of each layout with some tags, and without them."""
+    """Return a line that compares the shards' balance with hash tags (`tagged`) and without them (`untagged`).
+
+    Both hold the busiest shard's load as a multiple of the mean, for each cluster size in `report`.
+    """
     after, before = (", ".join(f"{ratio:.2f}" for ratio in ratios) for ratios in (tagged, untagged))
     return f"busiest / mean of {', '.join(str(layout.shards) for layout in report.layouts)} shards: {after} (was {before})"
 

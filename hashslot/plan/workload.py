@@ -91,7 +91,7 @@ class WorkloadTotals:
 
     @property
     def has_skipped_working(self) -> bool:
-        """Whether so many operations without a problem have been seen that the `WORKING` groups now only sample them."""
+        """Whether operations without a problem have become so many that only a sample of them is still recorded."""
         return self._working_count >= _WORKING_SAMPLED_FROM
 
     def add_source(self, source: WorkloadSource) -> None:

@@ -43,7 +43,7 @@ class _NodeWithoutCommands:
         self._node = node
 
     async def execute_command(self, *args: Any) -> dict[str, Any]:
-        """Return no commands."""
+        """Return an empty command table, in place of a real node's reply to COMMAND."""
         return {}
 
     def __getattr__(self, name: str) -> Any:
@@ -55,7 +55,7 @@ class ClusterClientFactory:
     """Creates redis-py's cluster clients for one cluster, whose commands do not change."""
 
     def __init__(self) -> None:
-        """Start without tables."""
+        """Create a factory whose cache of command tables is empty."""
         self._tables: dict[str, dict[str, dict[str, bytes]]] = {}
 
     def create_client(self, slots: SlotRanges | None, **options: Any) -> Any:

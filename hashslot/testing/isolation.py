@@ -87,7 +87,10 @@ class SessionServers:
         return {servers: servers.read_changes() for servers in self.running} if self.isolates else {}
 
     def keep_changes(self, before: dict[ManagedServers, SeedLayer | None], request: pytest.FixtureRequest) -> None:
-        """Keep what the fixture of `request` has changed since `before`, until that fixture is torn down."""
+        """Make a fixture's changes to the servers survive the resets between tests, until the fixture is torn down.
+
+        `request` identifies the fixture. `before` has the changes that each server already had before the fixture ran.
+        """
         for servers in self.running if self.isolates else ():
             if layer := servers.keep_changes(before.get(servers)):
                 request.addfinalizer(partial(self._drop_changes, servers, layer))

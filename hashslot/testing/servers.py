@@ -344,7 +344,10 @@ class ManagedServers(ExplorableServers):
         self._wait_until(has_caught_up, f"the replica {replica.host}:{replica.port} has not caught up")
 
     def _apply_partitions(self, nodes: Iterable[NodeHandle], *, clients: bool = False) -> None:
-        """Send each of `nodes` its current partitions. With `clients`, they serve no clients until the next call."""
+        """Configure each of `nodes` with the peers from which it is currently partitioned.
+
+        With `clients`, these nodes also stop serving clients until the next call.
+        """
         for node in nodes:
             self._execute([node], self._build_cut(node, clients=clients))
 

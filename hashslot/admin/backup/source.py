@@ -66,7 +66,10 @@ class RestoreSource:
             raise AdminError(f"{file.path} {fault}: it is damaged, or from another backup. Use another copy")
 
     def read_batches(self, advance: Advance) -> Iterator[list[KeyRecord]]:
-        """Yield the keys of all files. Raises: AdminError if one is not valid, or lacks keys that the manifest counts."""
+        """Yield the keys of all source files in batches, reporting progress to `advance`.
+
+        Raises: AdminError if a file is invalid, or its key counts differ from those in the backup's manifest.
+        """
         for index, file in enumerate(self.files):
             yield from file.read_batches(advance)
             if self.manifest is not None and dict(file.key_counts) != self.manifest.shards[index].keys:

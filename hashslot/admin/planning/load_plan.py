@@ -341,7 +341,10 @@ class _Packing:
         return light + sum(node != self.homes[slot] for slot, node in placement.items())
 
     def add_light_slots(self, placement: _Placement) -> _Placement:
-        """Return `placement` with new nodes for the light slots that no longer fit where they are."""
+        """Return a copy of `placement`, which places the heavy slots, with moves of light slots added.
+
+        Each node that would be overloaded gives light slots to the nodes with the most spare capacity.
+        """
         problem, result = self._problem, dict(placement)
         loads = problem.sum_loads(placement)
         leaving: list[int] = []

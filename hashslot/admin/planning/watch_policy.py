@@ -163,7 +163,11 @@ class WatchPolicy:
         return WatchDecision(state, max(plan.before.values()), plan, self._find_new_hot_slots(plan, estimates, now_s))
 
     def _judge(self, plan: LoadPlan, median_shares: Mapping[NodeId, float]) -> WatchState:
-        """Return whether the evidence justifies `plan` (MOVING), it is not needed (BALANCED), or neither (WAITING)."""
+        """Decide whether to carry out the rebalancing `plan`.
+
+        Returns BALANCED if it has no moves, MOVING if they should be made now, and WAITING if the imbalance may be brief or
+        just noise. `median_shares` has each node's median share of the load in the recent samples.
+        """
         if not plan.moves:
             return WatchState.BALANCED
         threshold = self._settings.threshold

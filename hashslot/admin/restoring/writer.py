@@ -77,7 +77,7 @@ class KeyWriter:
                 self._primaries.wait_for_change(obstacle, blocked_since_s)
 
     def _send(self, owner: AdminConnection, own: list[PendingKey]) -> list[Any]:
-        """Send `own`, which are keys of one database, to `owner`, and return its replies."""
+        """Restore the keys in `own` on the server `owner`, and return one reply per key. They must share a database."""
         replies: list[Any] = []
         while rest := own[len(replies) :]:
             count = self._guard.count_fitting(owner, rest)

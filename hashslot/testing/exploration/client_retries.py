@@ -61,7 +61,7 @@ def _wrap_error_handler(owner: type, original: Method) -> Method:
     errors = _list_retried_errors(owner)
 
     def handle(client: object, connection: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Call the handler with a connection that asks for retries."""
+        """Call the client's original error handler with a proxy for `connection` on which retries are enabled."""
         listed = [*(getattr(connection, "retry_on_error", None) or ()), *errors]
         return original(client, PatchedView(connection, retry_on_error=listed, retry_on_timeout=True), *args, **kwargs)
 

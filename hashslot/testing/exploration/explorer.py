@@ -223,7 +223,7 @@ def _count_outcome(findings: Findings, result: RunResult, place: Hashable, *, is
 
 
 def _list_effects(baseline: Baseline, result: RunResult) -> list[SideEffect]:
-    """Return the double writes and missing TTLs in `result`.
+    """Return the double writes and missing TTLs found by comparing the run `result` with the fault-free `baseline`.
 
     They are left out if the test has failed after an `explore()` block, because that failure says more.
     """

@@ -103,7 +103,7 @@ def build_options(
     strict: bool = False,
     retry: bool = False,
 ) -> ExploreOptions:
-    """Return the options for these arguments of `explore`.
+    """Validate the arguments of `explore`, and return them as `ExploreOptions`.
 
     Raises: ValueError if one is invalid.
     """

@@ -111,7 +111,10 @@ class SourceIndex:
         return FindingId(statement.function, problem, request.arrived.command.upper().replace("|", " "), statement.text)
 
     def find_statement(self, request: Request) -> Statement:
-        """Return the statement that has sent `request`. If that is unknown, the prefix of the key takes its place."""
+        """Return the statement in the application's source code that sent `request`.
+
+        If that is unknown, return a placeholder named after the prefix of the request's key.
+        """
         if request.call is not None and request.call.site:
             path, _, line = request.call.site.partition(LIBRARY_SEPARATOR)[0].rpartition(":")
             if line.isdecimal() and (statement := self._index_file(path).get(int(line))):

@@ -125,7 +125,10 @@ class KeyGeneralizer:
 
 
 def _list_prefixes(key: bytes) -> list[bytes]:
-    """Return the prefixes of `key` that end with a token, shortest first. They have no digits, which may be a time."""
+    """Split `key` into tokens, and return its prefix up to the end of each token, shortest first.
+
+    The list stops before the first token with a number, which may be a timestamp that differs between runs.
+    """
     prefixes: list[bytes] = []
     for token in _TOKEN.finditer(key):
         if len(prefixes) == _NAME_TOKENS_MAX or _NUMBERED_TOKEN.match(token[0]):

@@ -98,9 +98,9 @@ class BudgetedSuite:
         show_progress(sys.stdout, None)
 
     def perform_chosen(self) -> None:
-        """Perform the run that `spend` has chosen.
+        """Run the test that the schedule has chosen next, with the chosen faults.
 
-        If its test has run only once so far, run the test again without faults instead, and plan its runs anew.
+        If that test has run only once so far, run it again without faults instead, and plan its faults anew.
         """
         assert self._candidate is not None
         member = self._members[self._candidate.test]

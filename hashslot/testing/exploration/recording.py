@@ -118,7 +118,7 @@ class RunResult:
 
     @property
     def recording(self) -> Recording:
-        """The block with the faults. It is empty if the run has not reached it."""
+        """The recording of the `explore()` block that this run injects faults into. Empty if it was never reached."""
         return self.blocks.get(self.plan.block) or Recording(ExploreOptions())
 
     @property

@@ -66,7 +66,10 @@ class Schedule:
     """The runs that remain."""
 
     def __init__(self, budget_s: float, claim: Callable[[LineFault], bool]) -> None:
-        """Plan for `budget_s`. `claim` reserves a combination, and returns False if another worker has done so."""
+        """Create an empty schedule of fault-injection runs that may take `budget_s` seconds in total.
+
+        `claim` reserves a fault at a source line for this worker, and returns False if another worker has reserved it.
+        """
         self._budget_s, self._claim = budget_s, claim
         self.usual_s: dict[str, float] = {}
         """For each test, how long a run without faults takes."""

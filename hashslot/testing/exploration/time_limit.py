@@ -89,7 +89,7 @@ def limit_time(limit_s: float) -> Iterator[None]:
             raise RunTimeout(f"The run did not end within {limit_s:.3g} s.")
 
     def watch() -> None:
-        """Signal the main thread from the time limit on."""
+        """Wait for the time limit, and then interrupt the main thread repeatedly until it leaves the context."""
         wait_s = limit_s
         while not has_ended.wait(wait_s):
             wait_s = _REPEAT_S

@@ -76,7 +76,10 @@ class SuiteRecorder:
 
     @contextmanager
     def attribute_to(self, test: str, *, is_body: bool) -> Iterator[None]:
-        """Count the commands inside the context for `test`. Outside its body, FLUSHALL is cleanup and is left out."""
+        """Record the commands that run inside the context as belonging to `test`.
+
+        `is_body` is false during setup and teardown, when cleanup commands such as FLUSHALL are not recorded.
+        """
         self._test, self._is_body = test, is_body
         yield
         self._read_all()
@@ -96,7 +99,10 @@ class SuiteRecorder:
             self._read(trace)
 
     def _read(self, trace: _FollowedTrace) -> None:
-        """Add the new commands of `trace` to its batches."""
+        """Read the commands added to the file of `trace` since the last call, and store them in `trace.batches`.
+
+        They are stored with the current test and their source lines. An unreadable file marks the recording as incomplete.
+        """
         try:
             with trace.path.open("rb") as file:
                 file.seek(trace.offset)
