@@ -178,7 +178,7 @@ class AppendOnlyFile:
 
     @property
     def _is_loadable(self) -> bool:
-        """Whether the files hold the dataset once the writer's queue is on disk. Otherwise, only a rewrite helps."""
+        """Whether the AOF will hold the whole dataset once its queued writes are on disk. If not, it needs a rewrite."""
         return self._is_complete and self.writer.has_base
 
     @property

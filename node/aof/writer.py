@@ -138,7 +138,11 @@ class DirectAppend(DirectAppendFields):
     __slots__ = ()
 
     def __init__(self, file: IncrementFile, must_sync: bool, replication_id: str, until_ms: int, report_ms: int) -> None:
-        """Allow appends to `file`, for the stream with `replication_id`."""
+        """Store the terms on which the native engine may append to the AOF `file` without going through Python.
+
+        It may do so until the Unix time `until_ms`, while the replication ID is `replication_id`. With `must_sync`, each
+        write needs an fdatasync. A write that takes `report_ms` or longer must be reported.
+        """
         self.file, self.replication_id = file, replication_id
         self.must_sync = must_sync
         """Whether each write needs an fdatasync."""
@@ -266,7 +270,10 @@ class AofWriter(AofWriterFields):
             self.direct = DirectAppend(file, must_sync, replication_id, until_ms, report_ms)
 
     def finish_direct_write(self, data: bytes, offset: int, written: int, error: OSError | None) -> None:
-        """Take over the engine's write of `data`, which ends at `offset`. It has failed, or stored only `written` bytes."""
+        """Complete an AOF write that the native engine could not finish: it got `error`, or wrote only `written` bytes.
+
+        `data` is all that it tried to write, and `offset` is the replication offset at the end of `data`.
+        """
         assert self._file is not None
         self.append(data, offset)
         self._record_write(self._dequeue_data(), *self._file.write(data, written, error))

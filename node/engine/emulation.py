@@ -127,9 +127,10 @@ def _reject_later_arguments(command: Command, changes: list[NewOptions | NewUsag
 
 
 def _add_argument_check(command: Command, changes: list[NewOptions | NewUsage]) -> Handler:
-    """Return the handler of `command` with a first step that rejects `changes`.
+    """Wrap the handler of `command` so that it rejects arguments that the emulated server version does not have yet.
 
-    As in Redis, such a request is queued in MULTI, and fails when it runs.
+    `changes` lists the options and usages that later versions added. As in Redis, such a request is queued in MULTI, and
+    fails when it runs.
     """
     handler, markers = command.handler, _list_markers(changes)
     words = frozenset(marker for marker in markers if marker[:1].isalpha())

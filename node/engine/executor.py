@@ -192,7 +192,7 @@ class Executor:
             indexer.relieve_backlog()
 
     def _flush_changes(self) -> None:
-        """Add the changes that the context has counted to those since the last save."""
+        """Add the recent commands' `dirty` count to the number of changes since the last save, and reset it."""
         self._count_changes(self._context.dirty)
         self._context.dirty = 0
 
@@ -405,7 +405,10 @@ class Executor:
         return bool(self._flags.mask & _EXPORTING) and self._node.migrations.pauses.must_postpone(client, command, args)
 
     def create_reply_budget(self, client: Client, spent_bytes: int = 0) -> ReplyBudget:
-        """Return the limit for one transaction of `client`, whose replies so far have `spent_bytes`."""
+        """Create the budget that limits the size of the replies of one transaction of `client`.
+
+        `spent_bytes` is the size of the replies that the transaction has already produced.
+        """
         return ReplyBudget(self._node.memory, self._node.stats, client, spent_bytes)
 
     def serves_slot(self, slot: int) -> bool:

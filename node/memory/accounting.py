@@ -57,7 +57,7 @@ class Accounting(Protocol):
         """Return the bytes of the buffers for clients, replicas and the AOF that `count_data` leaves out."""
 
     def count_idle(self) -> int:
-        """Return the bytes that are free between the engine's allocations."""
+        """Return the bytes lost to fragmentation: the free gaps between the engine's allocations."""
 
     def recheck_documents(self) -> None:
         """Update the memory count after idle JSON documents have been converted from Python objects back to text."""

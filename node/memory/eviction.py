@@ -67,7 +67,7 @@ class EvictionSampler(Protocol):
 
     @property
     def is_still_searching(self) -> bool:
-        """Whether sampling has found no key to evict since `begin_round`, but has not seen a whole database yet."""
+        """Whether the current search for a key to evict should go on: it has found none, but has not covered a database."""
 
     def begin_round(self) -> None:
         """Begin a search of all databases for one key."""

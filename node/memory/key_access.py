@@ -56,7 +56,10 @@ class AccessStore(Protocol):
         """Record the last use and the LFU counter of `key`, which need not exist yet."""
 
     def tick(self, databases: Sequence[Database], *, is_recording: bool) -> None:
-        """Take note that the time, the settings or whether `KeyAccessTracker` is recording may have changed."""
+        """Refresh the time and settings with which key accesses in `databases` are recorded for LRU and LFU eviction.
+
+        `is_recording` says whether accesses are being recorded at all.
+        """
 
     def forget(self, database: Database, key: bytes) -> None:
         """Drop the record of the evicted `key`."""

@@ -138,7 +138,7 @@ class NativeSampler:
         self.is_still_searching = False
 
     def begin_round(self) -> None:
-        """Clear `is_still_searching`."""
+        """Begin a new search for a key to evict, by resetting `is_still_searching`."""
         self.is_still_searching = False
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:

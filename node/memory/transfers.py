@@ -22,7 +22,7 @@ class _Output(bytes):
     memory: TransferMemory
 
     def __del__(self) -> None:
-        """Report that the memory is free."""
+        """Report this output's bytes as freed, so that they are no longer exempt from `maxmemory`."""
         self.memory.release_later(self.size)
 
 

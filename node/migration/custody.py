@@ -105,7 +105,10 @@ class CustodyTracker:
             self._save_config()
 
     def on_keys_saved(self, bits: int, *, is_orphaned_data: bool = False) -> None:
-        """Record that the keys of the slots `bits` have been dealt with, so that a restart does not save them again."""
+        """Record in nodes.conf that the discarded keys of the slots in the bitmask `bits` need no saving after a restart.
+
+        `is_orphaned_data` means that they were the keys of a shard that this node has left.
+        """
         custody = self._cluster.custody
         self._cluster.custody = KeyCustody(custody.disposable | bits, "" if is_orphaned_data else custody.orphaned_shard)
         self.update()
@@ -154,10 +157,10 @@ class CustodyTracker:
         return bits
 
     def _find_committed_bits(self) -> int:
-        """Return the bitmask of the slots whose handover was pending at the last `update`, and has been committed since.
+        """Return the bitmask of the slots whose handover to another shard has been committed since the last `update`.
 
-        A primary hands a slot over without a grant only if it is empty. If it has keys nevertheless, they must be saved.
-        So must those of a slot that is unassigned, because its target has left the cluster.
+        Two kinds of slots are left out, because any keys in them must be saved before deletion: slots that this primary
+        handed over as empty (without a grant), and slots that are unassigned because their target has left the cluster.
         """
         cluster, bits = self._cluster, 0
         for record in self._pending:

@@ -125,7 +125,10 @@ class DiscardWriter:
         self._queue.append(data)
 
     def queue_record(self, record: DiscardedSet) -> None:
-        """Queue the final `record`, which ends the set. If its size is 0, the data is not kept."""
+        """Queue `record`, the metadata of this set of discarded keys, as the last thing to write.
+
+        If `record.size` is 0, the RDB data written so far is deleted.
+        """
         self._queue.append(record)
 
     def flush(self) -> None:

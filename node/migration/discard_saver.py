@@ -128,7 +128,7 @@ class DiscardSaver:
         if not save.is_flushing and (save.outcome is not None or writer.queued_bytes - writer.written_bytes >= _FLUSH_BYTES):
 
             def on_flushed() -> None:
-                """Allow the next flush."""
+                """Record that the background write of the discarded keys has ended, so that the next one may start."""
                 save.is_flushing = False
 
             save.is_flushing = True
@@ -172,7 +172,10 @@ class DiscardSaver:
         save.writer.queue_record(save.outcome)
 
     def _end_if_written(self, save: _Save) -> bool:
-        """If the writer of `save` is done, list and log the outcome, call its `on_done`, and return True."""
+        """Finish `save`, a save of discarded keys, if its files have been written. Return whether it is finished.
+
+        Finishing adds it to the list of saved sets, logs the outcome and calls its `on_done`.
+        """
         writer = save.writer
         if not writer.is_done:
             return False

@@ -546,7 +546,7 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _grant_slots(self, job: ExportJob) -> None:
-        """Give the target of `job` the slots, or notify the job that this node may not."""
+        """Ask the cluster state machine to hand the slots of the export `job` to its target. Notify the job of a refusal."""
         cluster, io = self._core.cluster, self._core.io
         assert cluster is not None
         try:

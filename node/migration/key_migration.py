@@ -172,7 +172,11 @@ class MigrateBatch:
         return bool(self._to_retry or self._skip_requests) and self._all_sent and not self._awaiting_reply
 
     def encode_retries(self) -> Iterator[bytes]:
-        """Yield, in chunks, the unsent UNINDEXED requests, and RESTORE in a fallback RDB version for rejected payloads."""
+        """Yield, in chunks, the follow-up requests of this MIGRATE.
+
+        First come any CLUSTER SYNCSLOTS UNINDEXED requests, which keep keys out of the target's search indexes. Then each
+        RESTORE whose payload the target rejected is repeated in another RDB version.
+        """
         rejected, self._to_retry = self._to_retry, []
         self._all_sent = False
         while self._skip_requests:

@@ -170,7 +170,10 @@ class SlotCleaner:
         self._saver.finish()
 
     def is_deletion_committed(self, slot: int) -> bool:
-        """Return whether any old keys of `slot` are known to be deleted as durably as an acknowledged write is stored."""
+        """Return whether the cleanup of old keys in `slot`, if there was one, is complete and durable.
+
+        Durable means that the deletions meet the same conditions as a write must before its reply is sent.
+        """
         return slot not in self and self._deletion_offset <= self._replication.held_replies.tracker.offset
 
     def must_postpone_return(self, slots: Iterable[int]) -> bool:

@@ -101,7 +101,10 @@ class SlotPauses:
             self._resume_clients()  # They get CLUSTERDOWN.
 
     def wait_for_handover(self, client_id: int, request: SetSlotRequest, timeout_ms: int) -> Deferred:
-        """Return the pending reply to a SETSLOT NODE that has just begun a handover or asked for one."""
+        """Return a deferred reply to the CLUSTER SETSLOT NODE `request`, resolved when the slot's handover ends.
+
+        The wait times out after `timeout_ms`, or never if that is 0.
+        """
         reply = self._handover_waits.add(client_id, request, timeout_ms and self._core.io.monotonic_ms() + timeout_ms)
         self._on_change(())
         return reply

@@ -28,7 +28,10 @@ class StreamClaims:
     """Sends the claims on a primary, and applies them on a replica."""
 
     def __init__(self, core: NodeCore, replication: Replication, cleaner: SlotCleaner) -> None:
-        """Start from the slots that nodes.conf assigns to this node's shard."""
+        """Create the tracker that notifies replicas, through the replication stream, of the slots that their shard gains.
+
+        The slots that nodes.conf already assigns to the shard do not count as gains.
+        """
         self._core, self._replication, self._cleaner = core, replication, cleaner
         self._known_bits = self._get_shard_bits()
         """The bitmask of the shard's slots at the last call of `propagate_gains` that could act."""
@@ -69,7 +72,10 @@ class StreamClaims:
         return self._build_claim([record for record in records if record.number])
 
     def _build_claim(self, records: Sequence[Record]) -> Args:
-        """Return the arguments that follow CLAIM in this primary's claim to the slots of `records`, if there are any."""
+        """Return the arguments with which this primary notifies its replicas that it owns the slots of `records`.
+
+        They follow the CLAIM token: its node ID, its config epoch and the encoded records. Returns [] without `records`.
+        """
         cluster = self._core.cluster
         assert cluster is not None
         if not records:

@@ -321,7 +321,10 @@ class ClusterBus:
         return ticks != self._reviewed_tick and routine is not None and routine.have_voters_answered()
 
     def _schedule_confirmation(self) -> None:
-        """Keep a timer running while the state machine postpones a REPLCONF GETACK that no tick would send in time."""
+        """Set a timer for the time to which the cluster state machine has postponed its next REPLCONF GETACK, if any.
+
+        The periodic tick would send it too late. Any earlier timer is cancelled.
+        """
         due_ms, timer = self._cluster.postponed_confirmation_ms, self._confirmation_timer
         if timer is not None:
             timer.cancel()

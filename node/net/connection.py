@@ -478,9 +478,10 @@ class Connection(asyncio.Protocol):
         return True
 
     def on_released(self, kept: bool) -> None:
-        """Continue after this connection's requests or output were held. Implements `HeldConnection`.
+        """Resume serving this client after its requests or replies were held back. Implements `HeldConnection`.
 
-        Held output is sent if `kept`, and otherwise replaced (`replace_dropped_output`).
+        If `kept` is true, the held replies are sent. Otherwise they may reveal lost writes, and `replace_dropped_output`
+        decides what the client gets instead.
         """
         output, self._held_output = self._held_output, None
         if output is not None:

@@ -112,7 +112,7 @@ class Housekeeping:
         return stats.connections_received + stats.net_output_bytes + stats.net_repl_input_bytes
 
     def _stay_busy_until(self, until_ms: int) -> None:
-        """Have each tick before `until_ms` do all the periodic work, and start a new round after that."""
+        """Treat the node as busy until at least `until_ms`, so that every tick runs all the periodic work."""
         self._busy_until_ms, self._active_until_ms = max(self._busy_until_ms, until_ms), max(self._active_until_ms, until_ms)
         self._brief_until_ms = self._next_round_ms = 0
 
@@ -161,7 +161,7 @@ class Housekeeping:
         return bool(node.config.notify_keyspace_events or node.tracking.clients) or self._has_memory_policy()
 
     def _must_follow_requests(self) -> bool:
-        """Return whether recent fast-path requests call for periodic work in every tick, for eviction or for expiry."""
+        """Return whether eviction or expiry must run in every tick to keep up with the requests on the native fast path."""
         return self._has_memory_policy() or (self._has_changes and self._is_expiry_near())
 
     def _has_memory_policy(self) -> bool:

@@ -92,7 +92,10 @@ class _MigrateConnection(NodeConnection):
         self.send_batch(self._batch)
 
     def on_connect_failed(self, error: Exception) -> None:
-        """Fail the first batch. Redis notices a refused connection only when it writes."""
+        """Fail the MIGRATE for which this connection was being opened.
+
+        As in Redis, a refused connection is reported as a write error, and a timeout or failed lookup as a connect error.
+        """
         assert self._batch is not None
         self._pool.io.clock_ms()
         is_unanswered = isinstance(error, TimeoutError | socket.gaierror | UnicodeError)

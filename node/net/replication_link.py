@@ -187,9 +187,10 @@ class _PrimaryConnection(NodeConnection):
             self._schedule_stall_check()
 
     def catch_up_if_stalled(self) -> None:
-        """If this process has just not run for a while, send the primary nothing until the piled-up stream has been read.
+        """If this replica's process has just stalled, hold its output to the primary until the pending input is read.
 
-        The host of a killed primary would answer an acknowledgement with a reset, and discard that stream.
+        The primary may have been killed meanwhile. Its host would then answer an ACK with a TCP reset, and the rest of the
+        replication stream would be lost.
         """
         if self._held_output is not None:
             return

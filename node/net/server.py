@@ -552,7 +552,10 @@ class NodeServer:
         return min(idle_ms, bus.get_idle_ms(now_ms)) if idle_ms and bus is not None else idle_ms
 
     def _run_due_tasks(self, now_ms: int) -> None:
-        """Run as much of the periodic work outside the cluster bus as this tick needs (`housekeeping.py`)."""
+        """Run the periodic tasks that are due at `now_ms`, except those of the cluster bus.
+
+        A busy node runs all of them, and a quiet node only a few (see `housekeeping.py`).
+        """
         housekeeping, aof = self._housekeeping, self.node.aof
         if housekeeping.is_due(now_ms):
             if housekeeping.is_resting:
@@ -574,7 +577,7 @@ class NodeServer:
         return idle_ms
 
     def _run_brief_tasks(self) -> None:
-        """Run the part of the periodic work that a node with little to do needs more often than once per second."""
+        """Run only active expiry and replication's timers, which even a nearly idle node needs more than once per second."""
         self.clock_ms()
         self.scheduler.start_now(self._run_expire_cycle)
         self.node.replication.tick(monotonic_ms())

@@ -264,7 +264,7 @@ class TransportFactory:
             connection.on_connecting(self, self.loop.create_task(attempt()))
 
     def on_connected(self, connection: NodeConnection) -> None:
-        """Set the options of the new socket of `connection`, and check the address that its host name has led to."""
+        """Set the socket options of the new outbound `connection`, and abort it if an injected partition blocks its peer."""
         if (sock := connection.transport.get_extra_info("socket")) is not None:
             set_client_options(sock, self._config)
         if peer := connection.transport.get_extra_info("peername"):

@@ -104,7 +104,7 @@ def answer_request(
 ) -> Steps[ShardAnswer[T]]:
     """Run `task` on the slots of `request` that this node serves, and name the nodes to ask for the others.
 
-    Raises: CommandError from the task, and TaskPostponed if it `may_postpone`.
+    Raises: CommandError if the task fails. TaskPostponed instead of a long wait, if `may_postpone` is set.
     """
     assert shard.core.cluster is not None
     answer: ShardAnswer[T] = ShardAnswer()

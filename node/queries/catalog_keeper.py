@@ -250,7 +250,11 @@ class CatalogKeeper:
                 self._send_announcement(node_id, request, 0)
 
     def _send_announcement(self, node_id: NodeId, request: CatalogRequest, attempt: int) -> None:
-        """Send `request` to `node_id`, unless another has superseded it or there is no point in trying."""
+        """Send `request`, which announces this node's index definitions, to the node `node_id`.
+
+        Nothing is sent if a newer announcement has replaced it, `attempt` has reached the limit, or `node_id` is not
+        another hashslot node of the cluster.
+        """
         cluster = self._core.cluster
         assert cluster is not None
         if self._announcements.get(node_id) is not request:

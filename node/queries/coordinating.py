@@ -94,11 +94,11 @@ def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[An
 def _read_reply(
     shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
 ) -> ShardAnswer[T] | None:
-    """Return the answer in another node's `reply`, or None if it is postponed.
+    """Decode another node's `reply` to its part of a distributed query. Return None if it has postponed the `task`.
 
-    Add that node to `outdated` if it needs this node's catalog.
+    If that node needs this node's index definitions, its ID is added to `outdated`.
 
-    Raises: CommandError if the task has failed there, or the node refuses the request for good.
+    Raises: CommandError if the task has failed there, or the node refuses the request permanently.
     """
     message: GatherReply[T] | None = decode_reply(request.node, reply, GatherReply[task.result_type])  # type: ignore[name-defined]
     if message is None:

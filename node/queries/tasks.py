@@ -56,7 +56,7 @@ class ShardTask(Protocol[Result_co]):
 
 
 def run_task(shard: LocalShard, task: ShardTask[T], scope: KeyScope) -> Steps[T]:
-    """Return the result of `task`, from the first run that is not restarted."""
+    """Run the query `task` on the local keys in `scope`, and return its result. Retry whenever it raises TaskRestarted."""
     while True:
         try:
             return (yield from task.run(shard, scope))

@@ -94,7 +94,10 @@ class Baselines(Struct):
     replicas_restored: bool = False
 
     def close_unused_accounts(self) -> None:
-        """End the exemption from `maxmemory` of the copies that have been replaced or dropped."""
+        """Close the memory accounts of saved copies of the data that are no longer in use.
+
+        An open account exempts the memory of its copy from `maxmemory`.
+        """
         copies = [self.kept_data, self.data] + ([self.checkpoint[0]] if self.checkpoint else [])
         for account in self.accounts - {copy.account for copy in copies}:
             self.accounts.remove(account)

@@ -88,7 +88,10 @@ class InjectedFault(Struct, eq=False):
         return self._match_keys(_get_keys(command, args))
 
     def _match_keys(self, keys: Sequence[bytes]) -> bytes | None:
-        """Return the first of `keys` that matches, b"" if the command alone decides, or else None."""
+        """Return the first of a request's `keys` that matches this fault's key pattern, or None if none does.
+
+        Returns b"" for a request without keys if the fault names a command and its pattern is `*`. That is a match too.
+        """
         if not keys and self.command and self.pattern == b"*":
             return b""
         return next((key for key in keys if key == self.pattern or glob.match(self.pattern, key)), None)
@@ -172,7 +175,7 @@ class FaultInjector:
                 self.directory.set_used(self._port, is_used)
 
     def serve_as_sentinel(self, service: MonitoredService) -> None:
-        """Make SENTINEL commands report `service`."""
+        """Make this node answer SENTINEL commands as if it were a Sentinel that monitors `service`."""
         self.monitored = service
         self._update_slow_path_flag()
 
@@ -209,7 +212,10 @@ class FaultInjector:
             self._count_down(self._core.io.monotonic_ms())
 
     def _count_down(self, since_ms: int) -> None:
-        """Bring timeouts forward by the real time since `since_ms`, and schedule the next step."""
+        """Let timeouts elapse while a test has frozen the clock, by subtracting the real time since `since_ms` from them.
+
+        Repeats on a timer for as long as the clock has `real_timeouts` set.
+        """
         now_ms = self._core.io.monotonic_ms()
         self._is_counting_down = self.clock.state.real_timeouts
         if self._is_counting_down:
@@ -363,7 +369,7 @@ class FaultInjector:
         self._orphans.add(client)
 
     def remove_orphan(self, client: Client) -> None:
-        """Undo `add_orphan`."""
+        """Stop tracking `client`, which had disconnected while an injected fault was holding back its requests."""
         self._orphans.remove(client)
 
     def _on_delay_elapsed(self, client: Client) -> None:

@@ -92,7 +92,10 @@ class RecentRequests:
                 yield time_ns + offset, format_request(redacted), reply
 
     def _returns_data(self, args: Args) -> bool:
-        """Return whether the request `args` has keys or is EXEC, so that the elements of its reply are no passwords."""
+        """Return whether the request `args` has keys or is EXEC. Its reply is then data, and safe to show in a report.
+
+        The replies to other commands may contain passwords.
+        """
         with suppress(CommandError):
             command = self._commands.find(self._commands.restore_original_name(args)[0])
             return command is not None and (bool(command.key_index) or command.name == "exec")

@@ -47,7 +47,10 @@ _VALUE_BYTES_MAX = 256
 
 
 def is_traced(command: Command) -> bool:
-    """Return whether `command` works on an application's data, unlike a handshake, a health check or another node's."""
+    """Return whether `command` belongs in a request trace, because it works on an application's data.
+
+    Handshakes, health checks, administrative commands and commands between nodes do not.
+    """
     if command.flags & Flag.ADMIN or "._" in command.name:
         return False
     return bool(command.key_index or command.flags & _DATA_FLAGS) or command.name in ("wait", "waitaof")
@@ -241,7 +244,11 @@ class RequestTracer:
     def _stop_at_breakpoint(
         self, client: Client, request: Arrived, outcome: RequestOutcome | None, reply: Deferred | None
     ) -> bool:
-        """Count `request` if it matches the breakpoint. If it is the one to stop, report that and return True."""
+        """Stop `client` if `request` triggers the test's breakpoint, and return whether the client was stopped.
+
+        Matching requests are counted across all nodes, and only the one with the breakpoint's ordinal triggers it. Any
+        `reply` is held until the client is resumed.
+        """
         breakpoint = self._breakpoint
         if self._has_ended or breakpoint is None or client in self._stopped:
             return False

@@ -32,7 +32,7 @@ class StreamRecorder(Protocol):
         """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
 
     def request_fsync(self) -> int:
-        """Start an fsync of all that was recorded, and return the position that ends it."""
+        """Start an fsync of the AOF, and return the AOF's current end position, to be passed to `is_awaiting_fsync`."""
 
     def is_awaiting_fsync(self, position: int) -> bool:
         """Return whether the AOF is enabled, but might not load up to `position` after a power loss."""

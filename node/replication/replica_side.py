@@ -409,7 +409,10 @@ class ReplicaSide(ReplicaSideFields):
                     self._disconnect(reason)
 
     def _accepts_primary(self, offer: sync_session.FullResync | sync_session.PartialResync) -> bool:
-        """Return whether the rules of synchronous replication let this replica take `offer`, and record that it does."""
+        """Return whether this replica accepts `offer`, its primary's answer to PSYNC.
+
+        Only the rules of synchronous replication can refuse it. Under those rules, an acceptance is also recorded.
+        """
         synchronous = self._replication.synchronous
         return synchronous is None or synchronous.accept_sync(is_full=isinstance(offer, sync_session.FullResync))
 

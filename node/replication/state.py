@@ -387,7 +387,7 @@ class Replication(ReplicationFields):
         self.primary_side.last_seen_ms = self._core.io.monotonic_ms()
 
     def restore_offset(self, offset: int) -> None:
-        """Take the `offset` of loaded data that has no replication ID, and so cannot be resynced partially."""
+        """Set the replication offset after loading data that has no replication ID, and so allows no partial resync."""
         self.offset = offset
 
     def set_offset_meaningful(self, is_meaningful: bool) -> None:
@@ -664,7 +664,11 @@ class Replication(ReplicationFields):
 
     @property
     def is_stream_frozen(self) -> bool:
-        """Whether the stream must not grow: this primary is unconfirmed, is being replaced, or has saved for shutdown."""
+        """Whether nothing may be appended to the replication stream for now.
+
+        That is so while this primary does not know whether a replica has more data, during a failover, and after the final
+        save of a shutdown.
+        """
         core = self._core
         return bool(core.pause.failover_until_ms or core.flags.mask & _OFFSET_FROZEN) or core.flags.is_exiting
 

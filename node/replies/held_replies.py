@@ -100,14 +100,17 @@ class HeldReplies(HeldRepliesFields):
     # Progress ---------------------------------------------------------------------------------------------------------
 
     def set_limit(self, policy: ReplyPolicy, offset: int) -> None:
-        """Record that the writes up to the replication `offset` satisfy `policy`, and release the replies that may go."""
+        """Record that the writes up to the replication `offset` meet `policy`, such as being on disk.
+
+        Then release the held replies that wait for nothing else.
+        """
         if self.tracker.set_limit(policy, offset) and self.waiting:
             self._release()
 
     def set_on_disk(self, offset: int, *, spares_readers: bool) -> None:
         """Record that the writes up to the replication `offset` are on disk, and release the replies that may now be sent.
 
-        For `spares_readers`, see `ReplyTracker.spares_readers`.
+        With `spares_readers`, a client waits only until its own writes are on disk, unless the shard is synchronous.
         """
         self.tracker.spares_readers = spares_readers
         self.set_limit(ReplyPolicy.ON_DISK, offset)
@@ -139,7 +142,10 @@ class HeldReplies(HeldRepliesFields):
             self.drop_all()
 
     def on_released(self, kept: bool) -> None:
-        """Continue after waiting for the lease guard. Unless this node has `kept` its slots, drop all held output."""
+        """Release or drop the held replies, now that this primary knows whether it still owns its slots.
+
+        If it does (`kept`), the replies that wait for nothing else are sent. Otherwise all are dropped.
+        """
         if kept:
             self._release()
         else:

@@ -135,7 +135,7 @@ def _unless_done(change: _Change, error: str) -> _Change:
     """
 
     def apply(definitions: Definitions, args: Args) -> Definitions:
-        """Apply the change, unless it has been made before."""
+        """Apply the request `args` to the index `definitions`. Return them unchanged if its error means "already done"."""
         try:
             return change(definitions, args)
         except CommandError as failure:

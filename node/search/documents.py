@@ -181,7 +181,10 @@ Document = HashDocument | JsonDocument
 
 
 def open_document(value: Value, on_json: bool, cutoff_ms: int) -> Document | None:
-    """Return a reader for the `value` of a key, or None unless it is a JSON document if `on_json`, and otherwise a hash."""
+    """Return a reader for the fields of a key's `value`, or None if the value has the wrong type for the index.
+
+    It must be JSON if `on_json` is set, and a hash otherwise. Hash fields that expired by `cutoff_ms` are left out.
+    """
     if on_json:
         return JsonDocument(value) if type(value) is json.Json else None
     return HashDocument(value, cutoff_ms) if type(value) is Hash else None

@@ -236,7 +236,10 @@ class Indexer:
         ]
 
     def skip_key(self, key: bytes, identities: Iterable[IndexIdentity]) -> None:
-        """Leave the imported `key` out of some indexes until it is written. Their definitions may arrive later."""
+        """Keep the migrated `key` out of the search indexes named by `identities` until the key is next written.
+
+        This also applies to an index whose definition has not reached this node yet.
+        """
         if key in self.changed_keys:
             self._index_key(key, self.list_maintained(), self._context.expired_until_ms)
             del self.changed_keys[key]

@@ -132,9 +132,11 @@ def create_query_options(config: Config, args: Args) -> QueryOptions:
 
 
 def read_query_option(option: bytes, reader: ArgumentReader, options: QueryOptions) -> bool:
-    """Parse `option` into `options` if FT.SEARCH and FT.AGGREGATE both have it. Return False for any other option.
+    """Parse an `option` that FT.SEARCH and FT.AGGREGATE share, reading its arguments from `reader` into `options`.
 
-    Raises: CommandError if they are invalid.
+    Returns True, or False without reading anything if it is not such an option.
+
+    Raises: CommandError if its arguments are invalid.
     """
     if option == b"DIALECT":
         error = f"DIALECT requires a non negative integer >=1 and <= {DIALECT_MAX}"

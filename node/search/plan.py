@@ -319,8 +319,9 @@ def are_near(positions: list[list[int]], slop: int, is_in_order: bool) -> bool:
 def measure_spread(positions: list[list[int]]) -> int:
     """Return the divisor with which TFIDF and BM25 penalize a document whose matching words are far apart.
 
-    It is the root of the sum of the squared least distances, between the first two lists of positions, the next two, and
-    so on. Without any distance, it is one less than the number of lists, but at least 1.
+    `positions` has a list of positions for each word. The non-empty lists are paired (first with second, third with
+    fourth), and the divisor is the Euclidean norm of the pairs' smallest distances, rounded down. If that is 0, the divisor
+    is one less than the number of lists, but at least 1.
     """
     present, squares = [each for each in positions if each], 0
     for first, second in zip(present[::2], present[1::2], strict=False):

@@ -63,7 +63,10 @@ class SearchState:
         return self.indexer
 
     def encode_skip_request(self, key: bytes) -> bytes:
-        """Return the request that keeps a migrated `key` out of the indexes that have skipped it, or b"" if none has."""
+        """Return the request that makes a migration's target omit `key` from the same search indexes as this node does.
+
+        The request is CLUSTER SYNCSLOTS UNINDEXED. Returns b"" if no index here has skipped the key.
+        """
         if self.indexer is None or not (identities := self.indexer.list_skipping_indexes(key)):
             return b""
         return encode_request([b"CLUSTER", b"SYNCSLOTS", b"UNINDEXED", key, *chain.from_iterable(identities)])

@@ -446,7 +446,7 @@ class _QueryParser:
         return Pattern("WILDCARD", match[0][2:-1])
 
     def _resolve_bound(self, item: bytes) -> bytes:
-        """Return a number, or the bound of a range, with the value of its parameter in place."""
+        """Return `item`, a number or range bound such as `(-$low`, with any parameter substituted and its signs combined."""
         digits = item.lstrip(_BOUND_PREFIXES)
         if digits.startswith(b"$"):
             item = item[: -len(digits)] + self._get_parameter(digits)

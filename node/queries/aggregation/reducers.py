@@ -65,7 +65,7 @@ class Reducer(ABC):
         self._reduction, self._seed = reduction, seed
 
     def list_inputs(self, columns: Mapping[bytes, list[Any]], ranks: Sequence[Any]) -> Sequence[Any]:
-        """Return the input of each row of a batch."""
+        """Return this reducer's input for each row: its source property from `columns`, or `ranks` if it has no source."""
         return ranks if self._reduction.source is None else columns[self._reduction.source]
 
     def summarize(self, inputs: list[Any]) -> list[Any]:

@@ -46,7 +46,7 @@ class BestRows(RowHolder):
         return self._size > 3 * self._count + _MERGED_PER_STEP
 
     def reduce(self) -> Steps[list[Row]]:
-        """Drop all but the first rows, and return those in order."""
+        """Merge the rows added so far, keep only the requested number of best ones, and return those in order."""
         rows = yield from merge_rows(self._runs, self._count, self._is_descending)
         self._runs, self._size = [rows], len(rows)
         return rows

@@ -208,7 +208,7 @@ class SearchTask(Struct):
         best = BestRows(count, request.is_descending)
 
         def consume(matches: Matches) -> Steps[None]:
-            """Keep the best of `matches`."""
+            """Add one batch of `matches` to the candidates for the FT.SEARCH reply, ranked by score or by SORTBY."""
             if field is not None and is_numeric:
                 order = RankOrder.HIGHEST_AND_LATEST_FIRST if request.is_descending else RankOrder.LOWEST_FIRST
                 matches = index.documents.select_best(

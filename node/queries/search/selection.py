@@ -471,7 +471,7 @@ class MatchBatch:
 
     @property
     def keys(self) -> list[bytes]:
-        """The keys."""
+        """The keys of the matching documents in this batch."""
         if self._keys is None:
             self._keys = self._selection.index.documents.list_keys(self.matches)
         return self._keys
