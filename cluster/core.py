@@ -189,7 +189,10 @@ class ClusterCore:
         return [self.members[node] for node in self.slotmap.owners()]
 
     def list_voters(self) -> list[Member]:
-        """Return the primaries that count toward majorities. A listed shard whose primary is unknown has none."""
+        """Return the primaries that count toward majorities.
+
+        These are the known primaries of the shards in the voter list or, if that is empty, the primaries that own slots.
+        """
         if not self.voters.current.shards:
             return self.list_owners()
         return [member for member in self.members.values() if member.is_listed and member.is_primary]

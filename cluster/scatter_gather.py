@@ -95,7 +95,10 @@ def select_slots(slotmap: SlotMap, request: ShardRequest) -> int:
 
 
 def add_redirects(slotmap: SlotMap, request: ShardRequest, answer: ShardAnswer[T]) -> ShardAnswer[T]:
-    """Return `answer` with the nodes to ask, according to `slotmap`, for the slots of `request` that it leaves out."""
+    """Return `answer` with redirects added for the requested slots that it does not cover.
+
+    Each redirect names the slots' owner or their migration target, according to `slotmap`.
+    """
     rest = request.slots & ~answer.served & ~answer.interrupted
     if not rest or request.role not in (Role.OWNER, Role.SOURCE):
         return answer

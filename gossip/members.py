@@ -240,7 +240,10 @@ class Member(Struct, eq=False):
 
     @property
     def is_voter(self) -> bool:
-        """Whether the member counts toward majorities: it leads a listed shard or, without a list, it owns slots."""
+        """Whether the member is a primary that counts toward majorities.
+
+        Its shard must be in the voter list. If the cluster has no voter list, it must own slots instead.
+        """
         return bool(self.flags & PRIMARY) and (self.slot_count > 0 if self.is_listed is None else self.is_listed)
 
     @property

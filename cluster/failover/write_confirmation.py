@@ -232,7 +232,10 @@ def on_writes(core: ClusterCore, now_ms: int) -> None:
 
 
 def _build_basis(core: ClusterCore, now_ms: int) -> ConfirmationBasis | None:
-    """Collect what write confirmation needs to know about the members, or return None if writes need none."""
+    """Return the time allowed for confirming a write, and when a majority last confirmed this primary.
+
+    Returns None if this node's writes need no confirmation.
+    """
     if not is_needed(core, now_ms):
         return None
     majority_ms = max(lease.majority_acked_ms(core), core.lease.granted_ms)

@@ -69,9 +69,10 @@ def may_hand_over(core: ClusterCore, bits: int, number: int) -> bool:
 
 
 def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms: int, *, may_forget: bool = False) -> None:
-    """Stop accepting writes to the slots `bits`, and send this primary's replicas their handover to `shard`.
+    """Start handing the slots in the bitmask `bits` over to `shard`: stop their writes and notify this node's replicas.
 
-    If this node `may_forget` the handover in a crash, it saves it only later, usually with the record.
+    `number` is the slots' new handover number. `may_forget` means that losing the pending handover in a crash is harmless,
+    so the save of nodes.conf is delayed.
     """
     assert may_hand_over(core, bits, number), "only the confirmed owner of a slot raises its number"
     core.handovers.pending.update(dict.fromkeys(make_records(bits, number, shard), now_ms))
@@ -327,7 +328,10 @@ def _list_requests(core: ClusterCore, owner: Member) -> tuple[Record, ...]:
 
 
 def send_requests(core: ClusterCore) -> None:
-    """Have this node's requests sent to the owners of their slots. Called again on every tick, until they are served."""
+    """Queue a status message to each owner that this node is asking to hand over slots or cancel a migration.
+
+    Called on every tick, so that the requests are repeated until they are answered.
+    """
     slotmap = core.slotmap
     if core.handovers.has_requests:
         slotmap.news.receivers.update(node for node in slotmap.owners() if _list_requests(core, core.members[node]))
@@ -424,7 +428,11 @@ def _mirror_pending(core: ClusterCore, primary: Member, stated: Sequence[Record]
 
 
 def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], current: int, now_ms: int) -> None:
-    """Commit the handovers that `source` offers, unless this node has voted for a successor of it, or knows of one."""
+    """As a voter, commit the slot handovers in `offers` on behalf of `source`, the owner of those slots.
+
+    Does nothing if this node has voted to replace `source`, or knows of a replacement. Only slots in the bitmask `current`,
+    whose handover numbers both nodes agree on, are affected.
+    """
     if not core.myself.is_voter or source.lease_blocked_until_ms:
         return
     if accepted := _select_newer_records(core, offers, core.slotmap.bits(source.id) & current):

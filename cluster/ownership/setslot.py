@@ -162,7 +162,12 @@ def _choose_for_target(core: ClusterCore, request: SetSlotRequest, now_ms: int) 
 
 
 def _choose_for_source(core: ClusterCore, slot: int, target: Member, has_keys_in_slot: bool) -> Procedure:
-    """Like `choose_procedure`, for a SETSLOT NODE that gives this node's `slot` to `target`."""
+    """Validate a SETSLOT NODE that gives this node's `slot` to `target`, and return how to carry it out.
+
+    The result is HANDOVER if the move uses handover numbers, and otherwise REPLICATED.
+
+    Raises: ClusterError if the slot cannot move now, for example because it still has keys.
+    """
     if has_keys_in_slot:
         raise ClusterError(
             f"ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."

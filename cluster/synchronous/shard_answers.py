@@ -40,7 +40,10 @@ def group_by_shard(core: ClusterCore) -> dict[str, list[Member]]:
 
 
 def can_answer(member: Member) -> bool:
-    """Return whether `member` takes part in rounds."""
+    """Return whether `member` can vote on sync epochs and voter lists.
+
+    It must have completed its handshake, and not be known to lack synchronous replication.
+    """
     return not member.in_handshake and not is_foreign(member)
 
 
@@ -74,7 +77,7 @@ def speaks_for_shard(answer: SyncStatus) -> bool:
 
 
 def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
-    """Return the highest sync epoch of `shard` that any of `answers` has accepted. Answers from before it are void."""
+    """Return the highest sync epoch of `shard` that any of the nodes' `answers` reports as accepted."""
     return max(find_record(answer, shard).accepted for answer in answers)
 
 

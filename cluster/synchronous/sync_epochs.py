@@ -319,7 +319,10 @@ def learn_records(core: ClusterCore, status: SyncStatus) -> None:
 
 
 def _learn_record(core: ClusterCore, record: ShardRecord) -> None:
-    """Take over another node's `record`, so that this node keeps the promises that its predecessor may have made."""
+    """Merge a shard's accepted and promised sync epochs from another node's `record` into this node's own.
+
+    This node thus keeps the promises that the previous primary of its shard may have made.
+    """
     _raise_record(core, record)
 
 

@@ -276,7 +276,10 @@ def force(core: ClusterCore, now_ms: int) -> bool:
 
 
 def is_stuck(core: ClusterCore) -> bool:
-    """Return whether the list differs from the owners, and too few of its shards work to change it."""
+    """Return whether the voter list needs to change but cannot, because no majority of its shards is working.
+
+    It needs to change if it differs from the shards that own slots. Always false on a node without slots.
+    """
     state, shards = core.voters, core.voters.current.shards
     return bool(shards) and shards != state.owners and core.myself.owns_slots and not has_working_majority(core, shards)
 

@@ -173,7 +173,10 @@ def _close_round(core: ClusterCore) -> bool:
 
 
 def _open_round_if_due(core: ClusterCore, now_ms: int) -> bool:
-    """Ask for promises if the list should change and it is this voter's turn. Return whether it has asked."""
+    """Start a Paxos round to change the voter list, if a change is needed and it is this node's turn.
+
+    Returns whether a round was started.
+    """
     state = core.voters
     if _choose_proposal(core) is None:
         return _close_round(core)
@@ -191,7 +194,10 @@ def _find_turn_ms(core: ClusterCore) -> int:
 
 
 def _propose(core: ClusterCore) -> bool:
-    """Ask the shards to save the next list, unless there is no longer a reason to change it. Return whether it has asked."""
+    """Begin the second Paxos phase by asking the voters to accept a new voter list, and return True.
+
+    If the list no longer needs to change, cancel the round and return False.
+    """
     proposal, asked = _choose_proposal(core), core.voters.asked
     if proposal is None:
         return _close_round(core)
@@ -207,7 +213,10 @@ def _begin_phase(core: ClusterCore, phase: RoundPhase, ballot: Ballot) -> None:
 
 
 def _has_agreement(core: ClusterCore) -> bool:
-    """Return whether a majority of the list has agreed with the current phase. For the first list, every owner must."""
+    """Return whether enough shards have agreed with the current phase of this node's change to the voter list.
+
+    That takes a majority of the current list or, if there is no list yet, every shard that owns slots.
+    """
     state = core.voters
     answers = {**state.answers, core.myself.id: sync_epochs.build_status(core, with_records=True)}
     agreeing = shard_answers.list_agreeing_shards(core, answers)

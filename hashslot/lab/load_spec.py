@@ -174,7 +174,7 @@ def _parse_replay(pairs: Sequence[tuple[str, str]]) -> ReplaySpec:
 
 
 def _parse_yes_or_no(name: str, text: str) -> bool:
-    """Return whether the value `text` of the parameter `name` is "yes". Raises: InvalidLoadError unless it is "no"."""
+    """Parse `text`, the "yes" or "no" given for the parameter `name`. Raises: InvalidLoadError for any other value."""
     if text.lower() not in ("yes", "no"):
         raise InvalidLoadError(f"Invalid --load: {name} must be yes or no")
     return text.lower() == "yes"

@@ -136,7 +136,7 @@ def build_report(
 
 
 def _describe_group(group: OperationGroup) -> ClusterProblem:
-    """Return the problem that the operations of `group` have."""
+    """Convert `group`, a set of operations that fail in the same way, to a `ClusterProblem` for the report."""
     source = _format_path(group.source)
     return ClusterProblem(
         group.kind, group.count, group.command, group.format_patterns(), group.example, source, group.line, group.database

@@ -21,7 +21,10 @@ def hide_key_names(report: PlanReport) -> None:
     placeholders: dict[str, str] = {}
 
     def hide(name: str) -> str:
-        """Return `name` with placeholders, except for the empty key and the prefix that is proposed for any workload."""
+        """Anonymize the key or pattern `name` by replacing its segments with placeholders.
+
+        The label for the empty key and the generic hash tag prefix that the report proposes are kept.
+        """
         if name in (PREFIX_ALL_KEYS, EMPTY_KEY):
             return name
         if name.startswith(_PROPOSED_PREFIX):

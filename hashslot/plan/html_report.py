@@ -226,7 +226,10 @@ def _format_limits(report: PlanReport) -> Iterator[str]:
 
 
 def _format_spots(report: PlanReport, title: str, noun: str, spots: Sequence[HotSpot]) -> Iterator[str]:
-    """Yield a table of `spots`, each of which is a `noun`, unless there are none."""
+    """Yield an HTML table of the hot or large keys or tags in `spots`, under `title`. Yields nothing if it is empty.
+
+    `noun`, such as "key", is the heading of the first column.
+    """
     columns = {noun: [_code(spot.name) for spot in spots], "slot": [str(spot.slot) for spot in spots]}
     if noun != "key":
         columns["keys"] = [f"{spot.keys:,}" for spot in spots]

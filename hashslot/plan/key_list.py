@@ -198,7 +198,7 @@ BARE_KEYS = KeyListForm("key list", _parse_bare)
 
 
 def _parse_quoted(line: bytes) -> list[KeyCount]:
-    """Return one request for the quoted key on `line`."""
+    """Parse a key list's `line` that holds one key in double quotes, and return that key with a request count of 1."""
     match = _QUOTED.fullmatch(line)
     if match is None or len(keys := split_quoted(match[1])[1]) != 1:
         raise ValueError("Expected one key in double quotes, as on the other lines.")

@@ -114,7 +114,10 @@ class TagSearch:
         return [keys for group in groups for keys in islice(self._key_sets[group], limit)]
 
     def _tag_families(self, failing: list[OperationGroup]) -> list[str]:
-        """Return rules that fix all of the `failing` groups."""
+        """Return hash tag rules that fix all `failing` groups of operations, choosing them per family of related keys.
+
+        If some family cannot be fixed, the result is one rule that gives all keys the same tag.
+        """
         rules, settled = self._given.rules, list(self._working)
         for family in self._find_families(failing):
             for candidate in self._list_candidates(family, rules):
@@ -159,7 +162,7 @@ class TagSearch:
             yield list(dict.fromkeys([*(rule for rule in rules if rule not in replaced), *added]))
 
     def _list_id_candidates(self, key_sets: Sequence[KeySet]) -> Iterator[list[str]]:
-        """Yield the rules that tag an ID of `key_sets`."""
+        """Yield candidate lists of rules that put a hash tag around an ID shared by the keys in each of `key_sets`."""
         for rules in candidates.tag_shared_id(key_sets, self._find_pattern):
             yield list(candidates.end_tags_at_separator(rules, self._matches_a_key))
             yield rules

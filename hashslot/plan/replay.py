@@ -210,7 +210,11 @@ class LogReplay(RetryingClient[ReplayUnit]):
             raise self._log.locate_error(error) from None
 
     async def _wait_until_due(self, previous_s: float, gap_s: float) -> float:
-        """Wait until `gap_s` of the log's time have passed since the monotonic time `previous_s`, and return that time."""
+        """Sleep until the next logged request is due, and return its due time on the monotonic clock.
+
+        The previous request was due at `previous_s`. `gap_s` is their distance in the log, which is divided by the replay's
+        speed. If the replay is far behind, a later time is returned, to limit the backlog.
+        """
         while (wait_s := previous_s + gap_s / self.speed - time.monotonic()) > 0:
             await asyncio.sleep(min(max(wait_s, _TICK_S), _RETRY_INTERVAL_S))  # The speed may change meanwhile.
         self.stats.lag_s = min(-wait_s, _MAX_LAG_S) if self.speed < math.inf else 0.0
@@ -231,7 +235,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._send([unit])
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run `coroutine` as a part of `run`."""
+        """Start `coroutine` as a task in the replay's task group, so that it ends with the replay."""
         self._tasks.create_task(coroutine)
 
     def _handle_replies(self, unit: ReplayUnit, replies: Sequence[Any], sender: Address) -> None:

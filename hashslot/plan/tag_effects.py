@@ -82,7 +82,7 @@ class TagEffects:
         )
 
     def compute_balance(self, costs: Sequence[float]) -> list[float]:
-        """Return the `busiest_to_mean` of each layout, if the slots have these `costs`."""
+        """Return the busiest shard's load divided by the mean, for each cluster layout. `costs` has each slot's load."""
         return [compute_busiest_to_mean(slots, costs) for slots in self._layouts]
 
     def place_keys(self, rules: Sequence[str]) -> tuple[list[float], list[TagMatches]]:

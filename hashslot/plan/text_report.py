@@ -16,7 +16,7 @@ _MAX_WIDTH = 110
 
 
 def format_text(report: PlanReport, emphasize: Callable[[str], str] = str) -> str:
-    """Return `report` as text. `emphasize` styles the three questions."""
+    """Format `report` for a terminal. `emphasize` styles the section headings, such as "How many shards?"."""
     lines = format_sources(report)
     if report.tags:
         balance = [layout.busiest_to_mean for layout in report.layouts]

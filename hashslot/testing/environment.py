@@ -68,7 +68,7 @@ class ServerEnvironment:
             )
 
     def export(self, url: str, host: str, port: int) -> None:
-        """Set the variables for a server with this address."""
+        """Set the configured environment variables, filling in the test server's `url`, `host` and `port`."""
         values = {"url": url, "host": host, "port": str(port)}
         for name, template in self._templates.items():
             self._exported[name] = _PLACEHOLDER.sub(lambda found: values[found[1]], template)

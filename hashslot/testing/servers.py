@@ -248,7 +248,7 @@ class ManagedServers(ExplorableServers):
         self._add_event(" ".join(filter(None, [action, names, note, "" if failover else "without failover"])))
 
     def _kill(self, nodes: list[NodeHandle], save: bool) -> None:
-        """Kill `nodes` once their acknowledged writes are safe."""
+        """Stop `nodes` from serving clients, make them write their RDB files if `save` is true, and then kill them."""
         for node in nodes:
             if node.number in self._paused:
                 self._send_to_launcher(LauncherCommand("continue", node.number))  # It stays partitioned, and must save.

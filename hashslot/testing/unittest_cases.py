@@ -21,7 +21,7 @@ def surround_test_method(item: object, enter: Callable[[], ExitStack]) -> bool:
     original = case._callTestMethod
 
     def call(method: object) -> None:
-        """Call the test method."""
+        """Run the unittest test `method`, calling `enter` before it and closing the result of `enter` afterwards."""
         __tracebackhide__ = True
         stack = enter()
         try:

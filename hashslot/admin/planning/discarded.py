@@ -85,7 +85,7 @@ def find_discard_problems(observed: ObservedCluster, listing: DiscardedListing) 
 
 
 def _build_problem(observed: ObservedCluster, node: NodeId, records: Sequence[DiscardedSet]) -> Problem:
-    """Return the problem that `node` has discarded the sets `records`."""
+    """Build the `Problem` reporting that `node` has discarded keys. Each of `records` describes one set of such keys."""
     slots = {slot for record in records for slot in expand_ranges(record.slots)}
     keys = "keys"
     if slots:

@@ -127,7 +127,10 @@ class _PrimaryMatcher:
         return [self._chosen[index] for index in range(len(self._groups))]
 
     def _assign(self, index: int) -> bool:
-        """Choose a node of the group `index`, changing other choices if that makes room. Return whether that worked."""
+        """Pick a primary from the nodes of group `index`, within the limits per host and zone. Return False if none fits.
+
+        The primaries already picked for other groups may be changed to make room.
+        """
         for node in self._groups[index]:
             place = self._places[node]
             if place in self._visited:

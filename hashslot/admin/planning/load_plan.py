@@ -265,7 +265,11 @@ class _Packing:
             swapping = not has_changed
 
     def _find_best_step(self, source: int, loads: list[float], held: list[list[int]], swap: bool) -> list[tuple[int, int]]:
-        """Return the (slot, new node) pairs of the move, or with `swap` the exchange, that helps `source` most."""
+        """Find the move of one heavy slot off the node `source` that most improves the placement.
+
+        With `swap`, a slot of the other node moves back in exchange. `loads` and `held` have each node's load and heavy
+        slots. Returns (slot, new node) pairs, or an empty list if nothing helps.
+        """
         problem, homes = self._problem, self.homes
         light = [sums[-1] - sums[count] for sums, count in zip(problem.sums, self._heavy_counts, strict=True)]
         targets = {

@@ -53,7 +53,7 @@ class EarlyTimeout:
 
     @contextmanager
     def observe(self) -> Iterator[None]:
-        """Watch the clients' reads inside the context."""
+        """Patch the client libraries inside the context, to track each wait for a reply and its timeout."""
         with wrap_methods(list_classes("connection", "asyncio.connection"), "read_response", self._wrap):
             yield
 
@@ -115,7 +115,7 @@ class EarlyTimeout:
             timer.cancel()
 
     def _wrap(self, owner: type, original: Method) -> Method:
-        """Return the replacement for `original`, the `read_response` of `owner`."""
+        """Wrap `original`, the `read_response` method of the connection class `owner`, so that each read is tracked."""
         package = owner.__module__.partition(".")[0]
 
         def read(connection: object, /, *args: Any, **kwargs: Any) -> Any:

@@ -91,12 +91,18 @@ class SourceIndex:
         self._files: dict[str, dict[int, Statement]] = {}
 
     def identify_effect(self, effect: SideEffect) -> FindingId:
-        """Return the identity of the warning about `effect`. That of a missing TTL includes the statement that sets it."""
+        """Return an ID, stable across tests, for the warning about `effect`: a double write or a missing TTL.
+
+        For a missing TTL, the ID also names the statement that would have set the TTL.
+        """
         setters = (self.find_statement(request).text.replace("|", "/") for request in effect.causes[1:])
         return self._identify(" from ".join((effect.kind, *setters)), effect.request)
 
     def identify_failure(self, run: RunResult) -> FindingId | None:
-        """Return the identity of the failure of `run`, or None if it has not failed after a fault."""
+        """Return an ID for the failure in `run` that is stable across tests, made of its error, faults and statement.
+
+        Returns None if the run passed, had no fault, or merely raised the injected error.
+        """
         fired = run.recording.fired
         if run.error is None or run.has_raised_injected_error or not fired:
             return None

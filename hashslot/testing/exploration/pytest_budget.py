@@ -118,7 +118,7 @@ class BudgetedSuite:
                 self._abandon(member, f"The exploration of the test stopped: {stop}")
 
     def build_result(self, *, is_finished: bool) -> BudgetResult:
-        """Return the result so far."""
+        """Return each explored test's outcome so far, the faults that have been tried, and the number of runs left."""
         outcomes = {}
         for name, member in self._members.items():
             replay = partial(format_replay, member.test.item)

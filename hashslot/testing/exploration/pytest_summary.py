@@ -40,7 +40,7 @@ class ExplorationOutcome(TypedDict):
 
 
 def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *, is_whole_body: bool) -> ExplorationOutcome:
-    """Return the outcome of a test with `findings`."""
+    """Convert the `findings` from exploring one test to a serializable record for pytest's terminal summary."""
     omissions = list_omissions(findings)
     return ExplorationOutcome(
         summary=summarize(findings),

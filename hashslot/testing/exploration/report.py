@@ -147,7 +147,7 @@ def _describe_ended_tasks(run: RunResult) -> Iterator[tuple[str, str]]:
 
 
 def _describe_request(label: str, request: Request) -> Iterator[tuple[str, str]]:
-    """Yield `request` under `label`, and its line if that is known."""
+    """Yield (label, text) report rows: `request` under `label`, then the source line that sent it, if known."""
     yield label, _format_request(request)
     if request.call is not None and request.call.site:
         yield "From", request.call.site

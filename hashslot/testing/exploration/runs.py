@@ -64,7 +64,7 @@ class Run:
             self._signals.enter_context(limit_time(self._limit_s))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
-        """Record the test's failure, and return whether the loop goes on."""
+        """Record any exception from the test as this run's failure. Return True to suppress it, so that more runs follow."""
         self._signals.close()
         RUN_GETTERS.pop()
         if not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):
@@ -94,7 +94,12 @@ class Run:
 
 @contextmanager
 def explore_block(target: ExplorationTarget, options: ExploreOptions, allow: AllowedErrors) -> Iterator[None]:
-    """Make the context a block of the current run. See `ExplorableServers.explore`."""
+    """Implement `with servers.explore():` by tracing the block's requests and injecting the current run's faults.
+
+    After a fault, exceptions that match `allow` are suppressed.
+
+    Raises: ExplorationError if the test cannot be rerun from here, or the block sends no request in a fault-free run.
+    """
     __tracebackhide__ = True
     if not RUN_GETTERS:
         raise ExplorationError(

@@ -41,7 +41,7 @@ class _Cause:
     databases: set[int] = field(default_factory=set)
 
     def format_lines(self, *, is_verbose: bool) -> Iterator[str]:
-        """Yield the count and an example, and then the source lines and the tests."""
+        """Yield the report lines for this problem: its count, an example, and the source lines and tests that cause it."""
         sites = sorted(self.examples, key=lambda site: (not site, site))
         yield f"  {self.tests.total():>9,}  {self.examples[sites[0]]}"
         if len(self.databases) > 1:
