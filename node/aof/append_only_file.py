@@ -196,7 +196,7 @@ class AppendOnlyFile:
             self._replication.synchronous.set_storage(self.storage)
 
     def on_promoted(self) -> None:
-        """Hold the replies to writes while the files lack the dataset, because this node has become a primary."""
+        """Handle this node's promotion to primary: if the AOF lacks the dataset, hold replies to writes until it has it."""
         self._on_writer_changed()
 
     @property
@@ -270,9 +270,10 @@ class AppendOnlyFile:
         self._measure_size()
 
     def _detect_earlier_failure(self, increment: IncrementFile) -> None:
-        """Require a rewrite if the disk may have dropped what an earlier process appended.
+        """Check whether an AOF fsync failed before this process started, and if so, require an AOF rewrite.
 
-        That process left a marker if it saw the error. Otherwise, Linux reports it to the next fsync of `increment`.
+        The earlier process left a marker file if it saw the error. Otherwise Linux reports the error when this method
+        fsyncs `increment`, the current incremental file.
         """
         try:
             increment.sync()

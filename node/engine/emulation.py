@@ -59,7 +59,10 @@ def _choose_reply_version(ctx: Context) -> Version | None:
 
 
 def add_reply_changes(groups: Iterable[CommandGroup]) -> None:
-    """Make each command in `groups` that declares a `NewReply` reply as the version that applies to its client."""
+    """Wrap the handlers in `groups` so that each client gets the reply format of the server version that it expects.
+
+    Only commands that declare a change of format (`NewReply`) are wrapped.
+    """
     for group in groups:
         for parent in group.commands:
             for command in (parent, *parent.subcommands.values()):
@@ -115,7 +118,10 @@ def _format_error(template: str, args: Args, option: bytes = b"") -> CommandErro
 
 
 def _reject_later_arguments(command: Command, changes: list[NewOptions | NewUsage], args: Args, version: Version) -> None:
-    """Raise CommandError, with an older server's text, if the request `args` uses one of the `changes` of `command`."""
+    """Reject the request `args` if it uses one of `changes`: options and usages that the emulated `version` lacks.
+
+    Raises: CommandError with the message that `version` would send.
+    """
     matches = match_request(command.syntax, command.name_length, args, set(command.find_key_positions(args)))
     for change in changes:
         if isinstance(change, NewUsage):
@@ -226,7 +232,10 @@ class EmulatedCommandTable(CommandTable):
         return _describe_command(command, self.version)
 
     def list_markers(self, command: Command) -> list[bytes]:
-        """Return the markers (see `NewUsage`) of the requests that the native handler of `command` must leave to Python."""
+        """Return the tokens and argument suffixes that may signal a use of `command` which the emulated version lacks.
+
+        The native handler must leave a request that contains one of them to Python.
+        """
         return _list_markers(_list_later_changes(command, self.version))
 
     def resolve_in_version(self, args: Args) -> Command:

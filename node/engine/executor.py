@@ -685,7 +685,7 @@ class Executor:
             node.key_access.record_access(client, command, args)  # A queued command counts when EXEC runs it.
 
     def _redirect_early(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-        """Route a request that cannot run now, because its client can act on a redirect at once.
+        """Redirect a request that cannot run now if its keys belong to another node, so that its client need not wait.
 
         Raises: CommandError if this node does not serve the request's keys or, for EXEC, those of the queued commands.
         """

@@ -24,7 +24,7 @@ class CollectorPolicy:
         self._began_ns = 0
 
     def install(self) -> None:
-        """Apply the policy to this process, and freeze everything that exists now."""
+        """Install the garbage collector's thresholds and callback, and exempt all existing objects with `gc.freeze`."""
         gc.freeze()
         gc.set_threshold(*_THRESHOLDS)
         gc.callbacks.append(self._on_collection)

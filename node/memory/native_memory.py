@@ -52,7 +52,7 @@ class AllocatorAccounting:
         return held - live
 
     def recheck_documents(self) -> None:
-        """Do nothing, because the allocator has already counted the change."""
+        """Do nothing: the allocator's count already reflects any change in the size of JSON documents."""
 
     def has_too_many_documents(self, limit: int) -> bool:
         """Return False, because the memory of a closed document is reused."""

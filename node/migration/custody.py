@@ -72,7 +72,10 @@ class CustodyTracker:
         return records_to_bits(record for record in records if record.number and record.shard != cluster.shard_name)
 
     def update(self) -> None:
-        """Account for the changes of slots and role since the last call. Call this before nodes.conf is written."""
+        """Recompute which slots' keys may be deleted without being saved, after any change of slot owners or of role.
+
+        Call this before nodes.conf is written, which stores the result.
+        """
         cluster = self._cluster
         primary_id, shard = cluster.shard_primary(cluster.myself).id, cluster.shard_name
         if shard != self._shard and not self.has_orphaned_data and self._has_left_dissolved_shard():
@@ -87,9 +90,10 @@ class CustodyTracker:
         self._primary_id, self._shard = primary_id, shard
 
     def on_handover_announced(self, target: NodeId | None, bits: int) -> None:
-        """Record that the shard's primary is about to grant the slots `bits` to `target`. None means that the grant failed.
+        """Record that this shard's primary is about to hand the slots in the bitmask `bits` to the node `target`.
 
-        The target's claim may have arrived first.
+        Their keys then need not be saved before deletion, even if the cluster bus has already reported the new owner. A
+        `target` of None withdraws the announcement, because the handover failed.
         """
         self.update()
         self._announced = {node: rest for node, old in self._announced.items() if (rest := old & ~bits)}
@@ -141,9 +145,9 @@ class CustodyTracker:
         return all(cluster.get_shard_name(cluster.members[node]) != self._shard for node in cluster.slotmap.owners())
 
     def _take_handed_over(self, left_bits: int) -> int:
-        """Return the bitmask of those slots in `left_bits` that the shard has given away itself, and has not just lost.
+        """Return the bitmask of the slots in `left_bits` whose keys need no saving: they were handed over, or are empty.
 
-        `left_bits` are slots that have left the shard. Their announced grants are forgotten.
+        `left_bits` is a bitmask of slots that this shard no longer holds. Any announced handovers of them are forgotten.
         """
         if not left_bits:
             return 0

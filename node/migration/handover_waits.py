@@ -40,7 +40,7 @@ class HandoverWaits:
         return bool(self._waits)
 
     def add(self, client_id: int, request: SetSlotRequest, deadline_ms: int) -> Deferred:
-        """Return the pending reply to `request`, which has just begun a handover or asked for one."""
+        """Make the CLUSTER SETSLOT NODE `request` wait until its slot's handover ends, and return its deferred reply."""
         reply = Deferred()
         self._waits.setdefault(client_id, {})[request.slot] = _Wait(request, deadline_ms, reply)
         return reply

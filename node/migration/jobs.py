@@ -590,7 +590,7 @@ class SlotMigrations:
         self._empty_returned_slots()
 
     def _empty_returned_slots(self) -> None:
-        """Finish at once the deletion of old keys in slots that this node owns or imports again."""
+        """If this node owns or imports a slot again while its old keys are still being deleted, delete the rest now."""
         cluster = self._core.cluster
         if self.cleaner and cluster is not None and cluster.is_confirmed:
             local_slots = cluster.slotmap.owned_or_importing_bits(cluster.myself.id)

@@ -108,7 +108,7 @@ class SlotCleaner:
 
     @property
     def custody(self) -> CustodyTracker:
-        """The record of which keys need saving. Only a cluster node has one."""
+        """The tracker of which slots' keys must be saved to a file before they are deleted. Only a cluster node has one."""
         assert self._custody is not None
         return self._custody
 
@@ -118,10 +118,10 @@ class SlotCleaner:
         return bool(self._saver) or (self._custody is not None and self._custody.has_orphaned_data)
 
     def discard_slots(self, slots: Iterable[int], cause: DiscardCause) -> None:
-        """Hide the keys of `slots`, log and save those that the shard has not handed over, and then delete them all.
+        """Hide and delete the keys of `slots`. Keys that no other shard has received are first saved to a file.
 
-        A primary that may have been replaced waits before it saves the slots of a claim. If it has been, its successor
-        may have handed them over.
+        If another node has claimed the slots, and this primary may have been replaced by a failover, saving waits until
+        that is known. The new primary may have migrated those keys.
         """
         if self._core.flags.mask & _LOADING:
             self._claimed_while_loading.update(slots)  # Loading ends with a cleanup of its own.
@@ -235,7 +235,11 @@ class SlotCleaner:
             replication.flush()
 
     def on_handover_announced(self, args: Args) -> None:
-        """On a replica, handle the arguments that follow HANDOVER in `announce_handover`. Malformed ones are ignored."""
+        """On a replica, record that its primary is about to hand slots to another node, or has failed to.
+
+        `args` are the arguments after the HANDOVER token in the replication stream, which include the target and the slot
+        ranges. Malformed arguments are ignored.
+        """
         if self._custody is None or len(args) != 3 or len(bounds := args[2].split()) % 2:
             return
         try:
@@ -245,7 +249,10 @@ class SlotCleaner:
         self._custody.on_handover_announced(None if args[0] == _NO_TARGET else NodeId(args[0].decode("latin-1")), bits)
 
     def on_slots_changed(self) -> None:
-        """Account for a change of the slots' owners or of this node's role. After a promotion, discard the strays."""
+        """Update which keys must be saved before deletion, after slot owners or this node's role have changed.
+
+        If the node has just been promoted, also discard its keys in slots that belong to other shards.
+        """
         cluster = self._core.cluster
         assert cluster is not None
         self.custody.update()
@@ -290,7 +297,7 @@ class SlotCleaner:
             self._saver.save(slots, cause, self._core.cluster.shard_name, on_saved)
 
     def _save_unconfirmed_slots(self) -> None:
-        """Start saving the keys of lost slots, which has waited until this primary knew that it had not been replaced."""
+        """Start saving the keys of the slots that this primary lost while it was unsure whether it had been replaced."""
         slots, self._unconfirmed = sorted(self._unconfirmed), set()
         self._save_slots(slots, DiscardCause.CLAIM)
 

@@ -25,9 +25,10 @@ class SlotPauses:
     def __init__(
         self, core: NodeCore, blocking: BlockedClients, slots: dict[int, int], on_change: Callable[[Sequence[int]], None]
     ) -> None:
-        """Keep the paused slots in `slots`, which expiry and eviction read too.
+        """Create the manager of the slots whose writes are paused during a migration.
 
-        `on_change` is called with the slots that have been paused or resumed, or with none if only `is_active` may differ.
+        `slots` maps each paused slot to its number of pauses, and is shared with expiry and eviction. `on_change` is called
+        with the slots that have been paused or resumed, or with an empty sequence if only `is_active` may have changed.
         """
         self._core, self._blocking, self._on_change = core, blocking, on_change
         self.slots = slots
@@ -110,7 +111,10 @@ class SlotPauses:
         return reply
 
     def answer_handovers(self) -> None:
-        """Answer the SETSLOT NODEs whose handovers have ended. Call this when a step's effects have been applied."""
+        """Reply to the waiting CLUSTER SETSLOT NODE commands whose slot handovers have ended.
+
+        Call this after applying the effects of the cluster state machine.
+        """
         cluster = self._core.cluster
         if self._handover_waits and cluster and self._handover_waits.answer_ended(cluster, self._core.io.monotonic_ms()):
             self._on_change(())

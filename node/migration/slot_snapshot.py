@@ -218,7 +218,7 @@ class SlotSnapshot:
         return _CHUNK_COST + len(chunk) // _CHUNK_BYTES_PER_COST if chunk else _EMPTY_CHUNK_COST
 
     def _pop_queue(self) -> None:
-        """Remove the head of the queue. What it has kept of a value that has changed since is freed incrementally."""
+        """Remove the first entry of the snapshot's queue, and incrementally free any old value that it was retaining."""
         requests = self._queue.popleft()
         if self._attached_key is None and isinstance(requests, ValueChunks) and requests.retained is not None:
             self._free([requests.retained])

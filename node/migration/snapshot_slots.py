@@ -36,7 +36,7 @@ class SnapshotSlots(Struct, frozen=True, omit_defaults=True):
             raise ValueError("a slot is out of range")
 
     def to_aux_fields(self) -> AuxFields:
-        """Return the field for a snapshot's header, or none if there is nothing to account for."""
+        """Return this slot metadata as a list with one RDB aux field, or an empty list if it has only default values."""
         return [] if self == SnapshotSlots() else [(_AUX_FIELD, msgspec.json.encode(self))]
 
 

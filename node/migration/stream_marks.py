@@ -20,7 +20,7 @@ class StreamMarks:
     """Sends the marks on a primary."""
 
     def __init__(self, core: NodeCore, propagator: Propagator, replication: Replication, claims: StreamClaims) -> None:
-        """Send the marks of the node `core` with `propagator`."""
+        """Create the helper that propagates the importing and migrating states of slots to replicas, as SETSLOT."""
         self._core, self._propagator, self._replication, self._claims = core, propagator, replication, claims
         self.unapplied: list[SetSlotRequest] = []
         """The SETSLOTs that this primary has propagated, and applies once its replicas have."""
@@ -28,8 +28,8 @@ class StreamMarks:
     def may_propagate(self) -> bool:
         """Return whether this primary has replicas, and all of them support SETSLOT in their stream.
 
-        A disconnected replica counts too. It may be elected with any part of the stream, and must then have the marks that
-        go with its keys.
+        A disconnected replica counts as a replica, because it may still be promoted, and must then know which slots were
+        importing or migrating at its offset.
         """
         cluster, connected = self._core.cluster, self._replication.primary_side.replicas.values()
         assert cluster is not None

@@ -34,7 +34,10 @@ def encode_as_chunks(key: bytes, value: Value, expire_ms: int | None) -> Iterato
 
 
 def _encode_requests(key: bytes, expire_ms: int | None, payload: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the requests that carry `payload`, and b"" for each of its steps that has no output."""
+    """Yield the RESTORE-CHUNK requests that send `payload`, the serialized value of `key`, in pieces.
+
+    An empty piece of `payload` is passed on as b"", so that the caller can serve other clients.
+    """
     unsent, offset = bytearray(), 0
     for piece in payload:
         if not piece:

@@ -45,7 +45,7 @@ class ValueEncoder:
         return self._encode_as_commands(key, value, expire_ms)
 
     def _encode_as_commands(self, key: bytes, value: Value, expire_ms: int | None) -> Iterator[bytes]:
-        """Yield the type's commands for `value`, and set the expiry time."""
+        """Yield the encoded commands, such as SET or RPUSH, that recreate `key` with its `value` and expiry time."""
         for args in VALUE_TYPES[type(value)].rebuild(key, value, self._recipient):
             if expire_ms is not None and args[:1] == [b"SET"]:  # This halves the requests for a typical cache.
                 args += (b"PXAT", b"%d" % expire_ms)

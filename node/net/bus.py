@@ -314,7 +314,10 @@ class ClusterBus:
             node.pause.pause_while_unconfirmed(cluster.are_writes_stalled)
 
     def _can_extend_delegation(self) -> bool:
-        """Return whether the voters have answered a new round of heartbeats, while the native engine confirms the writes."""
+        """Return whether the native engine's period for confirming writes can be extended.
+
+        It can if such a period is running, and the voting primaries have answered a new round of heartbeats.
+        """
         if self.delegation is None or not self.delegation.is_active:
             return False
         routine, ticks = self._cluster.routine, self._cluster.gossip.ticks

@@ -29,7 +29,10 @@ class DelegatedConfirmation:
     def __init__(
         self, cluster: ClusterMachine, replication: Replication, probe: StreamProbe, on_late: Callable[[], None]
     ) -> None:
-        """Set up `probe`, which calls `on_late` if it cannot have the last writes acknowledged."""
+        """Prepare to let the native engine's `probe` confirm writes with the replicas, in place of the state machine.
+
+        `on_late` is called if the engine cannot get the latest writes acknowledged.
+        """
         self._cluster, self._replication, self._probe, self._on_late = cluster, replication, probe, on_late
         self._create_writes = prefer_compiled(DelegatedWrites)
         self._writes: DelegatedWrites | None = None

@@ -17,7 +17,7 @@ class NativeImport:
     """The fast path of `_ImportLink` in migration_link.py."""
 
     def __init__(self, core: NodeCore, applier: ReplicationApplier, send_stream: Callable[[], None]) -> None:
-        """Apply commands with `applier`. `send_stream` passes them on to the replicas."""
+        """Set up the native `applier` to run an incoming slot migration's commands. `send_stream` sends them to replicas."""
         self._core, self._applier, self._send_stream = core, applier, send_stream
 
     def apply(self, client: Client, data: bytes) -> int:
@@ -35,9 +35,9 @@ class NativeImport:
 
     @staticmethod
     def measure_requests(data: bytes, size_min: int) -> int | None:
-        """Return the size of the first complete requests in `data`, stopping at `size_min` bytes.
+        """Return the total size of the complete requests at the start of `data`, counting until it reaches `size_min`.
 
-        Return 0 if more of the first must arrive, or None if that one is long or irregular.
+        Returns 0 if the first request is incomplete, or None if it is too long or the native parser cannot split it.
         """
         size = 0
         while size < size_min:

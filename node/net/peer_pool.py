@@ -97,7 +97,7 @@ class PeerPool:
             self._sweep = loop.call_later(_IDLE_TIMEOUT_S, self._close_unused)
 
     def on_closed(self, connection: _PeerConnection) -> None:
-        """Forget `connection`."""
+        """Remove the closed `connection` from the pool's idle connections."""
         self._idle.get(connection.destination, {}).pop(connection, None)
 
     def _close_unused(self) -> None:

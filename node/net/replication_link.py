@@ -139,7 +139,7 @@ class _PrimaryConnection(NodeConnection):
         self._unread: UnreadInput
 
     def on_connect_failed(self, error: Exception) -> None:
-        """Schedule another attempt."""
+        """Log the failure to connect to the primary, and schedule another attempt."""
         log.info("Error condition on socket for SYNC: %s", str(error) or "timeout")
         self._link.on_disconnected()
 

@@ -272,7 +272,7 @@ class TransportFactory:
         self._abort_if_partitioned(connection)
 
     def on_ended(self, connection: NodeConnection) -> None:
-        """Forget `connection`."""
+        """Stop tracking the outbound `connection`, which has closed or failed to open."""
         del self._outbound[connection]
 
     def apply_partition(self) -> None:

@@ -63,7 +63,10 @@ def serve_request(shard: LocalShard, request: CatalogRequest, edit: Editor) -> S
 
 
 def _follow_announcement(shard: LocalShard, announced: Catalog, is_committed: bool) -> Steps[None]:
-    """Fetch the voters' catalog if another node has `announced` a different one.
+    """Update this node's index definitions after another node has announced its own, `announced`.
+
+    If they are committed and newer, they are adopted at once. If the two still differ, the newest definitions are fetched
+    from the other primaries.
 
     Raises: CommandError if a shard is unavailable.
     """
@@ -134,7 +137,12 @@ def submit_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[N
 
 
 def _forward_change(shard: LocalShard, owner: NodeId, args: list[bytes]) -> Steps[bool]:
-    """Send the command `args` to `owner`. Return False if it has certainly not run, and may be repeated."""
+    """Forward `args`, a change of index definitions such as FT.CREATE, to the node `owner`.
+
+    Returns True if it has run there, or False if it has certainly not run and may be retried.
+
+    Raises: CommandError if the command fails, or its outcome is unknown.
+    """
     assert shard.core.cluster is not None
     yield from pause(shard.core.io, 0)  # In a transaction, this fails before anything is sent.
     request = CatalogRequest(shard.search.catalog.stamp, change=args)
@@ -190,7 +198,9 @@ def _offer(shard: LocalShard, catalog: Catalog, skips_scan: bool) -> Steps[None]
 def _compare_catalogs(
     shard: LocalShard, known: Catalog, *, skips_foreign: bool = False
 ) -> Steps[tuple[Catalog, CatalogRound]]:
-    """Return the other voters' newest catalog, or an empty one if none is newer than `known`, and their answers.
+    """Ask the other primaries with slots for their index definitions, and return (newest catalog, all answers).
+
+    That catalog is empty if none is newer than `known`. `skips_foreign` leaves out Redis and Valkey nodes.
 
     Raises: CommandError if a shard is unavailable.
     """
@@ -217,7 +227,10 @@ def _ask_voters(shard: LocalShard, request: CatalogRequest, *, skips_foreign: bo
     args = [b"FT._CATALOG", msgpack.encode(request)]
 
     def is_asked(voter: NodeId) -> bool:
-        """Return whether the round needs the answer of `voter`."""
+        """Return whether to ask the primary `voter` for its index definitions.
+
+        This node never asks itself. With `skips_foreign`, it does not ask Redis or Valkey nodes either.
+        """
         return voter != cluster.myself.id and not (skips_foreign and is_foreign(cluster.members[voter]))
 
     with PeerCalls[NodeId](shard, Lane.CATALOG) as calls:

@@ -168,7 +168,10 @@ class CatalogKeeper:
         self._search.install(self._search.catalog.build_next(data), skips_scan=skips_scan)
 
     def adopt(self, catalog: Catalog, *, skips_scan: bool = False) -> bool:
-        """Store `catalog` if it is newer and this node may write. Return whether its own is now at least as new."""
+        """Replace this node's index definitions with `catalog`, if that is newer and the node may write.
+
+        Returns whether the node's definitions are now at least as new as `catalog`.
+        """
         if catalog.is_newer_than(self._search.catalog) and self.can_write:
             self.store(catalog, skips_scan=skips_scan and catalog.version == self._search.catalog.version + 1)
         return not catalog.is_newer_than(self._search.catalog)
@@ -193,7 +196,7 @@ class CatalogKeeper:
             self.announce(self._holders)
 
     def _give_up_foreign_catalog(self) -> None:
-        """Drop the index definitions of a primary without slots, or reset their version, if they may be foreign.
+        """On a primary without slots, drop index definitions that may be from another cluster, or reset their version.
 
         Otherwise they could overwrite the definitions of a cluster that this node joins.
         """
@@ -232,7 +235,7 @@ class CatalogKeeper:
             self._record(Catalog().stamp)
 
     def cancel_exchanges(self) -> None:
-        """Stop announcing, and discard the answers that other nodes have given, because the catalog is being reset."""
+        """Abandon all exchanges of index definitions with other nodes, because this node's definitions are being reset."""
         self.generation += 1
         self._announcements.clear()
 

@@ -47,7 +47,7 @@ class PeerLanes:
     """The lanes to all other nodes."""
 
     def __init__(self, io: NodeIO, memory: AccountGroup) -> None:
-        """Start without any request."""
+        """Create the queues that limit how many query requests this node has in progress on each other node."""
         self._io, self._memory = io, memory
         self._queues: dict[tuple[NodeId, Lane], _Queue] = {}
 

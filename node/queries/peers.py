@@ -35,7 +35,7 @@ class PeerCalls(Generic[Tag]):
     """The requests that one query has sent to other nodes, each with a tag. Leaving its `with` block cancels them."""
 
     def __init__(self, shard: LocalShard, lane: Lane) -> None:
-        """Start without any request."""
+        """Create the tracker of one query's requests to other nodes. `lane` selects their concurrency limit."""
         assert shard.core.cluster is not None
         self._io, self._cluster, self._lanes, self._lane = shard.core.io, shard.core.cluster, shard.lanes, lane
         self._pending: dict[Tag, tuple[NodeId, Callable[[], None]]] = {}

@@ -66,7 +66,10 @@ class RehearseDirectory:
         return self.read_started_clock(state)
 
     def read_started_clock(self, state: ClockState) -> ClockState:
-        """Return the mocked clock `state` as running if some node has called `start_clock` for it, or else unchanged."""
+        """Return the mocked clock `state`, running from the start time that a node has recorded in this directory.
+
+        Returns `state` unchanged if no node has started that clock yet.
+        """
         with suppress(FileNotFoundError, IndexError):
             if state.start_id:
                 return state.start(int((self._path / f"start-{state.start_id}").read_bytes().split()[0]))
@@ -170,7 +173,9 @@ def _append(path: Path, data: bytes, flags: int = 0) -> int:
 
 @contextmanager
 def _hold_lock(msvcrt: ModuleType, path: Path) -> Iterator[None]:
-    """Lock the file at `path` inside the context. It has no data, because a lock on Windows keeps readers out too.
+    """Hold a Windows lock on the file at `path` for the duration of the `with` block.
+
+    That must be a separate lock file, because a lock on a data file would also block its readers.
 
     Raises: OSError if it cannot be opened, or another process holds the lock for several seconds.
     """

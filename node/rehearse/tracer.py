@@ -185,7 +185,10 @@ class RequestTracer:
         return reply
 
     def _describe(self, client: Client, command: Command, args: Args) -> Arrived | None:
-        """Return the event for a request, or None if it is not traced or is known not to run."""
+        """Build the trace event for the arrival of the request `args`.
+
+        Returns None if the request is not traced, or is an EVALSHA of an unknown script.
+        """
         parts = _list_parts(client, command, args)
         if self._has_ended or not any(is_traced(part) for part, _ in parts):
             return None

@@ -41,7 +41,10 @@ class Broadcaster:
             self._io.apply_effects(cluster.publish([(channel, message)], sharded))
 
     def broadcast_all(self, messages: list[ChannelMessage], sharded: bool) -> None:
-        """Like `broadcast`, for several messages that no transaction or script has published."""
+        """Send several pub/sub `messages` to all other nodes, or only to this shard's nodes if `sharded`.
+
+        The messages must not come from a transaction or script.
+        """
         if self.held_count or self._cluster is None:
             for message in messages:
                 self.broadcast(*message, sharded, is_atomic=False)

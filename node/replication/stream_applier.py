@@ -86,9 +86,10 @@ class StreamApplier:
         return True
 
     def _forward_applied(self, client: Client, raw: bytes, args: Args, transaction: Transaction | None) -> None:
-        """Forward the applied bytes `raw`, but those of a transaction only once it has ended.
+        """Append `raw`, bytes from the primary that have just been applied, to this replica's own replication stream.
 
-        `args` is their command if Python has parsed it, and `transaction` is the one that was open before them.
+        A transaction is buffered until it ends. `args` is the command in `raw`, if Python has parsed it. `transaction` is
+        the transaction that was open before `raw` was applied, if any.
         """
         self._transaction_bytes.append(raw)
         if args:

@@ -170,7 +170,10 @@ class HeldReplies(HeldRepliesFields):
             connection.on_released(verdict is GuardVerdict.PROCEED and not is_deposed)
 
     def _ask_guard(self, offset: int) -> GuardVerdict:
-        """Return the lease guard's verdict on output that reveals the data at `offset`, or no recent write if that is 0."""
+        """Return whether this primary's lease lets a reply be sent now, or the reply must wait or be dropped.
+
+        `offset` is the replication offset of the data that the reply reveals, or 0 if it depends on no recent write.
+        """
         guard = self.guard
         if guard is None or guard.clock_ns() < (guard.reply_until_ns if offset else guard.lease_end_ns):
             return GuardVerdict.PROCEED
@@ -181,7 +184,7 @@ class _HeldAction:
     """A callback that waits in the queue like a connection."""
 
     def __init__(self, action: Callable[[bool], object]) -> None:
-        """Wrap `action`, which takes the argument of `on_released`."""
+        """Wrap `action` so that it waits like a held reply. It is called with True on release, or with False on a drop."""
         self._action = action
 
     def on_released(self, kept: bool) -> None:

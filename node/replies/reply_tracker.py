@@ -39,7 +39,10 @@ class ReplyTracker(ReplyTrackerFields):
         """The disk may stay behind for long, so a client waits only for its own writes. Synchronous mode ignores this."""
 
     def set_limit(self, policy: ReplyPolicy, offset: int) -> bool:
-        """Let `policy` allow replies up to `offset`. Return whether more replies may be sent than before."""
+        """Record that the writes up to the replication `offset` meet `policy`, such as being on disk.
+
+        Returns whether the offset that meets all policies has grown, so that more replies may be sent.
+        """
         if self.limits[policy] == offset:
             return False
         self.limits[policy] = offset

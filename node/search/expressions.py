@@ -79,9 +79,11 @@ class Expression(NamedTuple):
     def evaluate_columns(
         self, columns: Mapping[bytes, list[Any]], optional: Container[bytes], positions: range
     ) -> list[Value]:
-        """Return the values for the rows at `positions`. None is a missing value in the `optional` columns, else NULL.
+        """Evaluate the expression for each of the rows of `columns` at `positions`, and return the results.
 
-        Raises: CommandError, as `evaluate` does.
+        In the columns named in `optional`, None means that the property is missing. In the others it means NULL.
+
+        Raises: CommandError if a missing property is read other than by `exists`, or an operand has the wrong type.
         """
         return self.term(_Rows(columns, optional, positions))
 

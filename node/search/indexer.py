@@ -103,7 +103,10 @@ class Indexer:
     # Definitions ------------------------------------------------------------------------------------------------------
 
     def define(self, definitions: Definitions, skips_scan: bool) -> None:
-        """Drop, extend and create indexes to match `definitions`. Unless `skips_scan`, they get the existing keys."""
+        """Drop, extend and create search indexes so that they match `definitions`.
+
+        New and changed indexes scan the existing keys, unless `skips_scan` is set (SKIPINITIALSCAN).
+        """
         if skips_scan:  # Earlier writes must not get the new definitions either.
             self.index_changed(len(self.changed_keys))
         old, self.indexes, self.definitions = self.indexes, {}, definitions
@@ -129,7 +132,7 @@ class Indexer:
         self.prefixes = tuple({prefix: None for index in self.indexes.values() for prefix in index.schema.prefixes})
 
     def _create(self, name: bytes, definition: IndexDefinition, scans: bool) -> None:
-        """Add an empty index, and start to scan the existing keys for it if it `scans`."""
+        """Create the empty search index `name`. If `scans` is true, start indexing the existing keys in the background."""
         try:
             index = self.indexes[name] = SearchIndex(name, definition)
         except CommandError as error:
@@ -295,7 +298,7 @@ class Indexer:
                 return
 
     def index_changed(self, count: int) -> None:
-        """Index up to `count` of the changed keys. A key stays among them if there is no memory for it."""
+        """Update the search indexes for up to `count` changed keys. If memory runs out, the keys are queued again."""
         changed, cutoff_ms = self.changed_keys, self._context.expired_until_ms
         indexes = self.list_maintained() if self._scans else self.indexes.values()
         if len(changed) <= count:
@@ -384,10 +387,10 @@ class Indexer:
         return None if (scan := self._scans.get(index)) is None else scan.previous
 
     def choose_served(self, latest: SearchIndex, accepts: Accepts) -> SearchIndex | None:
-        """Return the index that should answer a query for the index `latest`, or None if the query must wait.
+        """Return the version of an index that should answer a query, or None if the query must wait for a build.
 
-        A complete `latest` answers itself. During a long build, `accepts` decides whether the index that `latest` replaces,
-        or the incomplete `latest`, may answer.
+        `latest` is the newest version, and is returned if it is fully built. During a long build, `accepts` decides whether
+        the previous version, or else the incomplete `latest`, is returned.
         """
         if latest not in self._scans:
             return latest

@@ -86,7 +86,7 @@ class ArgumentReader:
         return items
 
     def make_unknown_error(self) -> CommandError:
-        """Return the error for the option that was just read, in a request whose options follow an index and a query."""
+        """Return the "Unknown argument" error for the option just read. Its position is counted from the query string."""
         index = self.position - 1
         return CommandError(f"Unknown argument `{show(self._args[index])}` at position {index - 2} for <main>")
 

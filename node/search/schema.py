@@ -102,7 +102,7 @@ class Schema(Struct):
 
     @property
     def only_slot(self) -> int | None:
-        """The slot of all documents, if every prefix has a complete hash tag for that slot."""
+        """The one slot that holds all documents of the index, or None unless the hash tags of its prefixes ensure that."""
         slots = set()
         for prefix in self.prefixes:
             start = prefix.find(b"{")

@@ -106,7 +106,7 @@ class VectorClause(Clause):
 
     @property
     def distance_name(self) -> bytes | None:
-        """The field of a result that has the distance, if any."""
+        """The name under which each search result reports its vector distance, or None if it is not reported."""
         default = None if self.filter is None else b"__%b_score" % self.field
         return (self.attributes or {}).get(b"yield_distance_as", default)
 

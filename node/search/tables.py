@@ -119,7 +119,7 @@ Domain: TypeAlias = "Matches | range"
 
 
 def _collect(pairs: Iterable[tuple[int, float]]) -> Matches:
-    """Return the matches with these numbers, which must be in order, and scores."""
+    """Build a `Matches` from (document number, score) `pairs`, which must be sorted by document number."""
     matches = Matches()
     matches.by_number = dict(pairs)
     return matches
@@ -187,7 +187,7 @@ class DocumentTable:
         return number
 
     def get_text_hash(self, number: int) -> int:
-        """Return the last argument of `set_text_hash` for a document, or 0."""
+        """Return the hash of the text with which the document `number` was indexed, or 0 if none was recorded."""
         return self.rows[number].text_hash
 
     def set_text_hash(self, number: int, text_hash: int) -> None:

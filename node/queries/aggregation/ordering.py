@@ -105,6 +105,6 @@ class Sorter(RowHolder):
 
 
 def check_row_count(count: int) -> None:
-    """Raise CommandError if a step may not hold `count` rows."""
+    """Raise CommandError if `count` exceeds the number of rows that one FT.AGGREGATE step may hold."""
     if count > ROWS_MAX:
         raise CommandError(TOO_MANY_ROWS)

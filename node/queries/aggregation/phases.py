@@ -28,7 +28,7 @@ def run_plan(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: 
 
 
 def _run_phase(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
-    """Return the total and the rows of `plan`, from one request to each shard."""
+    """Run the FT.AGGREGATE `plan` in one round trip to the shards, and return the total count and the merged rows."""
     return (yield from finish_plan(plan, (yield from gather_from_index(shard, index, AggregationTask(query, plan)))))
 
 

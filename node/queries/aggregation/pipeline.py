@@ -94,7 +94,10 @@ class AggregationTask(Struct, frozen=True):
         )
 
     def _group_by_column(self, shard: LocalShard, scope: KeyScope, step: Group) -> Steps[dict[Any, list[list[Any]]]]:
-        """Return the states of the groups. The index divides the matches, so no Python code runs for each row."""
+        """Run the GROUPBY `step` on one indexed field, and return the reducers' partial states for each group.
+
+        The index splits the matches into groups, so no Python code runs for each row.
+        """
         grouper, sources = Grouper(step, self.plan.seed), self.plan.sources
         inputs = {each.source: sources[each.source] for each in step.reductions if each.source is not None}
 

@@ -54,7 +54,7 @@ class _Planner:
     """Follows the properties of the rows from step to step."""
 
     def __init__(self, request: AggregateRequest, schema: Schema, query: PreparedQuery) -> None:
-        """Start with the properties that the query itself yields."""
+        """Begin the plan of an FT.AGGREGATE `request`. Its first properties are any vector distances and scores."""
         self._fields = schema.fields
         self._returns_arrays = schema.on_json and query.options.dialect >= 3
         self._paths = {name: path for step in request.steps if isinstance(step, Load) for name, path in step.paths.items()}

@@ -35,7 +35,7 @@ class NearestFilter(Protocol):
         """Return the documents in `within` that match the KNN query's filter."""
 
     def visit(self, consume: Callable[[Matches], Steps[None] | None], size: int, extra_cost: int = 0) -> Steps[int]:
-        """Pass all matches to `consume`."""
+        """Pass the documents that match the KNN query's filter to `consume` in batches of `size`. Return their number."""
 
 
 class NearestSearch:
@@ -106,9 +106,10 @@ class NearestSearch:
         return total
 
     def _search_graph(self) -> Steps[bool]:
-        """Keep the nearest matches from the HNSW graph, and of those that are not linked yet.
+        """Collect the nearest neighbours from the HNSW graph, and from the vectors that are not in the graph yet.
 
-        Returns False if comparing the vectors of all matches is cheaper, or the graph has not yielded enough.
+        Returns True on success. Returns False if the caller should compare all vectors instead, as when that is cheaper or
+        the graph has yielded too few matches.
         """
         index, table, clause, pause = self._filter.index, self._table, self._clause, self._filter.pause
         layout, attributes = index.schema.fields[clause.field].vector, clause.attributes or {}

@@ -241,7 +241,10 @@ class Selection:
         return self
 
     def _plan_ranges(self, tree: syntax.Clause, config: Config) -> Steps[None]:
-        """Plan `tree` again if a graph finds any of its vector ranges, because the order of evaluation depends on them."""
+        """Evaluate the VECTOR_RANGE clauses of the query `tree` on HNSW graphs where suitable, then plan the query again.
+
+        The best order of evaluation depends on their results. The plan is kept if no graph was used.
+        """
         if found := (yield from find_ranges(self.index, tree, self._root.total_cost, self.pause)):
             yielded, self.planner = self.planner.yielded, QueryPlanner(self.index, self.prepared.options, config)
             self.planner.found_ranges = found
