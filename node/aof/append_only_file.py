@@ -112,7 +112,10 @@ class AppendOnlyFile:
             self._append(data)
 
     def record_instead(self, group: CommandGroup) -> None:
-        """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
+        """Append the commands of `group` to the AOF as a transaction, where the replicas were sent other commands.
+
+        The two differ when a script has used `redis.set_repl`.
+        """
         if not self._can_record():
             return
         replication, parts, selected = self._replication, [_MULTI], -1
@@ -308,10 +311,10 @@ class AppendOnlyFile:
         self._replication.set_recorder(self)
 
     def _append_preamble(self, increment: IncrementFile) -> None:
-        """Append an `#AT` comment line to the newly opened `increment`, after a SELECT if the file is empty.
+        """Write the replication position, as an `#AT` comment line, to the newly opened incremental AOF file.
 
-        That SELECT is not part of the stream. Anywhere but at the start of a file, a loader would add it to the offset
-        if a power loss took the line after it.
+        An empty file gets a SELECT first. Other files do not: that SELECT is not part of the replication stream, and a
+        loader would wrongly add it to the offset if a power loss dropped the `#AT` line after it.
         """
         replication = self._replication
         offset = replication.offset

@@ -382,14 +382,14 @@ class Executor:
             context.keys = database.slots[0]
 
     def report_refused_call(self, client: Client, args: Args) -> None:
-        """Add `args`, a call of the script of `client` that the target has refused, to any trace of commands."""
+        """Add a script's call `args` to the command trace, if any, although the imitated service has refused the call."""
         self._node.monitors.notify_observer(client, args, from_script=True)
 
     def awaits_client_pause(self, client: Client, requests: Sequence[Args]) -> bool:
-        """Return whether CLIENT PAUSE holds the first of the postponed `requests`, whatever has postponed it.
+        """Return whether CLIENT PAUSE applies to the first of the client's postponed `requests`.
 
-        Such a request is not retried before that pause ends. After a failover, a retry would get READONLY or MOVED at once,
-        but Sentinel relies on the pause to disconnect the clients first.
+        If so, it must not be retried until the pause ends, even if it was postponed for another reason. After a failover, a
+        retry would get READONLY or MOVED at once, but Sentinel relies on the pause to disconnect the clients first.
         """
         pause = self._node.pause
         if not (pause.until_ms and requests):

@@ -37,7 +37,11 @@ class ReplyBudget:
         self._is_exhausted = False
 
     def run(self, command: Command, call: Callable[..., Reply], *arguments: Any) -> Reply:
-        """Run the next `command` by `call(*arguments)`. Return its reply, or an encoded error in its place."""
+        """Run one `command` of a transaction as `call(*arguments)`, count its reply's size, and return the reply.
+
+        Once the transaction's replies exceed the budget, a read-only command is skipped, and a long reply of any other is
+        dropped. An encoded error is returned in both cases.
+        """
         if self._spent_bytes > FREE_REPLY_BYTES and not self._is_exhausted:
             self._is_exhausted = self._spent_bytes > FREE_REPLY_BYTES + 2 * self._memory.used
         if self._is_exhausted and command.flags & Flag.READONLY:

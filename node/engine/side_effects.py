@@ -24,7 +24,10 @@ def call_without_waiting_for_aof(aof: AppendOnlyFile, client: Client, run: Calla
     write_offset, safe_position = client.write_offset, aof.writer.safe_position
 
     def restore_offset(_: Deferred | None = None) -> None:
-        """Undo the request's change to the offset, unless the AOF has recovered, which lets a long script write."""
+        """Restore the client's write offset from before the request, so that its reply need not wait for the AOF.
+
+        Does nothing if the AOF has recovered meanwhile, because a long script may then have written data.
+        """
         if aof.write_error and aof.writer.safe_position == safe_position:
             client.write_offset = write_offset
 

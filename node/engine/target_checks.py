@@ -28,9 +28,12 @@ def get_client_target(config: Config, client: Client) -> Target | None:
 
 
 def check_request(config: Config, table: CommandTable, monitors: Monitors, client: Client, args: Args) -> None:
-    """Check the request `args` of `client` against the target, or exempt the client if it is not the application's.
+    """Check the request `args` against the restrictions of the target, the Redis service that this node imitates.
 
-    Raises: CommandError if the target refuses it. Libraries recognize a missing command by Redis's text, which comes first.
+    A client that turns out to be another node or a hashslot tool is exempted from then on.
+
+    Raises: CommandError if the target would refuse the request. For a missing command, the message starts with Redis's own
+    text, by which client libraries recognize it.
     """
     if client.name == ADMIN_NAME or _is_handshake(args):
         client.set_slow_path_flag(SlowPathFlags.TARGETED, False)

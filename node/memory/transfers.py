@@ -30,7 +30,7 @@ class TransferMemory(AccountGroup):
     """The accounts of a node's snapshots and MIGRATE commands, and their output."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        """Start without any transfer."""
+        """Create the counter of the memory that snapshots and migrations hold, which is exempt from `maxmemory`."""
         super().__init__(on_change)
         self._freed: deque[int] = deque()
 

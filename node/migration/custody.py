@@ -28,7 +28,7 @@ class CustodyTracker:
     """Keeps `cluster.custody` up to date."""
 
     def __init__(self, cluster: ClusterMachine, database: Database, flags: NodeFlags) -> None:
-        """Start from the state that `cluster` has loaded from nodes.conf."""
+        """Create the tracker of which slots' keys must be saved before deletion, from the state in nodes.conf."""
         self._cluster, self._database, self._flags = cluster, database, flags
         self._save_config: Callable[[], object] = bool
         self._primary_id, self._shard = cluster.shard_primary(cluster.myself).id, cluster.shard_name

@@ -123,7 +123,7 @@ class DiscardSnapshot:
         return cost
 
     def _write_chunk(self) -> int:
-        """Write the next chunk of the first queued value, and return the cost."""
+        """Write the next chunk of a queued large value to the snapshot, and return how much of the work budget it took."""
         chunk = next(self._queue[0], None)
         if chunk is not None:
             return self._write(chunk) if chunk else _EMPTY_CHUNK_COST
@@ -132,7 +132,10 @@ class DiscardSnapshot:
         return 1
 
     def _write(self, data: bytes) -> int:
-        """Output `data`, or end the snapshot if it does not fit. Return the cost."""
+        """Append `data` to the snapshot, or mark the snapshot as truncated if that would exceed its size limit.
+
+        Returns how much of the caller's work budget this took.
+        """
         self.is_truncated |= self._size + len(data) > self.size_max
         if not self.is_truncated:
             self._size += len(data)

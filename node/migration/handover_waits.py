@@ -32,7 +32,7 @@ class HandoverWaits:
     """The waiting commands, by client and slot."""
 
     def __init__(self) -> None:
-        """Start with no commands."""
+        """Create an empty registry of the CLUSTER SETSLOT NODE commands that wait for a slot handover."""
         self._waits: dict[int, dict[int, _Wait]] = {}
 
     def __bool__(self) -> bool:
@@ -52,7 +52,10 @@ class HandoverWaits:
             waits[slot] = wait._replace(deadline_ms=min(wait.deadline_ms or deadline_ms, deadline_ms))
 
     def must_postpone(self, client_id: int, command: Command, args: Args) -> bool:
-        """Return whether a later request of a client could observe that its SETSLOT NODE has yet to take effect."""
+        """Return whether a request must wait, because an earlier CLUSTER SETSLOT NODE of its client has not finished.
+
+        Only a SETSLOT for another slot may run meanwhile.
+        """
         waits = self._waits.get(client_id)
         return waits is not None and (command.name != "cluster|setslot" or parse_int(args[2]) in waits)
 

@@ -418,7 +418,7 @@ class SlotMigrations:
             self.step(job, migration.JobFailure(reason))
 
     def on_offset_frozen(self) -> None:
-        """Fail the imports that are receiving keys, because this primary has found that it may lack data."""
+        """Fail the running slot imports, because this primary may lack acknowledged writes and must accept no new data."""
         for job in list(self._imports_by_client.values()):
             self.step(job, migration.JobFailure("The target may lack acknowledged writes, and accepts no data"))
 

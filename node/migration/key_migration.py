@@ -168,7 +168,10 @@ class MigrateBatch:
 
     @property
     def has_retries(self) -> bool:
-        """Whether all replies have arrived and call for the further requests of `encode_retries`."""
+        """Whether the target has answered everything, and this MIGRATE has follow-up requests to send.
+
+        An example is a rejected RESTORE that must be repeated in another RDB version.
+        """
         return bool(self._to_retry or self._skip_requests) and self._all_sent and not self._awaiting_reply
 
     def encode_retries(self) -> Iterator[bytes]:

@@ -310,7 +310,7 @@ class SlotCleaner:
             return
 
         def on_saved() -> None:
-            """Let the sync begin."""
+            """Record that the former shard's keys have been saved, so that a full sync may now replace them."""
             self._is_saving_orphaned_data = False
             custody.on_keys_saved(0, is_orphaned_data=True)
 

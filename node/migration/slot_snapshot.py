@@ -186,7 +186,10 @@ class SlotSnapshot:
         self.paused_slot = cursor.slot if self._queue or self._large_keys else -1
 
     def _write_strings_natively(self, budget: int) -> int:
-        """The fast path of `_write_small_keys`, for the strings of a new batch."""
+        """Encode the small strings of the current batch of keys in the native engine, and append them to the output.
+
+        Returns how much of the work `budget` was spent, or 0 if the native engine is not in use.
+        """
         cursor = self._cursor
         if not isinstance(cursor, SlotCursor) or cursor.table_snapshot is None:
             return 0
@@ -209,7 +212,7 @@ class SlotSnapshot:
         self._add_sequel(key)
 
     def _write_chunk(self) -> int:
-        """Move the next request from the queue to the output, and return the work done, in small strings."""
+        """Move the next queued request to the snapshot's output. Return the work done; a small string counts as 1."""
         chunk = next(self._queue[0], None)
         if chunk is None:
             self._pop_queue()

@@ -84,7 +84,7 @@ class StreamClaims:
         return [cluster.myself.id.encode(), b"%d" % cluster.myself.config_epoch, encode_handover_status(status)]
 
     def _propagate(self, claim: Args) -> None:
-        """Add `claim` to the stream, if a replica can use it."""
+        """Send this primary's `claim` to new slots as `REPLCONF GETACK * CLAIM ...`, if any replica understands that."""
         cluster, replication = self._core.cluster, self._replication
         assert cluster is not None
         if claim and replication.is_feeding and not all(replica.lacks_numbers for replica in cluster.myself.replicas):
@@ -92,7 +92,11 @@ class StreamClaims:
             replication.flush()
 
     def apply_claim(self, args: Args) -> None:
-        """On a replica, apply and save the claim whose arguments follow CLAIM. A malformed one is ignored."""
+        """On a replica, record that its primary has gained slots, as announced in the replication stream.
+
+        `args` are the last three arguments of `REPLCONF GETACK * CLAIM node-id config-epoch records`. Malformed ones are
+        ignored.
+        """
         cluster, io = self._core.cluster, self._core.io
         if cluster is None or len(args) != 3 or (epoch := parse_int(args[1])) is None:
             return

@@ -68,7 +68,7 @@ class StreamMarks:
             self._propagate_setslot(SetSlotRequest(slot, SlotAction.STABLE))
 
     def _describe_slot(self, slot: int) -> SetSlotRequest:
-        """Return the SETSLOT that gives `slot` the state that it has here."""
+        """Return the SETSLOT request that reproduces this node's state of `slot`: MIGRATING, IMPORTING or STABLE."""
         assert self._core.cluster is not None
         slotmap = self._core.cluster.slotmap
         if slot in slotmap.migrating:

@@ -101,6 +101,6 @@ class PartialValues:
             self.discard(key)
 
     def clear(self) -> None:
-        """Forget all values, because the dataset is being replaced."""
+        """Discard all values that have been partly received with RESTORE-CHUNK, because the dataset is being replaced."""
         for key in list(self._decoders):
             self.discard(key)

@@ -587,7 +587,10 @@ class Connection(asyncio.Protocol):
         return self._partition.inner if self._partition else self.transport  # A held PSYNC runs just before the reconnect.
 
     def _delay_output_if_needed(self) -> None:
-        """Buffer this client's output until the end of the iteration if there are unsent writes, or the lease has ended."""
+        """Hold this client's replies until the end of the event-loop iteration, if they may not be sent yet.
+
+        That is so if writes have yet to be sent to the replicas or the AOF, or this primary's lease has expired.
+        """
         replication, guard = self._node.replication, self._guard
         if replication.is_feeding and replication.has_unflushed_data:
             self._delay_until_stream_sent()

@@ -61,7 +61,7 @@ class CronTimer:
             self._tick()
 
     def _tick(self) -> None:
-        """Call the function, and schedule the first tick at which it needs to be called again."""
+        """Run the periodic callback and schedule its next run, skipping the ticks for which it reports having no work."""
         self._ticked_s = clock.awake_s()
         ticks = max(1, math.ceil(self._run() / TICK_MS))
         timer = self._schedule(ticks)

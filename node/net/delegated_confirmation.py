@@ -95,7 +95,10 @@ class DelegatedConfirmation:
         return self._writes is not None and self._writes.is_in_time(monotonic_ms())
 
     def _find_terms(self) -> tuple[list[ConnectedReplica], ProbeTerms] | None:
-        """Return the replicas that must acknowledge writes and the limits of a delegation, or None if none is allowed."""
+        """Return the conditions under which the native engine may take over write confirmation, or None if it may not.
+
+        They are the replicas that must acknowledge the writes, and the time limits.
+        """
         now_ms, held = monotonic_ms(), self._replication.held_replies
         terms = None if held else write_confirmation.find_probe_terms(self._cluster, now_ms)
         if terms is None or terms.until_ms <= now_ms:

@@ -128,7 +128,10 @@ class Housekeeping:
                 self._rest_until_ms = self._ticked_ms + REST_MS
 
     def _has_running_timeout(self) -> bool:
-        """Return whether time alone may make a full tick close a connection or a JSON document, or repair the AOF."""
+        """Return whether the periodic tasks may have work to do even if no request arrives.
+
+        Examples are closing an idle client, converting an idle JSON document to text, and retrying a failed AOF write.
+        """
         node, aof = self._node, self._node.aof
         if (
             node.config.timeout

@@ -162,7 +162,10 @@ class _PrimaryConnection(NodeConnection):
         self._link.node.set_time(clock.wall_ns() // 1_000_000)
 
     def _send(self, data: bytes) -> None:
-        """Write `data` to the primary, unless the connection has been lost. After a stall, catch up first."""
+        """Write `data` to the primary, unless the connection has been lost.
+
+        If this process has just stalled, `data` is held until the primary's pending input has been read.
+        """
         if self._ended or self.transport.is_closing():
             return
         self.catch_up_if_stalled()
@@ -210,7 +213,10 @@ class _PrimaryConnection(NodeConnection):
             self._poll_catch_up(_CATCH_UP_POLLS_MAX)
 
     def _poll_catch_up(self, polls_left: int) -> None:
-        """Send the held output if the input has paused or `polls_left` is 0, and otherwise check again later."""
+        """After a stall of this replica, send the output held for the primary once all pending input has been read.
+
+        While input keeps arriving, check again on a timer, up to `polls_left` times, and then send the output anyway.
+        """
         if polls_left and (self._has_new_input or self._unread.has_input()):
             self._has_new_input = False
             self._timer = self._link.loop.call_later(_CATCH_UP_POLL_S, self._poll_catch_up, polls_left - 1)

@@ -181,7 +181,12 @@ def _make_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[bo
 
 
 def _offer(shard: LocalShard, catalog: Catalog, skips_scan: bool) -> Steps[None]:
-    """Store `catalog` here and on all other voters. The connection holds the reply until this shard has confirmed it."""
+    """Store the new index definitions `catalog` on this node, and then on all other primaries with slots.
+
+    This does not wait for this shard's replicas; the client's connection holds the reply for that.
+
+    Raises: CommandError if a primary refuses or does not answer. The outcome is then unknown.
+    """
     assert shard.core.cluster is not None
     shard.catalog_keeper.store(catalog, skips_scan=skips_scan)
     is_complete = False

@@ -90,7 +90,10 @@ class CatalogKeeper:
         self.is_fetching = is_fetching
 
     def on_data_loaded(self) -> None:
-        """Keep the version of the loaded catalog only if this cluster has committed it, and record all later ones."""
+        """Check that the index definitions loaded at startup belong to this cluster, and reset their version if not.
+
+        From now on, the version of each new set of definitions is saved in nodes.conf. A standalone server does neither.
+        """
         search, cluster = self._search, self._core.cluster
         self.loaded = search.catalog
         if cluster is None:
@@ -270,7 +273,7 @@ class CatalogKeeper:
         self._core.io.send_to_peer(node_id, args, partial(self._on_announced, node_id, request, attempt))
 
     def _on_announced(self, node_id: NodeId, request: CatalogRequest, attempt: int, reply: PeerReply) -> None:
-        """End an announcement that has succeeded, or repeat it after a growing delay."""
+        """Handle the `reply` of `node_id` to an announcement of index definitions. Retry with backoff if it has failed."""
         if not isinstance(reply, bytes):
             retry = partial(self._send_announcement, node_id, request, attempt + 1)
             self._core.io.call_later(_FIRST_RETRY_DELAY_MS << attempt, retry)

@@ -8,9 +8,10 @@ from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, T, run_task
 
 
 def gather(shard: LocalShard, task: ShardTask[T], only_slot: int | None = None) -> Steps[list[T]]:
-    """Return results of `task` that together cover each key once. With `only_slot`, other slots' keys may be left out.
+    """Run the query `task` on all shards, and return their results, which together cover each key exactly once.
 
-    A shard may contribute several results, in any order. Nothing is awaited if this node serves all the slots.
+    With `only_slot`, the keys of other slots may be left out. A shard may contribute several results, in any order. No
+    other node is contacted if this node serves all the slots.
 
     Raises: CommandError if the task fails, or some keys cannot be reached.
     """

@@ -63,7 +63,7 @@ class PeerLanes:
         return partial(queue.cancel, request)
 
     def count_waiting(self) -> int:
-        """Return how many requests wait for room."""
+        """Return how many query requests to other nodes are queued because too many are already in flight."""
         return sum([len(queue.waiting) for queue in self._queues.values()])
 
 

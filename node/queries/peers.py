@@ -79,9 +79,9 @@ class PeerCalls(Generic[Tag]):
         self._wakeup.resolve(None)
 
     def wait(self) -> Steps[None]:
-        """Wait until there is a reply, or for `POLL_INTERVAL_MS`, so that the caller can check its timeouts.
+        """Suspend the query until another node replies or a poll interval passes, so that it can check its timeouts.
 
-        The interval grows with the queued requests, whose polling would otherwise take the time that they wait for.
+        The interval grows with the number of queued requests, so that polling does not slow down an overloaded node.
         """
         if self._replies:
             return

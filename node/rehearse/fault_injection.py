@@ -71,10 +71,10 @@ class InjectedFault(Struct, eq=False):
         return self.closes and not self.error
 
     def match(self, command: Command, args: Args, queued: Sequence[tuple[Command, Args]] | None) -> bytes | None:
-        """Return the key by which a request matches (b"" if none is needed), or None if it does not match.
+        """Check whether this fault applies to a request. Return the matching key, b"" for a keyless match, or else None.
 
-        `queued` holds the client's queued requests inside MULTI. The reply to lose in a transaction is that of EXEC,
-        because nothing has run before. All other faults affect the request as it is queued, like real errors.
+        Inside MULTI, `queued` holds the client's queued requests. A fault that loses a reply then applies to EXEC, because
+        nothing runs earlier. Any other fault applies when the matching request is queued, as a real error would.
         """
         if queued is not None and command.name == "exec":
             if self.command == "exec":
@@ -293,7 +293,9 @@ class FaultInjector:
                 return
 
     def run_request(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
-        """Return the reply of `run`, which executes the request that `inject_fault` has just let pass.
+        """Execute a request by calling `run`, and return its reply. Apply any tracing and any fault that loses the reply.
+
+        Call this directly after `inject_fault` has let the request pass.
 
         Raises: The CommandError of `run`, or Postponed at a breakpoint.
         """

@@ -110,7 +110,7 @@ class RecentRequests:
 
 
 def shorten_request(args: Args) -> Args:
-    """Return as much of `args` as `format_request` needs."""
+    """Return the first few arguments of the request `args`, each truncated, for display in a test report."""
     return [arg[: RecentRequests.argument_bytes_kept] for arg in args[: RecentRequests.arguments_kept]]
 
 

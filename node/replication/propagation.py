@@ -17,7 +17,8 @@ REPL_ALL: Final = REPL_AOF | REPL_REPLICA
 def select_for_target(commands: Sequence[T], changes: Sequence[tuple[int, int]], target: int) -> list[T]:
     """Return those of `commands` that go to `target`, which is `REPL_AOF` or `REPL_REPLICA`.
 
-    Each of `changes` is the index of a command, and the targets from that command on. Earlier commands go to all.
+    `changes` lists a script's calls of `redis.set_repl` as (index of the next command, new targets). Commands before the
+    first change go to both targets.
     """
     spans = pairwise([(0, REPL_ALL), *changes, (len(commands), REPL_ALL)])
     return [command for (start, targets), (end, _) in spans if targets & target for command in commands[start:end]]

@@ -16,7 +16,7 @@ class Propagator:
     """Decides where a write goes, and groups those of a transaction or script."""
 
     def __init__(self, replication: Replication, context: Context) -> None:
-        """Propagate to the stream of `replication`. `context` has the slot of the running write."""
+        """Create the sender of write commands to replicas and the AOF. `context` gives the running command's slot."""
         self._replication, self._context = replication, context
         self.targets = REPL_ALL
         """Where the writes of the running script go (`redis.set_repl`). `REPL_ALL` outside scripts."""
@@ -58,7 +58,7 @@ class Propagator:
             self._replication.feed(database.index, args)
 
     def propagate_expiry(self, database: Database, args: Args) -> None:
-        """Propagate `args`, the deletion of an expired key, to all targets, whichever the running script has chosen."""
+        """Send `args`, the deletion of an expired key, to both the replicas and the AOF, regardless of `redis.set_repl`."""
         targets = self.targets
         self.set_targets(REPL_ALL)
         self.propagate(database, args)

@@ -29,7 +29,10 @@ class StreamRecorder(Protocol):
         """Append `data`, the newest encoded commands of the replication stream, to the AOF."""
 
     def record_instead(self, group: CommandGroup) -> None:
-        """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
+        """Append the commands of `group` to the AOF as a transaction, where the replicas were sent other commands.
+
+        The two differ when a script has used `redis.set_repl`.
+        """
 
     def request_fsync(self) -> int:
         """Start an fsync of the AOF, and return the AOF's current end position, to be passed to `is_awaiting_fsync`."""
@@ -41,7 +44,7 @@ class StreamRecorder(Protocol):
         """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""
 
     def on_promoted(self) -> None:
-        """Hold the replies to writes while the files lack the dataset, because this node has become a primary."""
+        """Handle this node's promotion to primary: if the AOF lacks the dataset, hold replies to writes until it has it."""
 
     def on_full_sync_loaded(self) -> None:
         """Start rewriting the AOF, because a full sync has replaced the dataset."""

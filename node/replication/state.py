@@ -659,7 +659,7 @@ class Replication(ReplicationFields):
 
     @property
     def must_keep_offset(self) -> bool:
-        """Whether this primary has a replication stream, and may add nothing to it because it is unconfirmed."""
+        """Whether this primary must not advance its replication offset, because a replica may have data that it lacks."""
         return self.is_feeding and self.is_unconfirmed
 
     @property

@@ -151,7 +151,10 @@ class SynchronousReplication(SynchronousFields):
             self._step(lambda now_ms: self._cluster.set_storage(storage, now_ms))
 
     def set_storage(self, storage: str) -> None:
-        """Record in nodes.conf, if a restart needs to know, that the data is now kept in `storage`."""
+        """Notify the cluster state machine that the data's durability has changed to `storage`.
+
+        It saves that in nodes.conf if a restart needs it. The kinds of storage are listed in `persistence/storage.py`.
+        """
         if self._storage not in (None, storage):
             self._storage = storage
             with suppress(OSError):

@@ -41,7 +41,7 @@ class HeldReplies(HeldRepliesFields):
     __slots__ = ("guard", "on_wait", "ticks_stalled", "tracker", "waiting")
 
     def __init__(self) -> None:
-        """Create an empty queue with no policy in force."""
+        """Create an empty queue for replies that must wait for the disk or the replicas. At first, none has to."""
         self.tracker = ReplyTracker()
         self.guard: LeaseGuard | None = None
         self.is_synchronous = False

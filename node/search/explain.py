@@ -30,7 +30,7 @@ def _nest(head: bytes, lines: list[bytes]) -> list[bytes]:
 
 
 def _describe(index: SearchIndex, options: QueryOptions, clause: syntax.Clause) -> list[bytes]:
-    """Return the lines for `clause`, or none if it has only stop words."""
+    """Return the lines of FT.EXPLAIN's output for the query `clause`, or [] if it has only stop words."""
     known, stop_words = index.schema.fields, get_stop_words(index, options)
     names = [name for name in clause.fields or () if name in known and known[name].kind is FieldKind.TEXT]
     scope = b"" if clause.fields is None else b"@%b:" % (b"|".join(names) or b"NULL")

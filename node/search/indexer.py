@@ -226,7 +226,7 @@ class Indexer:
     # Migration --------------------------------------------------------------------------------------------------------
 
     def list_skipping_indexes(self, key: bytes) -> list[IndexIdentity]:
-        """Return the indexes with SKIPINITIALSCAN that cover `key`, but will not have it unless it is written."""
+        """Return the indexes whose prefixes and type match `key`, but which have skipped it because of SKIPINITIALSCAN."""
         return [
             index.identity
             for index in self.indexes.values()

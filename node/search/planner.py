@@ -181,7 +181,11 @@ class QueryPlanner:
     def _match_terms(
         self, table: TermTable, field: bytes | None, terms: list[bytes], fields: bytes, weight: float
     ) -> list[Operator]:
-        """Return an operator for each of `terms`. See `TermOperator`."""
+        """Return a `TermOperator` for each of `terms`, which matches the documents that have that term in `table`.
+
+        For tags, `field` is the TAG field. For text, it is None, and `fields` holds the numbers of the TEXT fields to
+        search, or b"" for all.
+        """
         operators = [plan.TermOperator(self._index.documents, table, field, term, fields, weight) for term in terms]
         self.terms += operators
         return [*operators]

@@ -83,7 +83,7 @@ class SchemaField(Struct):
 
     @property
     def is_searchable(self) -> bool:
-        """Whether queries can match it."""
+        """Whether queries can match this field, which they can unless it has NOINDEX."""
         return b"NOINDEX" not in self.flags
 
 

@@ -385,7 +385,10 @@ class _QueryParser:
         return Pattern("FUZZY", word.text, distance, fields=fields)
 
     def _parse_field_clause(self, outer: tuple[bytes, ...] | None) -> Clause:
-        """Parse what starts with `@field`. Text must also be in the `outer` fields."""
+        """Parse a clause that starts with `@field:`, followed by tags, a range or text.
+
+        `outer` holds the fields of an enclosing clause, if any. Text is searched only in the fields that both name.
+        """
         if outer is not None and self._dialect > 1:
             raise self._fail()
         names = [unescape(self._advance()[1:])]

@@ -115,7 +115,10 @@ class Grouper(RowHolder):
         return self._states
 
     def compute_rows(self) -> Steps[Iterator[Row]]:
-        """Remove the groups and return them in order. A row ends with the properties and the results of the reducers."""
+        """Finish the GROUPBY: return one row per group, sorted by the group's key, and empty this object.
+
+        Each row holds internal sort keys, then the grouped properties, then the results of the reducers.
+        """
         yield from self._summarize_pending()
         sorter, width = Sorter(), len(self._step.names)
         for groups in split_batches(self._states.popitem() for _ in range(len(self._states))):

@@ -67,7 +67,7 @@ class Sorter(RowHolder):
     """Collects comparable items in sorted runs, and merges those. With a `count`, only that many of the least are kept."""
 
     def __init__(self, count: int | None = None) -> None:
-        """Start without items."""
+        """Create an empty incremental sorter. With `count`, only that many of the lowest items are needed."""
         self._count = count
         self._runs: list[list[Any]] = []
         self._unsorted: list[Any] = []

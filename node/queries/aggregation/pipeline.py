@@ -116,7 +116,7 @@ class AggregationTask(Struct, frozen=True):
         needs_ranks = isinstance(step, Arrange) or any(each.function in RANKED_REDUCERS for each in step.reductions)
 
         def consume(matches: MatchBatch) -> None:
-            """Copy what the plan needs of `matches`, which are valid only now."""
+            """Copy the properties that the plan reads from `matches` into a batch, before the documents can change."""
             if ranks := matches.ranks if needs_ranks else range(len(matches)):
                 batches.append(Batch({name: _read_source(each, matches) for name, each in self.plan.sources.items()}, ranks))
 

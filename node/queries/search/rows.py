@@ -31,7 +31,7 @@ class BestRows(RowHolder):
     """Collects rows, and keeps the first `count` in their order."""
 
     def __init__(self, count: int, is_descending: bool = False) -> None:
-        """Start without rows."""
+        """Create a collector that keeps the `count` lowest rows added to it, or the highest if `is_descending`."""
         self._count, self._is_descending, self._size = count, is_descending, 0
         self._runs: list[list[Row]] = []
 

@@ -200,7 +200,10 @@ class SearchTask(Struct):
         return ShardHits(total, list(ranker.hits.values()))
 
     def _find_best(self, selection: Selection) -> Steps[tuple[int, list[Row]]]:
-        """Return the number of matches, and the rows (see `_make_rows`) of the best ones."""
+        """Return the total number of matches, and the best ones up to the end of the LIMIT, in order.
+
+        Each of those is a sortable tuple that ends with the document's key.
+        """
         index, request, by_key = selection.index, self.request, self.prepared.ties_by_key
         count, field = request.offset + request.count, index.schema.fields.get(request.sort_by or b"")
         is_numeric = request.sort_by is not None and field is not None and field.kind is FieldKind.NUMERIC

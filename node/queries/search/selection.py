@@ -252,7 +252,10 @@ class Selection:
             self.planner.yielded = yielded
 
     def _choose_scoring(self) -> Steps[None]:
-        """Give the operators their scoring, from the statistics of the cluster, or else of this index."""
+        """Set the scoring coefficients of each query term, from cluster-wide statistics if available, or else local ones.
+
+        Also add the penalty for words that are far apart, if the scorer has one.
+        """
         scorer, shared, documents = self.prepared.options.scorer, self.prepared.statistics, self.index.documents
         statistics = shared or TermStatistics(len(documents), documents.total_length, {})
         for position, term in enumerate(self.planner.terms, 1):
@@ -339,7 +342,10 @@ class Selection:
         return matches
 
     def match_at_once(self) -> Matches | None:
-        """Return all matches if one window is enough for them, and otherwise None. KNN is not applied."""
+        """Return all documents that match the query, or None if finding them is too slow to do without a pause.
+
+        A KNN clause is not applied.
+        """
         root = self._root
         return self.evaluate(range(self.index.documents.end)) if root.total_cost + root.count <= _WINDOW_COST else None
 
