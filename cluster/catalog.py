@@ -53,7 +53,7 @@ class Catalog(Struct, frozen=True):
         return self.stamp > other.stamp
 
     def accepts_offer(self, offer: Catalog) -> bool:
-        """Return whether a primary that has this catalog accepts `offer` as the result of a change."""
+        """Return whether the search index catalog `offer` may replace this one: it is identical, or has a higher version."""
         return offer.version > self.version or offer == self
 
     def build_next(self, data: bytes) -> Catalog:

@@ -142,7 +142,10 @@ class Gathering(Generic[T]):
         return requests
 
     def on_answer(self, request: ShardRequest, answer: ShardAnswer[T], now_ms: int) -> list[ShardRequest]:
-        """Record the `answer` to `request`, and return the requests that follow. No answer counts as an empty one."""
+        """Record a node's `answer` to its part of a cluster-wide query, and return the follow-up requests to send.
+
+        Slots that it neither serves nor redirects are retried later. Pass an empty answer if the node did not reply.
+        """
         assert not request.slots & ~self.missing and not answer.served & ~request.slots
         if request.role in (Role.TARGET, Role.CONFIRM):
             return self._continue_migrating_slots(request, answer, now_ms)

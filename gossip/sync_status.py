@@ -148,7 +148,11 @@ def decode_sync_status(data: bytes) -> SyncStatus:
 
 
 def are_valid_voters(shards: tuple[str, ...], ballot: Ballot) -> bool:
-    """Return whether the listed `shards` and the `ballot` for the next list keep the invariants of their types."""
+    """Return whether the voter list `shards` and the Paxos `ballot` for the next list are well formed.
+
+    Both lists must be sorted, distinct shard IDs. The ballot's accepted number may not exceed its promised number, and must
+    be nonzero exactly if it has a proposal.
+    """
     lists = shards, ballot.proposal.shards
     are_sorted_ids = all(all(map(is_id, each)) and list(each) == sorted(set(each)) for each in lists)
     return are_sorted_ids and ballot.accepted <= ballot.promised and bool(ballot.accepted) == bool(ballot.proposal.shards)

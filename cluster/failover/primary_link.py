@@ -15,7 +15,10 @@ from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """Have this replica's link checked if its primary has just been flagged as failed, restarted, or become reachable."""
+    """On a replica, request that a silent replication link be dropped if the primary's health has just changed.
+
+    That is when the primary is flagged as FAIL, has restarted, or is reachable again. Called after every event.
+    """
     primary, seen = core.myself.primary, core.primary_health
     if primary is None:
         return

@@ -203,10 +203,10 @@ def _settle_dispute(core: ClusterCore, sender: Member, subject: Member, epoch: i
 
 
 def on_replicated_claim(core: ClusterCore, claimant: NodeId, epoch: int, records: Sequence[Record], now_ms: int) -> None:
-    """On a replica, apply the claim to the slots of `records` that `claimant` has put into the replication stream.
+    """On a replica, assign the slots in `records` to its primary `claimant`, which claimed them in the replication stream.
 
-    The stream can be ahead of the bus or behind it, so the claim counts like an UPDATE: only under this node's numbers,
-    and only if its config `epoch` is not outdated.
+    The stream can be ahead of the bus or behind it. So the claim applies only if its config `epoch` is not outdated, and
+    only to slots whose handover numbers match this node's.
     """
     handovers.apply_newer_records(core, records, now_ms)
     if not epochs.is_plausible(core, epoch):

@@ -279,7 +279,11 @@ def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: 
 def build_status(
     core: ClusterCore, receiver: Member | None, known_digest: int | None, *, is_notice: bool = False
 ) -> HandoverStatus:
-    """Return this node's status for `receiver`. It has all records, unless `known_digest` is None or equals this node's."""
+    """Build the `HandoverStatus` for a ping to `receiver`: this node's slot handovers in progress, and a checksum.
+
+    The checksum covers the slots' handover numbers. `known_digest` is the receiver's checksum, or None if unknown. The full
+    table of handover records is included only if the two are known to differ.
+    """
     state = core.handovers
     is_busy = bool(state.pending) or state.has_requests
     if not state.digest and not is_busy:
@@ -314,7 +318,10 @@ def _mask_departed(core: ClusterCore, records: Iterable[Record]) -> tuple[Record
 
 
 def _list_requests(core: ClusterCore, owner: Member) -> tuple[Record, ...]:
-    """Return what this node asks of `owner`. A slot's import is cancelled before the slot is asked for."""
+    """Return this node's requests that `owner` cancel an atomic migration or hand over slots, as handover records.
+
+    A slot whose migration is still being cancelled is not asked for yet.
+    """
     state = core.handovers
     if not state.has_requests:
         return ()
@@ -485,7 +492,10 @@ def _give_to_shard(core: ClusterCore, bits: int, shard: str, now_ms: int, *, has
 
 
 def _on_slots_received(core: ClusterCore, bits: int, now_ms: int) -> None:
-    """Announce the slots `bits` that this primary has received, under the highest config epoch."""
+    """Schedule the announcement that the slots in the bitmask `bits` have been handed over to this primary.
+
+    It also takes the highest config epoch, as soon as it may.
+    """
     core.handovers.wanted &= ~bits
     core.slotmap.news.is_unannounced = True
     core.outbox.log(Level.VERBOSE, f"Received {bits.bit_count()} slot(s) by a handover")

@@ -69,7 +69,7 @@ class HandoverTable:
         return [part for first, last in bits_to_ranges(bits) for part in self.split(first, last)]
 
     def list_news(self, records: Iterable[Record]) -> list[Record]:
-        """Return the parts of `records` that have a greater number than this table."""
+        """Return `records` cut down to the slots for which they have a higher handover number than this table."""
         return [
             Record(part.first, part.last, record.number, record.shard)
             for record in records
@@ -78,7 +78,7 @@ class HandoverTable:
         ]
 
     def list_current(self, records: Iterable[Record]) -> list[Record]:
-        """Return the parts of `records` that have the same number as this table."""
+        """Return `records` cut down to the slots for which they have the same handover number as this table."""
         return [
             Record(part.first, part.last, record.number, record.shard)
             for record in records
@@ -87,16 +87,20 @@ class HandoverTable:
         ]
 
     def choose_number(self, bits: int, *, is_grant: bool) -> int:
-        """Return the number for a handover of the slots `bits`. It is odd for a grant, and even otherwise.
+        """Return a handover number above the current numbers of all slots in the bitmask `bits`.
 
-        So no other handover can be mistaken for the grant that the target of an atomic migration waits for.
+        It is odd for an atomic migration (`is_grant`) and even otherwise, so that a migration's target cannot mistake
+        another handover for the one that it waits for.
         """
         number = 1 + max(part.number for part in self.select(bits))
         is_odd = number % 2 == 1
         return number if is_odd == is_grant else number + 1
 
     def store(self, record: Record) -> None:
-        """Replace the records of the slots of `record` by it, and join it with equal neighbours."""
+        """Store the handover `record` for its slot range, overwriting what the table had for those slots.
+
+        Adjacent ranges with the same handover number and shard are merged.
+        """
         first, last, number, shard = record
         start, end = bisect_left(self.records, first - 1, key=_LAST), bisect_right(self.records, last + 1, key=_FIRST)
         rests = []

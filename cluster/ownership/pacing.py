@@ -91,7 +91,10 @@ def _stores_writes(core: ClusterCore) -> bool:
 
 
 def record_expected_move(core: ClusterCore, bits: int, new_owner: Member, now_ms: int) -> None:
-    """Assign the slots `bits` to `new_owner`, for which `is_expected_move` holds, and save that later."""
+    """Assign the slots in the bitmask `bits` to `new_owner`, and delay the save of nodes.conf.
+
+    The caller must have checked with `is_expected_move` that the delay is safe.
+    """
     core.set_slot_owners(bits, new_owner)
     core.close_moved_slots(bits, new_owner)
     core.outbox.needs_state_update = True

@@ -62,7 +62,10 @@ class Procedure(Enum):
 
 
 def require_confirmed(core: ClusterCore) -> None:
-    """Raise ClusterError if this primary must keep its slots and offset, because it may lack keys that a replica has."""
+    """Raise ClusterError if this primary may still lack keys that one of its replicas has, as after a restart.
+
+    Until that is ruled out, it must not change its slots or its replication offset.
+    """
     if not core.is_confirmed:
         raise ClusterError(UNCONFIRMED_ERROR)
 

@@ -36,7 +36,7 @@ def transfer_slots(core: ClusterCore, bits: int, owner: Member | None, *, is_fai
 
 
 def _must_keep_voting(core: ClusterCore, primary: Member) -> bool:
-    """Return whether following `primary` would take this node out of a shard that is still among the listed voters."""
+    """Return whether this node must not replicate `primary` of another shard, because its own shard still has to vote."""
     return core.get_shard_name(primary) != core.shard_name and voter_list.must_stay(core, core.shard_name)
 
 

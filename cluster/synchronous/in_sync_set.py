@@ -143,7 +143,10 @@ def update_members(core: ClusterCore) -> None:
 
 
 def _get_usable_link(core: ClusterCore, member: Member) -> int:
-    """Return the open link on which the replica `member` acknowledges, or 0 if it has none or may not be in the set."""
+    """Return the ID of the replication link on which the replica `member` sends acknowledgements to this primary.
+
+    Returns 0 if there is no such link, or if `member` is failing or not eligible for the in-sync set.
+    """
     status = member.sync
     if status is None or not status.is_eligible or member.primary is not core.myself or member.flags & (PFAIL | FAIL):
         return 0
@@ -169,7 +172,10 @@ def _start_removal(core: ClusterCore, node: NodeId, replica: CountedReplica) -> 
 
 
 def _stop_counting(core: ClusterCore, nodes: list[NodeId]) -> None:
-    """Stop waiting for the replicas `nodes`, and commit what the others have acknowledged."""
+    """Stop waiting for acknowledgements from the replicas `nodes`.
+
+    The committed offset then advances to what all remaining replicas have acknowledged.
+    """
     sync = core.sync
     for node in nodes:
         replica = sync.counted.pop(node)

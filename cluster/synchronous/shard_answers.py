@@ -22,7 +22,7 @@ from hashslot.gossip.sync_status import ShardRecord, SyncStatus
 
 
 def ping_all(core: ClusterCore, now_ms: int) -> None:
-    """Ping each node that takes part in rounds, unless a ping to it is pending."""
+    """Ping each connected node that supports synchronous replication, unless a ping to it is still unanswered."""
     for member in core.gossip.members.others():
         link = member.link
         if link is not None and link.opened and not link.pending_pings and not is_foreign(member):
@@ -61,7 +61,11 @@ def list_agreeing_shards(core: ClusterCore, answers: Mapping[NodeId, SyncStatus]
 
 
 def _has_shard_agreed(shard: str, nodes: list[Member], answers: Mapping[NodeId, SyncStatus]) -> bool:
-    """Return whether `answers` count as the answer of `shard`, which consists of `nodes`."""
+    """Return whether enough of the `nodes` of `shard` have agreed for that to count as the shard's vote.
+
+    `answers` has the status of each node that has agreed. Either the shard's current, established primary must be among
+    them, or all of `nodes` and the winner of the shard's latest sync epoch.
+    """
     own_answers = [answers[node.id] for node in nodes if node.id in answers and answers[node.id].shard == shard]
     latest = _find_latest_epoch(shard, answers.values())
     if len(own_answers) < len(nodes):

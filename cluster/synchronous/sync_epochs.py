@@ -40,9 +40,9 @@ RETRY_MS = 200
 def build_status(
     core: ClusterCore, *, with_records: bool, with_voters: bool = False, stalled_primary: str = ""
 ) -> SyncStatus:
-    """Return this node's sync status, with its records of all shards if `with_records`.
+    """Build the `SyncStatus` with which this node's pings report its state in synchronous replication.
 
-    With `with_voters`, it has the whole list of voters, and the records too.
+    `with_records` adds the accepted and promised sync epochs of all shards. `with_voters` adds those and the voter list.
     """
     sync, is_primary = core.sync, core.myself.is_primary
     has_open_round = sync.phase is not RoundPhase.IDLE or core.voters.phase is not RoundPhase.IDLE
@@ -173,7 +173,10 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """Ping the nodes whose answers this primary's round is waiting for, and warn of voters that void the promise."""
+    """Ping the other nodes while this primary is waiting for votes on a sync epoch. Called on every tick.
+
+    Also warns once if a voter lacks synchronous replication, because acknowledged writes could then be lost.
+    """
     sync = core.sync
     if sync.phase is not RoundPhase.IDLE:
         shard_answers.ping_all(core, now_ms)

@@ -144,7 +144,7 @@ class SyncState(Struct):
         self.stage = checked_transition(_STAGE_TRANSITIONS, self.stage, stage)
 
     def get_record(self, shard: str) -> ShardRecord:
-        """Return this node's record of `shard`, which is empty if it has none."""
+        """Return the sync epochs that this node has accepted and promised for `shard`, or an empty record if none."""
         return self.records.get(shard) or ShardRecord(shard)
 
     def close_round(self) -> None:

@@ -125,7 +125,10 @@ def start_generation(core: ClusterCore, shards: tuple[str, ...], now_ms: int) ->
 
 
 def create_generation(core: ClusterCore, shards: tuple[str, ...]) -> VoterList:
-    """Return a list of `shards` in a generation above those that this node knows, which no other node creates."""
+    """Return a voter list of `shards` that outranks all lists known to this node, by having a higher generation.
+
+    The generation number depends on this node's ID, so that no other node picks the same one.
+    """
     current, proposal = core.voters.current, core.voters.ballot.proposal
     generation = next_sync_epoch(max(current.generation, proposal.generation), core.myself.id, is_synchronous=False)
     return VoterList(generation, current.number + 1, shards)

@@ -182,7 +182,7 @@ class Balancer:
         self._on_event(event)
 
     def _report_state(self, event: BalanceEvent) -> None:
-        """Send `event`, unless the balancer is in that state already."""
+        """Report the state change `event` to the listener, unless it only repeats the balancer's current state."""
         if self._state not in (event.kind, event.text):
             self._report(event)
 

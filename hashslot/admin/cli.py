@@ -365,7 +365,10 @@ def _rebalance_by_load(
     use_empty: bool,
     **options: Any,
 ) -> None:
-    """Run `rebalance --by` with the command's remaining `options`, of which those that were not given are None."""
+    """Run `rebalance --by`: balance the cluster at `entry` by the load metric `by`.
+
+    `options` holds the other command-line options. Those that are None get their defaults.
+    """
     from hashslot.admin.planning.watch_policy import WatchSettings
     from hashslot.admin.rebalance_by_load import run_rebalance_by_load
     from hashslot.admin.resharding import build_move_options

@@ -14,7 +14,10 @@ from hashslot.cluster.discarded_keys import DiscardedSet
 
 
 def list_sets(cluster: RemoteCluster) -> DiscardedListing:
-    """Ask all nodes for their sets, and return those with the newest data first. Other servers have none."""
+    """Run DISCARDED LIST on all nodes, and return their sets of discarded keys, newest data first.
+
+    The result also names the nodes that could not be asked. Servers that lack the command count as having no sets.
+    """
     members = cluster.observed.members.values()
     unlisted = {member.id: member.error for member in members if not member.is_reachable}
     for member in members:

@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 
 
 def _parse_cluster_or_log(text: str) -> object:
-    """Return the address `text`, or else its `Path`. Raises: click.BadParameter if it names no file either."""
+    """Parse the argument `text` as a server address or, failing that, as the `Path` of an existing log file.
+
+    Raises: click.BadParameter if it is neither.
+    """
     try:
         return ADDRESS(text)
     except click.BadParameter as error:

@@ -347,7 +347,7 @@ class ExperimentRunner:
         return self._writes.lost
 
     async def _refresh_heat(self) -> None:
-        """Make the slot map show two seconds of the current load."""
+        """Poll the slot statistics twice, two seconds apart, so that the heat map shows only the current load."""
         self._monitor.refresh_heat()
         await self._sleep(2.0)
         self._monitor.refresh_heat()

@@ -244,7 +244,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
             self._handle_failure(unit, sender)
 
     def _count_read(self, key: Any, *, is_hit: bool) -> None:
-        """Count a served GET of `key`. After a miss, write the key if the load fills."""
+        """Count a GET of `key` as a hit or a miss. After a miss, SET the key if the load has the `fill` option."""
         stats = self._intervals[-1]
         stats.hits, stats.misses = stats.hits + is_hit, stats.misses + (not is_hit)
         self.hit_count, self.miss_count = self.hit_count + is_hit, self.miss_count + (not is_hit)

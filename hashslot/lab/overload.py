@@ -22,7 +22,7 @@ class OverloadWatch:
     """Keeps a warning for as long as the results on the screen may show an overload."""
 
     def __init__(self) -> None:
-        """Start without a warning."""
+        """Create a monitor that warns when this machine is overloaded, with no warning active yet."""
         self._warning = ""
         self._ends_s = 0.0
 

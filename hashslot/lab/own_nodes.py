@@ -172,7 +172,7 @@ class OwnNodes:
         return await self._update_running_nodes()
 
     def _find_replicas(self, target: str) -> dict[str, str]:
-        """Return the primary of each replica of `target` that has not been killed.
+        """Map the ID of each replica that `target`, a node ID or a zone, names to its primary's ID. Skip killed nodes.
 
         Raises: ActionError if there is no such replica.
         """

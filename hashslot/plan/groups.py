@@ -107,7 +107,7 @@ class OperationGroups:
         return self._groups[name]
 
     def _merge(self) -> None:
-        """Bring the patterns up to date, and merge the groups that then have the same."""
+        """Recompute each group's key patterns from the keys seen so far, and merge the groups that become identical."""
         groups, self._groups = self._groups, {}
         for group in groups.values():
             group.patterns = frozenset(map(self.patterns.find, group.patterns))

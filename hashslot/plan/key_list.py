@@ -167,7 +167,9 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
 
 
 def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyListForm:
-    """Return the form of `lines`, most of which end in `delimiter` and a number. `first` names the first of them.
+    """Detect the format of a key list whose `lines` mostly end in `delimiter` and a number, taken as a request count.
+
+    `first` is how error messages refer to the first line.
 
     Raises: AmbiguousKeysError if the numbers may as well be part of the keys.
     """
@@ -187,7 +189,7 @@ def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyLis
 
 
 def _parse_bare(line: bytes) -> list[KeyCount]:
-    """Return one request for the key that `line` is."""
+    """Treat a key list's whole `line` as one unquoted key, and return that key with a request count of 1."""
     if b'] "' in line and is_monitor_log([line]):
         raise ValueError("It is a line of MONITOR. Give the log as a source of its own.")
     return [KeyCount(line, 1)]

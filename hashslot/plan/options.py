@@ -12,7 +12,10 @@ class PlanError(Exception):
     """A source cannot be read, or an option is invalid. The message names the source and line, and says what to do."""
 
     def __init__(self, message: str, excerpt: str = "", remedy: str = "") -> None:
-        """Create the error. Any text of the source belongs in `excerpt`, which `--hide-keys` leaves out."""
+        """Create an error that reads "`message`: `excerpt`", with `remedy` on the next line.
+
+        Put any text quoted from the user's input in `excerpt`, so that `--hide-keys` can remove it.
+        """
         super().__init__(message + (excerpt and f": {excerpt}") + (remedy and f"\n{remedy}"))
         self._message, self._excerpt, self._remedy = message, excerpt, remedy
 

@@ -87,7 +87,7 @@ class KeyPatterns:
         return next((general for _, general in masks if general in self._with_shared_id), pattern)
 
     def _mark_as_ids(self, node: _PatternNode) -> None:
-        """Replace the children of `node` by `*`."""
+        """Treat the key segment after `node` in the pattern tree as an ID (`*`), dropping the literal values seen there."""
         node.children, node.has_ids = {}, True
         self._cache.clear()
 

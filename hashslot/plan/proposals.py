@@ -58,7 +58,11 @@ class TagSearch:
         given: TagRules,
         keys: Collection[bytes],
     ) -> None:
-        """Prepare to add to the `given` tags. `groups` are sorted by size, and `keys` represent all of the workload's."""
+        """Prepare to search for hash tag rules that, added to the user's `given` rules, fix cross-slot operations.
+
+        `groups` are the workload's operations, sorted by count. `keys` is a representative sample of its keys, and
+        `find_pattern` maps a key to its pattern.
+        """
         self._find_pattern = cache(lambda key: _decode_pattern(find_pattern(key)))
         self._compile = lru_cache(16)(_compile_check)
         self._matches_a_key = cache(lambda rule: any(map(compile_pattern(rule).fullmatch, keys)))
@@ -91,7 +95,7 @@ class TagSearch:
         return CheckedRules([candidates.PREFIX_ALL_KEYS], sum(group.count for group in self._fixable), remaining)
 
     def _check(self, rules: list[str]) -> CheckedRules:
-        """Test `rules` on all samples."""
+        """Try the hash tag `rules` on the sampled failing operations. Return how many they fix, and which still fail."""
         remaining = [(group, count) for group in self._failing if (count := self._count_remaining(rules, group))]
         fixes = sum(group.count for group in self._failing) - sum(count for _, count in remaining)
         return CheckedRules(rules, fixes, sorted(remaining, key=lambda entry: -entry[1]))
@@ -194,12 +198,12 @@ def _compile_check(*rules: str) -> Callable[[KeySet], bool]:
 
 
 def _decode_pattern(pattern: bytes) -> str:
-    """Return `pattern` as rules have it: as text, and without its own braces."""
+    """Convert a key `pattern` to text for use in a hash tag rule, removing the braces that it already has."""
     return remove_braces(pattern).decode("utf-8", "surrogateescape")
 
 
 def _join_families(families: Sequence[_KeyFamily]) -> _KeyFamily:
-    """Return one family with the patterns and groups of all `families`."""
+    """Merge `families` of related keys into one that has all their key patterns and groups of operations."""
     patterns = set(chain.from_iterable(family.patterns for family in families))
     return _KeyFamily(patterns, list(chain.from_iterable(family.groups for family in families)))
 

@@ -295,7 +295,10 @@ def _open_file(name: str | os.PathLike[str], expected: tuple[type, ...], problem
 
 
 def _convert_to_requests(records: Iterator[SourceRecord], random: Random) -> Iterator[SourceRecord]:
-    """Yield `records`, with GETs in place of key counts. Keys with counts are drawn at random, so that they mix."""
+    """Yield `records` for a replay, turning each key's request count into about that many GET requests.
+
+    The keys are drawn at random in proportion to their counts. If every count is 1, they keep their order.
+    """
     for record in records:
         if not isinstance(record, KeyCount):
             yield record

@@ -36,7 +36,10 @@ class TagEffects:
         layouts: Sequence[SlotsByNode],
         metric: str,
     ) -> None:
-        """Prepare to compare `metric` in `layouts`. `groups` and `representatives` are those of `workload`."""
+        """Prepare to estimate how hash tags would change the balance of `workload`, measured by `metric`.
+
+        `groups` are its operations, and `representatives` a sample of its keys. Each of `layouts` assigns slots to shards.
+        """
         self._workload, self._representatives, self._layouts, self._metric = workload, representatives, layouts, metric
         self._groups = [group for group in groups if group.kind in (*SLOT_KINDS, WORKING)]
         self._key_costs: list[float] = list(map(attrgetter(metric), representatives.values()))
@@ -44,7 +47,10 @@ class TagEffects:
         self._is_sampled = workload.has_skipped_working or any(group.is_sampled for group in self._groups)
 
     def list_proposals(self) -> list[TagProposal]:
-        """Return the proposals. The first fixes every operation that a renaming can fix."""
+        """Return alternative sets of hash tag rules for the workload, or an empty list if tags would fix nothing.
+
+        The first proposal fixes every operation that renaming keys can fix.
+        """
         given = self._workload.tags
         search = TagSearch(self._groups, self._workload.groups.patterns.find, given, self._representatives)
         prefix = search.prefix_all_keys()
@@ -62,7 +68,7 @@ class TagEffects:
         return proposals
 
     def _describe(self, checked: CheckedRules) -> TagProposal:
-        """Return the proposal of the `checked` rules."""
+        """Build the report's `TagProposal` for the `checked` tag rules: what they fix, what remains, and the new balance."""
         costs, matches = self.place_keys(checked.rules)
         matches = [each for each in matches if each.keys or each.is_estimate]  # A longer rule may take all keys of another.
         remaining = [

@@ -46,7 +46,7 @@ def list_doubts(
 
 
 def list_caveats(coverage: CheckCoverage, warnings: Sequence[ClusterProblem], target: Target | None) -> Iterator[str]:
-    """Yield the limits that even a flawless recording has."""
+    """Yield the report's notes on what the compatibility check cannot prove, even from a complete recording."""
     if coverage.has_keys:
         yield "The application needs a cluster client, such as RedisCluster. Only the recorded requests were checked."
     if any((warning.kind, warning.command) == (BROADCAST, "SCAN") for warning in warnings):

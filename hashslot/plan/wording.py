@@ -209,7 +209,7 @@ def list_layout_caveats(report: PlanReport) -> list[str]:
 
 
 def describe_moved(report: PlanReport, moved: ShardLoad) -> str:
-    """Return the keys in `moved`, and their memory if it is known."""
+    """Format the number of keys that a resharding moves and, if known, their memory, such as "200 keys, 1.2 MB"."""
     return format_count(moved.keys, "key") + (f", {format_bytes(moved.memory)}" if report.memory else "")
 
 

@@ -162,9 +162,9 @@ def _run_and_report(
 
 
 def _convert_shards_to_nodes(scenario: Scenario, parameters: dict[str, list[str]]) -> dict[str, list[str]]:
-    """Return `parameters` with the numbers of nodes that their "shards" have in `scenario`.
+    """Return `parameters` with "shards" replaced by the equivalent "nodes" counts, including replicas.
 
-    Raises: ScenarioError if those are not determined.
+    Raises: ScenarioError if "nodes" is given too, there are several replica counts, or a shard count is below 1.
     """
     from hashslot.simulation.values import ScenarioError, coerce_parameter
 
@@ -198,7 +198,7 @@ def _format_events(report: Report) -> list[str]:
     """Return the lines of a single run's timeline. A long one is shortened, but keeps all faults and elections."""
 
     def format_lines(major: bool | None) -> list[str]:
-        """Return the lines of the events that `major` selects."""
+        """Format timeline events as lines: major ones if `major` is True, minor ones if False, and all if None."""
         return [f"{time:>10}  {host:<4} {text}" for time, host, text in report.timeline(major)]
 
     if len(lines := format_lines(None)) <= _MAX_EVENTS:

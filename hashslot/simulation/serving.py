@@ -216,7 +216,7 @@ class ServingNode(SimNode, ABC):
         incarnation, self.replies.guard = self.incarnation, self.guard
 
         def reply_if_alive(kept: bool) -> None:
-            """Reply, unless the process has ended meanwhile."""
+            """Pass `kept` to the withheld `reply` callback, unless the simulated node has stopped or restarted meanwhile."""
             if self.running and self.incarnation == incarnation:
                 reply(kept)
 

@@ -39,7 +39,7 @@ class _NodeWithoutCommands:
     """A node of an asyncio client that answers the one request of `AsyncCommandsParser.initialize` with an empty table."""
 
     def __init__(self, node: Any) -> None:
-        """Stand in for `node`."""
+        """Wrap redis-py's cluster `node` in a proxy that answers COMMAND with an empty table."""
         self._node = node
 
     async def execute_command(self, *args: Any) -> dict[str, Any]:

@@ -44,7 +44,7 @@ def format_version(version: Version) -> str:
 
 
 def format_target(target: str | os.PathLike[str] | None) -> dict[str, str]:
-    """Return the settings that the option `target` stands for."""
+    """Return the node settings for emulating the managed service `target`, a name or a file. Empty if it is None."""
     return {"target": os.fspath(target)} if target else {}
 
 

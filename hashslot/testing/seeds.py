@@ -65,7 +65,7 @@ class NodeChanges:
         yield from (command for command in self.commands if command[0] in _DATA_COMMANDS)
 
     def list_config_requests(self) -> list[Request]:
-        """Return the requests that redo the changes that are neither replicated nor saved."""
+        """Return the recorded commands that change the node's configuration, which is neither replicated nor saved."""
         return [command for command in self.commands if command[0] not in _DATA_COMMANDS]
 
 

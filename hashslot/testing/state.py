@@ -178,7 +178,7 @@ class ResettableServers(ClockedServers):
         self._finish_reset()
 
     def _finish_reset(self) -> None:
-        """Add the seed layers to the nodes, which have just been reset, and forget the last test."""
+        """Finish a reset: reapply the changes of wider-scoped fixtures, and clear the last test's faults and history."""
         self._apply_layers()
         self._forget_faults()
         self._clear_history()

@@ -161,7 +161,7 @@ def _find_faulty_values(appends: dict[int, Operation], reads: Sequence[Operation
 
 
 def _pick_higher_rank(first: _RankedOperation, second: _RankedOperation) -> _RankedOperation:
-    """Return whichever has the higher rank, and `first` on a tie."""
+    """Return the one of two (rank, operation) pairs that has the higher rank, or `first` on a tie."""
     return second if second[0] > first[0] else first
 
 

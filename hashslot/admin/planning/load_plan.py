@@ -210,7 +210,10 @@ class _Packing:
     """The search for the fewest moves after which no node has more than `limit` per unit of weight."""
 
     def __init__(self, problem: _Problem, limit: float, light_cost: float) -> None:
-        """Prepare the search. Slots that cost more than `light_cost` are heavy."""
+        """Prepare to search for a slot placement in which no node's load exceeds `limit` times its weight.
+
+        Slots that cost more than `light_cost` count as heavy, and are placed individually.
+        """
         self._problem = problem
         self._capacities = [limit * weight * (1 + 1e-9) for weight in problem.weights]
         costs = problem.costs

@@ -148,7 +148,7 @@ class KeyWriter:
         self.tally.restored_keys.add(database, gone_ms, count)
 
     def _count_existing(self, record: KeyRecord, gone_ms: int | None) -> None:
-        """Count `record`, which lasts until `gone_ms`, as a key that its owner already had."""
+        """Count the key of `record` as already present on the target. `gone_ms` is its expiry time, or None."""
         self.tally.existing.add(record.key)
         self.tally.existing_keys.add(record.db, gone_ms)
 

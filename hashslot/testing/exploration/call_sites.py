@@ -72,7 +72,7 @@ class CallLog:
 
     @contextmanager
     def observe(self) -> Iterator[None]:
-        """Log the calls inside the context."""
+        """Patch the Redis client libraries inside the context, to log each command with the source line that sends it."""
         is_active = True
 
         def wrap(owner: type, original: Method) -> Method:

@@ -112,7 +112,7 @@ class SourceIndex:
         return self._identify(f"{problem} after {faults}", fired[-1].request)
 
     def _identify(self, problem: str, request: Request) -> FindingId:
-        """Return the identity of `problem` at `request`."""
+        """Build the `FindingId` for `problem` from the command of `request` and the source statement that sent it."""
         statement = self.find_statement(request)
         return FindingId(statement.function, problem, request.arrived.command.upper().replace("|", " "), statement.text)
 

@@ -72,7 +72,7 @@ class BudgetedSuite:
         """The test that is running again."""
 
     def add(self, test: RepeatedTest) -> None:
-        """Add `test`, which has passed its first run."""
+        """Schedule the fault-injection runs for `test`, which has passed without faults, unless it was added before."""
         if test.item.nodeid not in self._members:
             member = self._members[test.item.nodeid] = _Member(test)
             test.may_hang = True

@@ -111,7 +111,10 @@ class ExploredTest(RepeatedTest):
             raise pytest.skip.Exception(format_report(findings, self._format_replay), _use_item_location=True)
 
     def _raise_expected_type(self) -> None:
-        """Raise the exception of a failed run, if all have a type that `xfail(raises=...)` names."""
+        """If every failed run raised a type listed in the test's `xfail(raises=...)`, re-raise the first such exception.
+
+        pytest then counts the test as an expected failure.
+        """
         plans = [run.plan for runs in self._explorer.findings.failures.values() for run in runs]
         errors = [self.exceptions.get(plan) for plan in plans]
         types = tuple(each for each in self.expected if isinstance(each, type | tuple))

@@ -78,7 +78,7 @@ class ExploredSuite:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
-        """Take over the errors of a worker."""
+        """Collect the exploration errors that the finished pytest-xdist worker `node` has reported."""
         self._errors += getattr(node, "workeroutput", {}).pop(__name__, [])
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:

@@ -155,7 +155,7 @@ class TraceReader:
         """The requests that have reached a breakpoint, with the IDs of their clients."""
 
     def read(self) -> None:
-        """Take in the new events."""
+        """Read the events appended to the trace file, and update the recorded requests, replies, stops and scripts."""
         *lines, self._partial_line = (self._partial_line + self._file.read()).split(b"\n")
         for event in map(_DECODER.decode, lines):
             match event:

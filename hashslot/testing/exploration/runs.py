@@ -79,7 +79,7 @@ class Run:
         return not self._raises or self.deferred_error is not None
 
     def discard_whole_body(self) -> None:
-        """End and forget the blocks around the whole test, because it has a block or a loop of its own."""
+        """Cancel the automatic exploration of the whole test body, since the test calls `explore` or `explore_runs`."""
         if not self.has_own_blocks:
             self.whole_body.close()
             self.result.blocks.clear()
@@ -174,7 +174,12 @@ def describe_error(error: BaseException) -> RunError:
 
 
 def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
-    """Yield the runs of an exploration, each after a `reset`. See `ExplorableServers.explore_runs`."""
+    """Implement `explore_runs`: yield a `Run` for each repetition of the test, calling `reset` before each.
+
+    `replay` is the ID of the only run to inject faults into, or "" for all.
+
+    Raises: At the end, AssertionError with the report if a run has failed, or SkipTest if runs are missing.
+    """
     __tracebackhide__ = True
     explorer, number = Explorer(RunPlan.parse(replay) if replay else None), 0
     usual, usual_s, deferred_error = RunResult(RunPlan()), 0.0, None
@@ -207,7 +212,7 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
 
 
 def _format_replay(plan: RunPlan) -> str:
-    """Return the variable that makes a loop perform only the run `plan`."""
+    """Return the shell assignment `HASHSLOT_REPLAY=...` that makes `explore_runs` inject only the faults of `plan`."""
     return f"HASHSLOT_REPLAY={shlex.quote(str(plan))}"
 
 

@@ -32,7 +32,7 @@ class LineFault(NamedTuple):
     fault: Fault
 
     def __str__(self) -> str:
-        """Return the three parts, separated by spaces."""
+        """Return the source location, the command and the fault's name, separated by spaces."""
         return f"{self.place} {self.command.upper()} {self.fault.value}"
 
 

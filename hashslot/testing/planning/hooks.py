@@ -67,7 +67,7 @@ class SuitePlanner:
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Iterator[None]:
-        """Record the body of `item`."""
+        """Record the Redis commands that the test `item` sends during pytest's call phase."""
         has_setup = surround_test_method(item, self.recorder.enter_body)
         with self.recorder.attribute_to(item.nodeid, is_body=not has_setup):
             yield

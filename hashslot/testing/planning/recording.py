@@ -86,7 +86,7 @@ class SuiteRecorder:
         self.calls.clear()
 
     def enter_body(self) -> ExitStack:
-        """Count the commands for the current test's body, until the result is closed."""
+        """Attribute commands to the test's body, not its setup or teardown, until the returned `ExitStack` is closed."""
         self._read_all()
         self._is_body, ending = True, ExitStack()
         ending.callback(setattr, self, "_is_body", False)

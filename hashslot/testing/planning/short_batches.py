@@ -25,7 +25,10 @@ class ShortBatches:
         self._with_several_keys: set[tuple[str, str]] = set()
 
     def add(self, args: list[bytes], site: str) -> None:
-        """Note the request `args` from the line `site`. A key with a hash tag shows that the code has chosen its slot."""
+        """Record whether the multi-key command `args`, sent from the source line `site`, has one key or several.
+
+        A single key with a hash tag is ignored, because it shows that the code already controls the slot.
+        """
         name = args[0].upper()
         if name not in _LENGTH_WITH_ONE_KEY or len(args) < _LENGTH_WITH_ONE_KEY[name]:
             return
