@@ -51,9 +51,12 @@ class Dataset(Struct, frozen=True, eq=False):
         )  # fmt: skip
 
     def create_file_snapshot(self, aux: AuxFields, version: int) -> IncrementalSnapshot:
-        """Start and return a snapshot in the RDB `version`, unless hash fields have expiry times, which need a newer one.
+        """Start and return an incremental snapshot of the dataset for a file, with the header fields `aux`.
 
-        Raises: OSError if nodes.conf lacks changes, such as the marks that go with these keys, and cannot be written.
+        It uses the RDB `version`, or a newer one if hash fields have expiry times. Unsaved slot changes are first written
+        to nodes.conf, so that it matches the keys.
+
+        Raises: OSError if nodes.conf cannot be written.
         """
         config, cluster = self.core.config, self.core.cluster
         if cluster is not None and cluster.slotmap.news.unsaved_since_ms:

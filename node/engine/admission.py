@@ -153,10 +153,10 @@ class Admission:
     # Requests ---------------------------------------------------------------------------------------------------------
 
     def get_request_flags(self, client: Client, command: Command, args: Args) -> int:
-        """Return the command flags by which a request is admitted, paused and routed.
+        """Return the effective command flags of a request, which decide whether it is refused, paused or redirected.
 
-        A script that declares flags has those. EXEC writes if any queued command does, and may run on a stale or loading
-        node only if all of them may.
+        For a script, they follow from the flags that it declares, if any. EXEC counts as a write if any queued command
+        does, and may run on a stale or loading node only if all of them may.
         """
         if command.name in SCRIPT_COMMANDS:
             return self._node.scripts.get_request_flags(command, args)

@@ -197,7 +197,10 @@ class Executor:
         self._context.dirty = 0
 
     def _read_clock(self, now_ns: int) -> None:
-        """Give the following requests the wall clock's time, until its next millisecond. `now_ns` is `NodeIO.ticks_ns`."""
+        """Refresh the node's cached wall-clock time, and note that it stays valid until the next millisecond begins.
+
+        `now_ns` is the current monotonic time.
+        """
         self._time_valid_until_ns = now_ns + (1000 - self._node.io.system_us() % 1000) * 1000
         self._node.io.clock_ms()
 
@@ -449,7 +452,10 @@ class Executor:
         return replies
 
     def _refuse_if_paused(self, client: Client, command: Command, args: Args) -> CommandError | None:
-        """Return the error for a queued write to a slot whose handover an earlier command of its transaction has begun."""
+        """Return a TRYAGAIN error if this command of a transaction writes to a paused slot, and otherwise None.
+
+        That happens when an earlier command of the same transaction has begun to hand the slot to another node.
+        """
         if not self._node.migrations.pauses.must_postpone(client, command, args):
             return None
         self._node.stats.record_error("TRYAGAIN")

@@ -79,7 +79,7 @@ class RequestMetering:
         return -1 if self._take_cross_slot_mark() or not command.get_keys(args) else routed_slot
 
     def record_unblocked(self, client: Client, command: Command, args: Args, reply: Reply, began_ns: int) -> None:
-        """Report a blocked request that has ended with `reply` without running again."""
+        """Count a blocked request for CLUSTER SLOT-STATS and HOTKEYS when it ends without a retry, as on a timeout."""
         slot = client.database.get_slot(command.get_keys(args)[0])
         self._report_to_meters(command, args, slot, began_ns, len(client.encode_reply(reply)))
 

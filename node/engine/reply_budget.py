@@ -32,7 +32,7 @@ class ReplyBudget:
     __slots__ = ("_client", "_is_exhausted", "_memory", "_spent_bytes", "_stats")
 
     def __init__(self, memory: MemoryLimiter, stats: Stats, client: Client, spent_bytes: int) -> None:
-        """Start counting at `spent_bytes`."""
+        """Create the size limit for the replies of one transaction of `client`, of which `spent_bytes` are already used."""
         self._memory, self._stats, self._client, self._spent_bytes = memory, stats, client, spent_bytes
         self._is_exhausted = False
 

@@ -42,7 +42,7 @@ class SuspendedRequest:
         self.reply = Deferred(blocks_client=True)
 
     def wait_for(self, script_reply: Deferred) -> None:
-        """Continue when the script has ended with `script_reply`."""
+        """Arrange for this request to continue once its suspended script has ended and resolved `script_reply`."""
         script_reply.when_ready(lambda: self._continue(self._client.encode_reply(script_reply.value)))
 
     def _continue(self, script_reply: bytes) -> None:

@@ -23,7 +23,7 @@ _HANDSHAKE_BY_COMMAND = {start[0]: [arg.upper() for arg in start] for start in _
 
 
 def get_client_target(config: Config, client: Client) -> Target | None:
-    """Return the target whose restrictions apply to `client`, or None."""
+    """Return the Redis service (target) whose restrictions this node imitates for `client`, or None."""
     return config.loaded_target if client.slow_path_flags & SlowPathFlags.TARGETED and client.is_application else None
 
 

@@ -95,7 +95,7 @@ class DictAccessStore:
         records[key] = last_ms * 256 + frequency
 
     def tick(self, databases: Sequence[Database], *, is_recording: bool) -> None:
-        """Do nothing, because each record is given its time."""
+        """Do nothing: this store keeps no clock, because `put` is given the time of each access."""
 
     def forget(self, database: Database, key: bytes) -> None:
         """Drop the record of `key`."""

@@ -27,7 +27,7 @@ class WorkingMemory(AccountGroup):
     """The accounts of a node's queries and cursors."""
 
     def __init__(self, config: Config, io: NodeIO, clients: Mapping[int, Client], on_change: Callable[[], None]) -> None:
-        """Start without any query."""
+        """Create the counter of the memory that search queries, their cursors and their unsent replies hold."""
         super().__init__(on_change)
         self._config, self._io, self._clients = config, io, clients
         self._replied_ms: dict[Client, int] = {}

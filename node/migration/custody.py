@@ -102,7 +102,10 @@ class CustodyTracker:
             self._set_disposable(self._cluster.custody.disposable | self._take_handed_over(bits & ~self._held_bits))
 
     def forget_handovers(self, bits: int) -> None:
-        """Have the keys of the slots `bits` saved before any deletion, because those slots may have returned unnoticed."""
+        """Require that the keys of the slots in the bitmask `bits` are saved to a file before any deletion.
+
+        An earlier handover had made that unnecessary, but the slots may have come back to this shard and got new keys.
+        """
         disposable = self._cluster.custody.disposable
         if disposable & bits:
             self._set_disposable(disposable & ~bits)
@@ -137,7 +140,7 @@ class CustodyTracker:
         return bits
 
     def _has_left_dissolved_shard(self) -> bool:
-        """Return whether this node has just joined another shard with keys that no node of its former shard serves."""
+        """Return whether this node has just left a shard that no longer owns any slots, and may still hold its keys."""
         cluster = self._cluster
         may_have_keys = len(self._database.data) or self._flags.mask & SlowPathFlags.LOADING
         if not may_have_keys or cluster.history.origin is not DataOrigin.FOREIGN:

@@ -24,7 +24,7 @@ _COLLECTION_COST, _EMPTY_CHUNK_COST, _BYTES_PER_COST = 16, 256, 48
 
 
 def _detach(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Return the rest of `chunks` in a form that changes to their value do not affect."""
+    """Return the remaining RDB `chunks` of a value, decoupled from that value so that it may now be modified."""
     return chunks if isinstance(chunks, KeyChunks) and chunks.detach() else iter(list(chunks))
 
 

@@ -57,10 +57,10 @@ class ImportDurability:
         self._replication.waits.cancel(job)
 
     def _have_candidates_reached(self, offset: int) -> bool:
-        """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
+        """Return whether all replicas that could be promoted have acknowledged `offset` and finished any requested fsync.
 
-        In a synchronous shard only the in-sync set could, and the committed offset accounts for that. The fsync of any
-        replica that has caught up is awaited too. Never true while this node refuses writes for lack of replicas.
+        In a synchronous shard, only the fsyncs are checked, because the committed offset covers the acknowledgements.
+        Always False while this node refuses writes for lack of replicas.
         """
         core, cluster = self._core, self._core.cluster
         assert cluster is not None

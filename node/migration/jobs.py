@@ -365,7 +365,10 @@ class SlotMigrations:
         return SnapshotSlots(grants, tuple(self.marks.list_streamed()), claim).to_aux_fields()
 
     def on_file_loaded(self, aux_fields: Mapping[bytes, bytes]) -> None:
-        """Note which imports are part of the data's history, according to the header of its RDB file or AOF base."""
+        """Record that the slot imports listed in `aux_fields`, the header of a loaded RDB file or AOF base, are in the data.
+
+        An import that nodes.conf lists but the loaded data lacks makes a replica ask for a full sync.
+        """
         self._unreplayed_imports.difference_update(grant.job for grant in read_snapshot_slots(aux_fields).imports)
 
     def on_full_sync_loaded(self, records: RecordLoader) -> None:

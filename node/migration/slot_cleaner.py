@@ -192,7 +192,8 @@ class SlotCleaner:
     def on_data_loaded(self) -> None:
         """On a primary, discard the keys loaded at startup whose slots belong to other shards. Valkey deletes them too.
 
-        The old keys of a slot that has returned meanwhile are deleted at once, or new ones would go with them.
+        If a slot was handed over before the restart and has come back since, its outdated keys are deleted before any
+        write. A background deletion would remove new keys too.
         """
         cluster = self._core.cluster
         claimed, self._claimed_while_loading = self._claimed_while_loading, set()

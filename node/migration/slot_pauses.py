@@ -88,7 +88,10 @@ class SlotPauses:
             self._blocking.retry_all()
 
     def pause_pending_slots(self) -> None:
-        """Pause writes to exactly the slots whose handover this primary has begun or inherited."""
+        """On a primary, pause writes to the slots whose handover is pending, and resume those whose handover has ended.
+
+        This includes handovers that began before a restart or failover.
+        """
         cluster = self._core.cluster
         assert cluster is not None
         if cluster.handovers.pending or self._pending_bits or self._inherited_bits:

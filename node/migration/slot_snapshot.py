@@ -35,7 +35,7 @@ _EMPTY_CHUNK_COST = 512
 
 
 def _detach(requests: Iterator[bytes]) -> Iterator[bytes]:
-    """Return the rest of `requests` in a form that changes to their value do not affect."""
+    """Return the remaining `requests` that recreate a value, decoupled from that value so that it may now be modified."""
     if not isinstance(requests, ValueChunks):
         return iter(list(requests))
     requests.detach()
@@ -136,7 +136,7 @@ class SlotSnapshot:
             self._add_sequel(key)
 
     def _add_sequel(self, key: bytes) -> None:
-        """Output the request that follows the value of `key`, if there is one. The value has just been output or queued."""
+        """Output any extra request that must follow the value of `key`, such as one that keeps it out of search indexes."""
         if self._encode_sequel is not None and (request := self._encode_sequel(key)):
             self.add_write(self._cursor.slot, request)
 

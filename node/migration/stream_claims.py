@@ -44,10 +44,10 @@ class StreamClaims:
         return 0 if cluster is None else cluster.slotmap.bits(cluster.shard_primary(cluster.myself).id)
 
     def propagate_gains(self, *, ignores_pause: bool = False) -> None:
-        """Propagate the claim to the slots that this primary has gained since the last call.
+        """Notify the replicas, through the replication stream, of the slots that this primary has newly gained.
 
-        While the stream is frozen, and there are no writes either, that is left to a later call. A caller that is about to
-        add to the stream despite a failover's pause passes `ignores_pause`.
+        While nothing may be added to the stream, this is left to a later call. With `ignores_pause`, it is done even during
+        a failover's write pause.
         """
         cluster, replication = self._core.cluster, self._replication
         if cluster is None:

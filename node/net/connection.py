@@ -325,10 +325,10 @@ class Connection(asyncio.Protocol):
         deferred.when_ready(self._flush_ready_replies)
 
     def replace_dropped_output(self, output: list[bytes]) -> bytes:
-        """Return what to send instead of the held `output`, a list of labelled parts, which reveals writes that may be lost.
+        """Return the bytes to send in place of the held replies in `output`, whose writes may have been lost.
 
-        In synchronous mode, each reply that reveals data becomes an error. Otherwise the connection is closed, as it is if
-        a push message must be dropped.
+        In synchronous mode, each reply that reveals data becomes an error. In other modes, or if a push message would have
+        to be dropped, the connection is closed and b"" is returned.
         """
         client = self.client
         if self._held_replies.is_synchronous:
@@ -421,9 +421,11 @@ class Connection(asyncio.Protocol):
             self._write_in_order(data)
 
     def _join_replies(self, requests: list[Args], replies: list[bytes]) -> list[bytes]:
-        """Join the encoded `replies` to `requests` into as few parts as their labels allow.
+        """Concatenate the encoded `replies` to `requests` into as few byte strings as possible.
 
-        A reply has the label of its command, unless the executor has given it a lower one.
+        In synchronous mode, each string is labelled with what it reveals (a write, a read or nothing), so only consecutive
+        replies with the same label are joined. A reply has its command's label, unless the executor has given it a lower
+        one.
         """
         if not self._held_replies.is_synchronous:
             return [b"".join(replies)] if replies else []

@@ -91,7 +91,7 @@ class DelegatedConfirmation:
         return self._replication.held_replies.tracker.offset >= self._replication.offset and self._is_in_time()
 
     def _is_in_time(self) -> bool:
-        """Return whether the writes are delegated, and no replica is late."""
+        """Return whether the native engine is confirming writes, and no replica's acknowledgement is overdue."""
         return self._writes is not None and self._writes.is_in_time(monotonic_ms())
 
     def _find_terms(self) -> tuple[list[ConnectedReplica], ProbeTerms] | None:

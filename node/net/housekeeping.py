@@ -117,7 +117,7 @@ class Housekeeping:
         self._brief_until_ms = self._next_round_ms = 0
 
     def on_full_tick(self) -> None:
-        """Note that the last tick has done all the periodic work, and decide whether the next ones of its round must."""
+        """Record that a tick has run all the periodic tasks, and let the next ticks run fewer if the node is quiet."""
         self._owed_full_ticks, self._rest_until_ms = max(0, self._owed_full_ticks - 1), 0
         self._usage = self._count_usage()
         if self._ticked_ms < self._active_until_ms:
@@ -151,10 +151,10 @@ class Housekeeping:
         return max(0, self._next_round_ms - now_ms)
 
     def must_wake_on_write(self) -> bool:
-        """Return whether a write on the fast path must end the sleep of a quiet node, because it may set a short TTL.
+        """Return whether the next fast-path write must wake this quiet node's periodic tasks, as it may set a short TTL.
 
-        In a long run of writes without one, the next round is soon enough, unless a client could be notified of the expiry.
-        A read-only replica wakes only for the first write of a run, which may need an fsync at once.
+        Under steady writes, the once-a-second tick suffices, unless clients may be notified of expiries or a memory policy
+        is active. A read-only replica needs waking only by the first of a series of writes, which may call for an fsync.
         """
         node = self._node
         if self._has_changes and self._is_read_only_replica():

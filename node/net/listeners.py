@@ -172,7 +172,9 @@ class ClientListeners:
         """Fixed now, because CONFIG SET dir does not move the socket."""
 
     async def open(self, early_sockets: ClientSockets) -> None:
-        """Open all configured listeners that `early_sockets` lack. TCP clients wait in the backlog until `accept`.
+        """Open the TCP, TLS and Unix socket listeners, reusing the `early_sockets` that were bound earlier in startup.
+
+        TCP clients wait in the backlog until `accept` is called.
 
         Raises: ListenError if one cannot be opened, or none is configured.
         """

@@ -267,7 +267,10 @@ class _ExportLink(NodeConnection):
         self._migrations.export_clients[client.id] = client
 
     def _query_features(self) -> None:
-        """Offer the extensions, and ask what the target is with HELLO, which needs no permission. ESTABLISH follows."""
+        """Send the migration's target hashslot's optional capabilities, and a HELLO to learn which server it runs.
+
+        HELLO is used because it needs no ACL permission. CLUSTER SYNCSLOTS ESTABLISH is sent after the replies.
+        """
         self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
         offer = [*_OFFER, CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY]
         self.write(b"".join(map(resp.encode_request, (offer, [b"HELLO"]))))

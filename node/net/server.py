@@ -223,7 +223,10 @@ class NodeServer:
             self.on_ready()
 
     def _list_data_sources(self) -> list[str]:
-        """Return the kinds of storage (`persistence/storage.py`) whose writes are all included in the data just loaded."""
+        """Return the kinds of storage, such as an fsynced AOF, from which startup has recovered every write.
+
+        The kinds are listed in `persistence/storage.py`.
+        """
         if not isinstance(self._loader, RdbLoader):
             return [FSYNCED_AOF] if self.node.aof.writer.has_fsync_failed else [FSYNCED_AOF, get_written_aof_storage()]
         return [get_rdb_storage(self._loader.saved_offset)] if self.node.rdb_saver.path.exists() else []

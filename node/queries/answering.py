@@ -119,9 +119,9 @@ def answer_request(
 
 
 def _select_served_slots(shard: LocalShard, request: ShardRequest) -> int:
-    """Return the slots of `request` for which this node can answer now.
+    """Return the bitmask of the slots in the query `request` for which this node can answer now.
 
-    During the handover of a slot or a planned failover, its successor may already have accepted writes.
+    A slot is left out during its handover or a manual failover, because its next owner may already have accepted writes.
     """
     cluster = shard.core.cluster
     assert cluster is not None

@@ -157,7 +157,11 @@ def _forward_change(shard: LocalShard, owner: NodeId, args: list[bytes]) -> Step
 
 
 def _make_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[bool]:
-    """Apply the command `args` as the owner of slot 0. Return False, without any change, if this node cannot do so now."""
+    """Apply `args`, such as FT.CREATE, to the index definitions of the whole cluster, and return True.
+
+    Only the owner of slot 0 may do so. Returns False without applying it if this node is not that owner, or cannot make the
+    change now.
+    """
     cluster, keeper = shard.core.cluster, shard.catalog_keeper
     assert cluster is not None
     while keeper.is_changing:

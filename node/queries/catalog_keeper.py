@@ -63,7 +63,7 @@ class CatalogKeeper:
     def __init__(
         self, core: NodeCore, search: SearchState, propagator: Propagator, replication: Replication, rdb_saver: RdbSaver
     ) -> None:
-        """Start with a catalog that may be outdated."""
+        """Create the keeper of this node's search index definitions (its catalog), which start out as possibly outdated."""
         self._core, self._search, self._propagator, self._replication = core, search, propagator, replication
         self._rdb_saver = rdb_saver
         self.is_current = self.is_changing = self.is_fetching = False
@@ -149,7 +149,10 @@ class CatalogKeeper:
             self.store(catalog.build_next(catalog.data))
 
     def on_stamp_seen(self, stamp: Stamp) -> None:
-        """Compare catalogs before the next query if another node's `stamp` is newer."""
+        """Mark this node's index definitions as outdated if `stamp`, the version of another node's, is newer.
+
+        The next query then fetches the newest definitions first.
+        """
         self.is_current &= stamp <= self._search.catalog.stamp
 
     def store(self, catalog: Catalog, *, skips_scan: bool = False) -> None:

@@ -24,7 +24,10 @@ _POSTPONEMENT_MS = 100
 
 
 def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
-    """Implement `gather` on a cluster node of any role."""
+    """Run the query `task` on all primaries of the cluster, or only for `only_slot`, and return their results.
+
+    Slots that move or fail over meanwhile are retried, so that each key is covered once. This node may be a replica.
+    """
     cluster, read_clock_ms = shard.core.cluster, shard.core.io.monotonic_ms
     assert cluster is not None
     slots = ALL_SLOTS if only_slot is None else 1 << only_slot

@@ -86,7 +86,7 @@ class _Queue:
         self._send_waiting()
 
     def cancel(self, request: _Request) -> None:
-        """Forget `request`, unless it has ended."""
+        """Cancel `request`, whether it is queued or in flight. Does nothing if it has already ended."""
         self.waiting.pop(request, None)
         if request in self._sent:
             self._sent.pop(request)[1]()

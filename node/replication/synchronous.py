@@ -144,7 +144,11 @@ class SynchronousReplication(SynchronousFields):
     # Storage ----------------------------------------------------------------------------------------------------------
 
     def on_loading_done(self, sources: Collection[str], storage: str) -> None:
-        """Record from which `sources` the data was loaded at startup, and in which `storage` it is kept from now on."""
+        """Report to the cluster state machine how durable the data loaded at startup was, and how durable it now is.
+
+        `sources` are the kinds of storage, such as an fsynced AOF, whose writes the loaded data fully includes. `storage`
+        is the kind in use from now on.
+        """
         self._cluster.on_loading_done(sources)
         self._storage = storage
         with suppress(OSError):

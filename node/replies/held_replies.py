@@ -188,5 +188,5 @@ class _HeldAction:
         self._action = action
 
     def on_released(self, kept: bool) -> None:
-        """Call the action."""
+        """Call the held action with `kept`, which is False if the writes that it waited for may have been lost."""
         self._action(kept)

@@ -81,7 +81,10 @@ class FoundRangeOperator(plan.Operator):
 
 
 def _list_ranges(clause: syntax.Clause) -> list[syntax.VectorClause]:
-    """Return the vector ranges in `clause`, apart from negated ones: there, a missed document would be a wrong match."""
+    """Return the VECTOR_RANGE clauses in `clause` that may be evaluated on the HNSW graph: those not under a negation.
+
+    The graph may miss a document, which a negation would turn into a wrong match.
+    """
     if isinstance(clause, syntax.Combination) and clause.operator != "NOT":
         return [found for operand in clause.operands for found in _list_ranges(operand)]
     return [clause] if isinstance(clause, syntax.VectorClause) else []

@@ -286,9 +286,10 @@ def match_circle(table: NumberTable, circle: geohash.Circle, score: float) -> Op
 
 
 def are_near(positions: list[list[int]], slop: int, is_in_order: bool) -> bool:
-    """Return whether one position of each list can be chosen with at most `slop` others in between (-1 for any number).
+    """Return whether a query's words occur in a document with at most `slop` other words between them (-1: no limit).
 
-    A list that is empty, as for an optional word, is ignored.
+    `positions` has a list of positions for each word. An empty list, as for an absent optional word, is ignored. With
+    `is_in_order`, the words must also occur in the order of their lists.
     """
     positions = [each for each in positions if each]
     if len(positions) < 2:

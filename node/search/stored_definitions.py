@@ -99,7 +99,7 @@ class _IndexReader(PartReader):
     """Translates the parts of `ft_index0`. Each method raises RdbError if the parts are not what it expects."""
 
     def __init__(self, record: ModuleAux) -> None:
-        """Start at the number of indexes in `record`."""
+        """Create a reader for the index definitions in `record`, which Redis's search module has stored in an RDB file."""
         super().__init__(list(record.parts))
         self._version = record.version
 

@@ -147,7 +147,9 @@ _VECTOR_ATTRIBUTES = _ATTRIBUTES.union(
 def parse_query(
     text: bytes, dialect: int, params: Mapping[bytes, bytes], stop_words: frozenset[bytes] = DEFAULT_STOP_WORDS
 ) -> Clause:
-    """Return the tree of the query `text`, with the values of `params` in place. `stop_words` end runs in dialect 1.
+    """Parse the search query `text` into a syntax tree, substituting the values of `params`.
+
+    `stop_words` matter only in dialect 1, where they end a sequence of words that forms one operand.
 
     Raises: CommandError if it is malformed, or exceeds a limit.
     """

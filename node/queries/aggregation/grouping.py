@@ -31,7 +31,7 @@ class Grouper(RowHolder):
     """The groups of one GROUPBY. A group's key is the value of its property, or a tuple if there is not exactly one."""
 
     def __init__(self, step: Group, seed: int) -> None:
-        """Start without rows. `seed` selects random samples."""
+        """Create the accumulator of the groups of the GROUPBY `step`. `seed` is the random seed for RANDOM_SAMPLE."""
         self._step = step
         self._reducers = [REDUCERS[reduction.function](reduction, seed) for reduction in step.reductions]
         self._states: dict[Any, list[list[Any]]] = {}

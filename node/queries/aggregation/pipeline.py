@@ -110,7 +110,10 @@ class AggregationTask(Struct, frozen=True):
         return (yield from grouper.take_states())
 
     def _read_matches(self, shard: LocalShard, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
-        """Yield the matches of the query with the plan's sources."""
+        """Yield the documents in `scope` that match the query, as batches of the properties that the plan reads.
+
+        In between, None or a `Deferred` is yielded where the query may pause or must wait.
+        """
         batches: list[Batch] = []
         step = self.plan.find_merge_step()[1]
         needs_ranks = isinstance(step, Arrange) or any(each.function in RANKED_REDUCERS for each in step.reductions)
@@ -198,7 +201,10 @@ def _fill_sorter(step: Arrange, stream: Stream) -> Steps[tuple[Sorter, int]]:
 
 
 def _emit_rows(rows: Iterable[Row], names: list[bytes], offset: int = 0) -> Stream:
-    """Yield `rows` from `offset` on as batches. Each row ends with the values of `names`."""
+    """Convert `rows` to column batches and yield them, skipping the first `offset` rows.
+
+    Only the last values of each row are kept: those of the properties `names`. None is yielded to allow a pause.
+    """
     position = 0
     for batch in split_batches(rows):
         start, position = max(position, offset), position + len(batch)

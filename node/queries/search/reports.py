@@ -153,7 +153,7 @@ def _describe_failures(failures: list[Failure], name: bytes | None) -> dict[str,
 
 
 def report_index(shard: LocalShard, index: SearchIndex, resp: int) -> Steps[Reply]:
-    """Return the reply to FT.INFO. It waits only for a brief scan."""
+    """Return the reply to FT.INFO, combined from all shards. It waits for an index build only if that is short."""
     shards = yield from gather_from_index(shard, index, UsageTask(index.name, index.fingerprint, waits=False))
     nodes, schema = {answer.node_id: answer for answer in shards}.values(), index.schema
     failures = [failure for each in nodes for failure in each.failures]

@@ -327,7 +327,7 @@ class Selection:
         return (range(start, min(end, start + max(1, width))) for start in range(0, end, max(1, width)))
 
     def _keep_scope(self, matches: Matches) -> Matches:
-        """Return those of `matches` for which this shard answers."""
+        """Return those of `matches` that are in this node's share of the query: in its slots, and not excluded by key."""
         if self._scope.slots is not None:
             matches = self.index.documents.keep_slots(matches, self._scope.slots)
         return matches if self._excluded is None else matches.subtract(self._excluded.match(matches))
