@@ -63,7 +63,10 @@ class Routine:
     """The heartbeats that a node sends and expects, from one full step to the next."""
 
     def __init__(self, core: ClusterCore, now_ms: int) -> None:
-        """Begin a routine. `can_begin` must be true."""
+        """Cache what a healthy, idle node needs to handle heartbeats without running the full state machine.
+
+        The caller must have checked `can_begin`.
+        """
         self._core, self._gossip, self._outbox = core, core.gossip, core.outbox
         self._step_count = core.step_count
         self._others = list(core.gossip.members.others())
@@ -123,7 +126,10 @@ class Routine:
             self._expected[link.id] = ping, link, sender
 
     def receive(self, link_id: LinkId, ping: Ping, now_ms: int) -> list[Effect] | None:
-        """Complete the step for `ping` and return its effects, if it is the expected heartbeat. Otherwise return None."""
+        """Handle `ping` on the fast path if it only repeats the link's previous heartbeat, and return the effects.
+
+        Returns None if the full state machine must process it instead.
+        """
         core, outbox = self._core, self._outbox
         if link_id not in self._expected or core.step_count != self._step_count or outbox.needs_persist or outbox.effects:
             return None
@@ -199,7 +205,7 @@ class Routine:
             write_confirmation.request_confirmation(core, now_ms)
 
     def _send_round(self, now_ms: int) -> None:
-        """Like `heartbeats.send_round`."""
+        """Send a PING to each member whose heartbeat is due, reusing cached messages where possible."""
         due, asked = heartbeats.begin_round(self._gossip, self._others, self._watched, self._period_ms, now_ms)
         for member, link in due:
             if member is asked:

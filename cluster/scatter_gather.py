@@ -133,7 +133,10 @@ class Gathering(Generic[T]):
         return bool(self._unassigned)
 
     def assign_slots(self, owners: Mapping[NodeId, int], now_ms: int) -> list[ShardRequest]:
-        """Return the requests that are due. `owners` has the slots of each primary that may be reachable."""
+        """Assign the query's outstanding slots to their owners, and return one request for each of those nodes.
+
+        `owners` has the slot bitmask of each primary that may be reachable. Returns nothing during a retry delay.
+        """
         if now_ms < self._retry_ms:
             return []
         requests = [ShardRequest(node, bits) for node, owned in owners.items() if (bits := owned & self._unassigned)]

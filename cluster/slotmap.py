@@ -251,7 +251,7 @@ class SlotMap:
         self.unclaimed |= bits
 
     def mark_hinted(self, bits: int) -> None:
-        """Record that only SETSLOT NODE has named the owners of the slots `bits`."""
+        """Mark the owners of the slots in the bitmask `bits` as named by SETSLOT NODE, but not yet claiming them."""
         self.unclaimed |= bits
         self.hinted |= bits
 

@@ -155,7 +155,10 @@ class Election(Struct):
     obstacle_logged_ms: int = 0
 
     def enter_stage(self, stage: ElectionStage, epoch: int = 0) -> None:
-        """Change to `stage`, in which votes have been requested for `epoch`."""
+        """Move this replica's election to `stage`, and clear the votes received so far.
+
+        `epoch` is the epoch in which votes were requested, or 0 for a stage before the request.
+        """
         assert bool(epoch) == (stage in (ElectionStage.REQUESTED, ElectionStage.EXPIRED)), "votes belong to an epoch"
         self.stage, self.epoch = checked_transition(_ELECTION_TRANSITIONS, self.stage, stage), epoch
         self.voters.clear()
@@ -211,7 +214,7 @@ class RestartRecovery(Struct):
     """It stopped before its files held its data, so its offset counts as 0. Invariant: false once it is DONE."""
 
     def enter_stage(self, stage: RecoveryStage, now_ms: int) -> None:
-        """Change to `stage` at `now_ms`."""
+        """Move this restarted primary's recovery to `stage`, starting at `now_ms`. The transition must be legal."""
         self.stage, self.since_ms = checked_transition(_RECOVERY_TRANSITIONS, self.stage, stage), now_ms
         self.lacks_data = self.lacks_data and stage is not RecoveryStage.DONE
 

@@ -59,7 +59,11 @@ def _get_last_status(member: Member) -> HandoverStatus:
 
 
 def may_hand_over(core: ClusterCore, bits: int, number: int) -> bool:
-    """Return whether this node may begin a handover of the slots `bits` under `number`."""
+    """Return whether this node may start handing the slots in the bitmask `bits` over to a shard.
+
+    It must own them, have all its shard's data, and be neither failing over nor handing them over already. The new handover
+    `number` must exceed their current ones.
+    """
     if not core.is_confirmed or core.is_failing_over:
         return False
     available = core.slotmap.bits(core.myself.id) & ~core.handovers.pending_bits
@@ -156,7 +160,10 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
 
 
 def _may_commit(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary is sure that it alone acts for its shard."""
+    """Return whether this primary may commit slot handovers, because no other node can be leading its shard.
+
+    It needs a valid lease and all its shard's data, and must not be waiting for its predecessor or a sync epoch.
+    """
     if lease.has_expired(core, now_ms) or core.lease.revalidating_since_ms:
         return False
     if core.succession.former_primary or core.sync.stage is SyncStage.PENDING:
@@ -185,7 +192,7 @@ def _classify_pending(core: ClusterCore, now_ms: int) -> tuple[list[Record], lis
 
 
 def _has_voter_for_offers(core: ClusterCore) -> bool:
-    """Return whether another voter has handover numbers, so that it could commit an offer."""
+    """Return whether another voter supports numbered slot handovers, and so could commit one on this node's behalf."""
     return any(not voter.lacks_numbers for voter in lease.other_voters(core))
 
 

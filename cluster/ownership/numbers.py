@@ -136,7 +136,7 @@ class Handovers(Struct):
     """On a replica: the bitmask of its shard's slots that a node without numbers still assigns to another shard."""
 
     def store(self, record: Record) -> None:
-        """Enter `record` in the table, and update the digest."""
+        """Store the slot handover `record`, and update `digest`, the checksum of all slots' handover numbers."""
         for first, last, number, _ in self.table.split(record.first, record.last):
             assert number <= record.number, "a handover number never decreases"
             weight = pow(_BASE, last + 1, _PRIME) - pow(_BASE, first, _PRIME)

@@ -77,7 +77,7 @@ def check_role(core: ClusterCore, *, from_primary: bool) -> None:
 
 
 def choose_procedure(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> Procedure:
-    """Return how this node would carry out `request`.
+    """Validate the CLUSTER SETSLOT `request`, and return the `Procedure` by which this node would carry it out.
 
     Raises: ClusterError, with Redis's reply if it has one, if the request is refused.
     """
@@ -133,7 +133,10 @@ def _build_ownership_error(slot: int, *, is_owner: bool) -> ClusterError:
 
 
 def _choose_for_new_owner(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> Procedure:
-    """Like `choose_procedure`, for SETSLOT NODE."""
+    """Validate a SETSLOT NODE `request`, and return the `Procedure` by which this node would carry it out.
+
+    Raises: ClusterError if the request is refused.
+    """
     owner, own_primary = core.slot_owner(request.slot), core.shard_primary(core.myself)
     member = _find_primary(core, request, "ERR Unknown node {}")
     if own_primary is not owner and own_primary is not member:
@@ -148,7 +151,12 @@ def _choose_for_new_owner(core: ClusterCore, request: SetSlotRequest, has_keys_i
 
 
 def _choose_for_target(core: ClusterCore, request: SetSlotRequest, now_ms: int) -> Procedure:
-    """Like `choose_procedure`, for a SETSLOT NODE that names this node."""
+    """Return the `Procedure` for a SETSLOT NODE `request` that assigns a slot to this node.
+
+    With handover numbers, this node asks the owner for the slot if it can, and otherwise takes it under a new epoch.
+
+    Raises: ClusterError if the slot's handover is pending, or this node needs a new config epoch and may not take one.
+    """
     slot, myself, owner = request.slot, core.myself, core.slot_owner(request.slot)
     if owner is None or owner is myself:
         is_numbered = not any(replica.lacks_numbers for replica in myself.replicas)

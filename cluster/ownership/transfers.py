@@ -75,7 +75,10 @@ def get_protected_bits(core: ClusterCore, sender: Member) -> int:
 
 
 def _is_newcomer(core: ClusterCore, member: Member) -> bool:
-    """Return whether the shard of `member` owns no slots, and it has neither been promoted nor been seen to join empty."""
+    """Return whether `member` may come from another cluster, so that its claims to slots need extra checks.
+
+    That is so if its shard owns no slots, and this node has seen it neither be promoted nor join without slots.
+    """
     if core.shard_primary(member).slot_count or member.was_promoted or member.has_joined_empty:
         return False
     if member.shard_id is None:

@@ -82,7 +82,11 @@ def needs_records(core: ClusterCore, receiver: Member) -> bool:
 
 
 def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_primary: bool, now_ms: int) -> None:
-    """Store the verified `status` of `sender`, answer the request in it, and count its answer to this node's request."""
+    """Process the synchronous replication `status` in a trusted ping from `sender`.
+
+    If `sender` is a primary that asks for a sync epoch, this node answers. If this node is asking for one itself, `status`
+    may count as a vote. A replica also learns its committed offset from its own primary's status.
+    """
     sync, is_news = core.sync, status.differs_from(sender.sync)
     sender.sync = status
     core.voters.is_stale |= is_news
@@ -279,7 +283,10 @@ def _needs_round(core: ClusterCore) -> bool:
 
 
 def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary may start a round. It may not while a replica may be about to take over."""
+    """Return whether this primary may ask the voters for a new sync epoch now.
+
+    It may not while it is loading, rejoining, fenced or waiting to retry, or while a replica may be about to take over.
+    """
     sync = core.sync
     is_undecided = core.rejoining or core.loading or not sync.is_loaded or core.recovery.stage is RecoveryStage.WAITING
     is_yielding = core.manual_failover.paused or core.myself.lease_blocked_until_ms
@@ -445,7 +452,10 @@ def _wait_for_former_primary(core: ClusterCore, now_ms: int) -> None:
 
 
 def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
-    """Forget what this node did in its previous role. If it `changes_shard`, its data is no longer its shard's."""
+    """Reset this node's synchronous replication state, because it has a new role or a new primary.
+
+    If it has moved to another shard (`changes_shard`), it also gives up its sync epochs.
+    """
     sync = core.sync
     sync.close_round()
     sync.enter_stage(SyncStage.OFF)

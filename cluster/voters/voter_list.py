@@ -120,7 +120,7 @@ def take(core: ClusterCore, voters: VoterList, now_ms: int) -> None:
 
 
 def start_generation(core: ClusterCore, shards: tuple[str, ...], now_ms: int) -> None:
-    """Replace the list with `shards`, without the agreement of other nodes."""
+    """Force the voter list to be `shards`, without a vote, by giving it a generation above all known lists."""
     take(core, create_generation(core, shards), now_ms)
 
 
@@ -135,7 +135,7 @@ def create_generation(core: ClusterCore, shards: tuple[str, ...]) -> VoterList:
 
 
 def forget(core: ClusterCore) -> None:
-    """Forget the list, which would mean nothing in another cluster."""
+    """Discard the voter list and any change to it in progress, since they would not apply in another cluster."""
     core.voters = VoterState()
     core.outbox.mark_changed()
     refresh(core)

@@ -88,7 +88,7 @@ def _agrees_with_round(core: ClusterCore, ballot: Ballot) -> bool:
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """Bring the voters up to date with the members, and advance this voter's round. Called after every event."""
+    """Work out which shards should vote, and advance any change of the voter list. Called after every event."""
     if core.voters.current.number and not core.slotmap.owner_count:
         voter_list.forget(core)
     state = core.voters
@@ -206,7 +206,7 @@ def _propose(core: ClusterCore) -> bool:
 
 
 def _begin_phase(core: ClusterCore, phase: RoundPhase, ballot: Ballot) -> None:
-    """Enter `phase`, agree to its `ballot` on this node, and have that sent to the others."""
+    """Start a Paxos `phase` for changing the voter list: adopt `ballot` locally, and schedule its announcement."""
     core.voters.phase, core.sync.must_announce = phase, True
     core.voters.answers.clear()
     _raise_ballot(core, ballot)
@@ -229,7 +229,7 @@ def _has_agreement(core: ClusterCore) -> bool:
 
 
 def _choose_proposal(core: ClusterCore) -> VoterList | None:
-    """Return the list that should follow the current one, or None if it should stay."""
+    """Return the voter list that this node should propose next, or None if no change is needed or possible now."""
     state, current = core.voters, core.voters.current
     if _must_repeat_proposal(core):
         return state.ballot.proposal

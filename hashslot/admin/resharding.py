@@ -56,7 +56,10 @@ def find_primary(observed: ObservedCluster, name: str) -> ObservedNode:
 
 
 def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
-    """Like `find_primary`, but also raise AdminError for a failed primary that has lost its slots."""
+    """Return the primary that `name`, such as an ID or address, refers to, as the source or target of a slot move.
+
+    Raises: NodeLookupError if no single node matches; AdminError if it is a replica, or has failed and owns no slots.
+    """
     member = find_primary(observed, name)
     if observed.has_failed(member) and not observed.slots.get(member.id):
         raise AdminError(f"{member.name} has failed and owns no slots; name another primary")

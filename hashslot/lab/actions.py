@@ -130,7 +130,7 @@ class LabActions:
 
     @contextmanager
     def _show_activity(self, text: str) -> Iterator[None]:
-        """Report `text` as the frames' "activity" for the duration of the block."""
+        """Show `text` to the lab's viewers as the running action, until the context ends."""
         self._activities.append(text)
         try:
             yield
@@ -231,7 +231,10 @@ class LabActions:
         return min(primaries, key=lambda node: self.own_nodes is not None and self.own_nodes.faults.is_partitioned(node))
 
     def _find_entry_node(self, excluded_id: str = "") -> str:
-        """Return the `host:port` of the node that `_find_entry_id` chooses."""
+        """Return the `host:port` of a responding primary other than `excluded_id`, preferably an unpartitioned one.
+
+        Raises: ActionError if there is none.
+        """
         return self._get_node_name(self._find_entry_id(excluded_id))
 
     async def _switch_balancer(self, state: str) -> str:

@@ -76,7 +76,7 @@ class CacheTracker:
     """Sums up the changes of the nodes' counters, so that neither a restart nor an earlier load distorts the result."""
 
     def __init__(self) -> None:
-        """Start without any count."""
+        """Create a tracker of the nodes' cache hits, misses and evictions, with nothing recorded yet."""
         self._recent: deque[_CacheCounts] = deque()
         self._limited: set[str] = set()
         """The nodes whose settings allow evictions."""

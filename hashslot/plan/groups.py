@@ -55,7 +55,7 @@ class OperationGroups:
     """At most about `_MAX_GROUPS` groups. Operations that would start more are grouped without their patterns."""
 
     def __init__(self) -> None:
-        """Start with no group."""
+        """Create an empty collection that groups operations by their problem, command and key patterns."""
         self.patterns = KeyPatterns()
         self._groups: dict[_GroupName, OperationGroup] = {}
         self._overflow_count = self._kept_keys = 0

@@ -148,7 +148,7 @@ def _format_fixes(report: PlanReport) -> Iterator[str]:
 
 
 def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]:
-    """Yield the tags of `proposal`, and the groups that it leaves."""
+    """Yield the HTML for a hash tag `proposal`: its caveats, its tags, and the operations that it does not fix."""
     yield from (f"<p>{escape(caveat)}</p>" for caveat in wording.list_proposal_caveats(report, proposal))
     yield _format_matches(proposal.matches)
     rows = []

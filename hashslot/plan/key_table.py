@@ -28,7 +28,7 @@ SlotTotals = dict[str, list[float]]
 
 
 def create_slot_totals() -> SlotTotals:
-    """Return totals that are all zero."""
+    """Return a dict that maps each load metric to a list of zeros, one per hash slot."""
     return {metric: [0] * SLOT_COUNT for metric in METRICS}
 
 
@@ -61,7 +61,7 @@ class KeyTable:
     """The `usage` of each key. Looking a key up there adds it, so the caller must call `trim` from time to time."""
 
     def __init__(self, find_slot: Callable[[bytes], int], max_keys: int = MAX_KEYS) -> None:
-        """Start an empty table of at most `max_keys` keys, which `find_slot` places."""
+        """Create an empty table of the usage of up to `max_keys` keys. `find_slot` maps a key to its hash slot."""
         self.usage: defaultdict[bytes, KeyUsage] = defaultdict(KeyUsage)
         self._find_slot, self._max_keys = find_slot, max_keys
         self._counted_keys = self._name_bytes = 0

@@ -177,7 +177,10 @@ class _Transactions:
         return transaction is not None
 
     def apply(self, operation: LoggedOperation) -> list[LoggedOperation]:
-        """Apply one of the `_TRANSACTION_COMMANDS`, and return the operations that are now complete."""
+        """Update a client's transaction state for `operation`, such as MULTI, EXEC or WATCH.
+
+        Returns the operations that are now complete. A finished transaction is returned as one operation.
+        """
         client = operation.request.client
         if operation.name == "watch":
             if len(self._watched) >= _MAX_TRACKED:

@@ -239,7 +239,10 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._tasks.create_task(coroutine)
 
     def _handle_replies(self, unit: ReplayUnit, replies: Sequence[Any], sender: Address) -> None:
-        """Count `unit`, or send it again, depending on the `replies` of the node at `sender`."""
+        """Handle the `replies` of the node at `sender` to the replayed requests in `unit`.
+
+        The unit is retried, redirected, or counted as served or rejected.
+        """
         meaning, error = classify_replies(unit, replies)
         if meaning == RETRY:
             self._handle_failure(unit, sender)

@@ -46,7 +46,7 @@ def _shorten(text: str, width: int = _MAX_WIDTH) -> str:
 
 
 def format_doubts(report: PlanReport) -> Iterator[str]:
-    """Yield what the verdict does not cover."""
+    """Yield the wrapped lines that qualify the report's verdict: accepted problems, gaps in the check, and caveats."""
     for sentence in (*wording.describe_accepted(report), *report.doubts, *report.caveats):
         yield from textwrap.wrap(sentence, _MAX_WIDTH, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False)
 

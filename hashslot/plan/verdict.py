@@ -25,7 +25,7 @@ def decide_verdict(coverage: CheckCoverage, problems: Sequence[ClusterProblem], 
 def list_doubts(
     coverage: CheckCoverage, sources: Sequence[SourceSummary], warnings: Sequence[ClusterProblem]
 ) -> Iterator[str]:
-    """Yield the reasons why problems may be missing or false."""
+    """Yield a sentence for each gap in the recorded workload that could hide problems or produce false ones."""
     if coverage.unix_transactions:
         yield (
             "MONITOR shows all clients of a Unix socket as one, so their commands may be mixed in "

@@ -124,14 +124,14 @@ def format_tag_options(tags: Iterable[str]) -> str:
 
 
 def describe_fixes(report: PlanReport, proposal: TagProposal) -> str:
-    """Return how many of the problems with slots `proposal` fixes."""
+    """Format how many of the cross-slot operations the hash tag `proposal` fixes, such as "fixes 80 of 100"."""
     total = _count_slot_problems(report)
     share = f"all {total:,}" if proposal.fixes == total else f"{proposal.fixes:,} of {total:,}"
     return f"should fix {share}, judging by a sample" if proposal.is_estimate else f"fixes {share}"
 
 
 def describe_matches(matches: TagMatches) -> str:
-    """Return how many keys follow a tag, or a warning if none does."""
+    """Format the number of keys that a hash tag rule matches, such as "about 20 keys", or a warning if it matches none."""
     if matches.keys:
         return ("about " if matches.is_estimate else "") + format_count(matches.keys, "key")
     hint = f" To add it as a prefix, write '+{matches.tag}'." if re.fullmatch(r"\{[^*]+\}\*", matches.tag) else ""

@@ -108,7 +108,9 @@ class WorkloadTotals:
             self.coverage.formats.add(source.format)
 
     def add_records(self, records: Iterable[SourceRecord], source: str, *, ran_on_cluster: bool = False) -> None:
-        """Add the `records` of the source named `source`. If they `ran_on_cluster`, only the target can refuse them.
+        """Add the requests, keys and statistics in `records`, read from `source`, to the workload's totals.
+
+        Requests that already `ran_on_cluster` are checked only against the restrictions of the target service.
 
         Raises: PlanError if a request lacks the arguments that hold its keys.
         """
@@ -174,7 +176,10 @@ class WorkloadTotals:
                     self._on_problem(kind, culprit if culprit.request.client != SCRIPT_CLIENT else operation, culprit)
 
     def _check(self, operation: LoggedOperation, keys: list[bytes], source: str) -> None:
-        """Add the problems of `operation`, which uses `keys`, to the groups. Each kind counts once."""
+        """Find and record the problems that `operation`, which uses `keys`, would have on a cluster, once per kind.
+
+        Multi-key operations that would work are sampled too, so that proposed hash tags do not break them.
+        """
         is_working = len(keys) > 1 or (bool(operation.watched) and set(operation.watched) != set(keys))
         is_unix = operation.name == "multi" and operation.request.client[:5] == b"unix:"
         if is_unix:
@@ -197,7 +202,7 @@ class WorkloadTotals:
                 self.groups.add(WORKING, operation, [*keys, *operation.watched], source)
 
     def _add_statistics(self, statistics: SlotStatistics) -> None:
-        """Add the slot `statistics`."""
+        """Add the per-slot load in `statistics` to the workload, as load whose key names are unknown."""
         if statistics.slots:
             self.saved_statistics = statistics
         for metric, name in SLOT_METRICS.items():

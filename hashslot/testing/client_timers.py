@@ -40,7 +40,7 @@ def use_real_client_timers(freezegun: Any) -> Iterator[None]:
         return float(freezegun.real_monotonic()) if freezegun.freeze_factories else shown
 
     async def sleep(seconds: float) -> None:
-        """Wait for `seconds`, under a freeze without the event loop's clock."""
+        """Sleep for `seconds` of real time, using a thread if freezegun has stopped the event loop's clock."""
         await (asyncio.to_thread(time.sleep, seconds) if freezegun.freeze_factories and seconds else asyncio.sleep(seconds))
 
     replacements = (

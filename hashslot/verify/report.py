@@ -143,7 +143,10 @@ def _format_operation(operation: Operation) -> str:
 
 
 def _event_to_json(event: FaultEvent) -> dict[str, Any]:
-    """Return a line of the timeline as JSON data, with the fault's current "name" and its released name as "fault"."""
+    """Return the timeline `event` as JSON data.
+
+    The field "name" has the fault's name, and "fault" its name in earlier releases, for compatibility.
+    """
     released_name = RELEASED_NAMES.get(event.fault, event.fault)
     return {"at_s": round(event.at_s, 3), "name": event.fault, "fault": released_name, "text": event.text}
 

@@ -109,7 +109,10 @@ class _PrimaryMatcher:
     def __init__(
         self, groups: list[list[HostPort]], places: Mapping[HostPort, _Place], max_per_zone: int, max_per_host: int
     ) -> None:
-        """Prepare to choose from `groups`, whose nodes are at `places`."""
+        """Prepare to pick one primary from each of `groups`, with limits on the primaries per zone and per host.
+
+        `places` has the zone and host of each node.
+        """
         self._groups, self._places = groups, places
         self._max_per_zone, self._max_per_host = max_per_zone, max_per_host
         self._chosen: dict[int, HostPort] = {}

@@ -246,7 +246,10 @@ class _Packing:
         )
 
     def improve(self, start: _Placement) -> _Placement | None:
-        """Move and swap heavy slots, beginning at `start`, while that helps. Return None if a node stays overloaded."""
+        """Improve the placement `start` by moving and swapping heavy slots until no step helps, and return the result.
+
+        Returns None if a node is still overloaded.
+        """
         problem, placement = self._problem, dict(start)
         loads = problem.sum_loads(placement)
         held: list[list[int]] = [[] for _ in problem.nodes]
@@ -317,7 +320,10 @@ class _Packing:
         steps = 0
 
         def place(index: int, moves: int) -> None:
-            """Try each node for `heavy[index]`, given that `moves` of the slots before it have left their node."""
+            """Recursively try each node for the heavy slots from `index` on, keeping the result with fewest moves.
+
+            `moves` is the number of earlier heavy slots that this branch of the search has moved.
+            """
             nonlocal fewest, found, steps
             steps += len(loads)
             bound = moves + sum(self._count_slots_to_give_away(node, loads[node], placed[node]) for node in problem.nodes)

@@ -56,11 +56,11 @@ class CallLog:
     """The calls of all clients in this process."""
 
     def __init__(self) -> None:
-        """Start without calls."""
+        """Create an empty log of the application's calls to Redis clients."""
         self._calls: dict[tuple[bytes, ...], list[Call]] = {}
 
     def find(self, request: Arrived | CommandRan) -> Call | None:
-        """Return the last call before `request` that has its arguments."""
+        """Return the client call that sent `request`: the latest earlier one with the same arguments, or None."""
         name, *args = shorten_request(request.args)
         calls = self._calls.get((name.upper(), *args), [])
         index = bisect_right(calls, request.time_ns, key=lambda call: call.time_ns)
@@ -76,10 +76,10 @@ class CallLog:
         is_active = True
 
         def wrap(owner: type, original: Method) -> Method:
-            """Return the replacement for `original`, the `execute_command` of `owner`."""
+            """Wrap `original`, the `execute_command` of the client class `owner`, so that each call is logged."""
 
             def log_and_call(client: object, /, *args: Any, **kwargs: Any) -> Any:
-                """Call the method. An object may keep this wrapper after the context has ended."""
+                """Log the command while `observe` is active, and call the client's original `execute_command`."""
                 if is_active:
                     self._on_command(owner, client, args, kwargs)
                 return original(client, *args, **kwargs)

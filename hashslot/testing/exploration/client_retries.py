@@ -57,7 +57,7 @@ def _wrap_policy_method(owner: type, original: Method) -> Method:
 
 
 def _wrap_error_handler(owner: type, original: Method) -> Method:
-    """Return the replacement for `original`, one of the `_ERROR_HANDLERS` of `owner`."""
+    """Wrap `original`, an error handler of the client class `owner`, so that connection errors and timeouts are retried."""
     errors = _list_retried_errors(owner)
 
     def handle(client: object, connection: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -69,7 +69,10 @@ def _wrap_error_handler(owner: type, original: Method) -> Method:
 
 
 def _wrap_cluster_method(patches: ExitStack, owner: type, original: Method) -> Method:
-    """Return the replacement for `original`, with which the cluster class `owner` sends commands. `patches` undoes it."""
+    """Wrap `original`, a method with which a cluster client sends commands, so that it retries at least once.
+
+    Closing `patches` restores each client's own number of attempts.
+    """
 
     def call(client: object, /, *args: Any, **kwargs: Any) -> Any:
         """Raise the number of attempts of a cluster client that has no `Retry` object for them, and call the method."""

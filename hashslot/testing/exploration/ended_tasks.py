@@ -19,11 +19,11 @@ from hashslot.testing.exploration.recording import Recording
 
 @contextmanager
 def record_ended_tasks(recording: Recording) -> Iterator[None]:
-    """Fill `recording.ended_tasks` with those that end inside the context."""
+    """Record the asyncio tasks and threads that an injected fault ends inside the context, in `recording.ended_tasks`."""
     tasks: dict[asyncio.Task[Any], None] = {}
 
     def wrap_creation(owner: type, original: Method) -> Method:
-        """Return the replacement for an event loop's `create_task`."""
+        """Wrap an event loop's `create_task` method, so that each new task is tracked."""
 
         def create_task(*args: Any, **kwargs: Any) -> Any:
             """Create a task, and remember it."""
@@ -34,10 +34,10 @@ def record_ended_tasks(recording: Recording) -> Iterator[None]:
         return create_task
 
     def wrap_disconnection(owner: type, original: Method) -> Method:
-        """Return the replacement for a connection's `disconnect`, which a client calls after each connection error."""
+        """Wrap a connection's `disconnect` method, to track the asyncio tasks that run into a connection error."""
 
         def disconnect(*args: Any, **kwargs: Any) -> Any:
-            """Remember the current task, which may be older than the block."""
+            """Track the current asyncio task, whose creation may not have been seen, and then disconnect."""
             with suppress(RuntimeError):  # No loop is running.
                 if task := asyncio.current_task():
                     tasks[task] = None

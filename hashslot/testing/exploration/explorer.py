@@ -139,7 +139,10 @@ class Explorer:
             self.plan = None
 
     def _replay(self, plan: RunPlan) -> Runs:
-        """Run `plan`. Unless it fails, a run without faults follows, because a warning needs that comparison."""
+        """Yield the one run `plan` that the user wants to replay, and record its outcome.
+
+        If it passes with a single fault, also yield a fault-free run, to detect double writes and missing TTLs.
+        """
         result = yield plan
         self.findings.requests = len(plan.injections)
         _count_outcome(self.findings, result, plan, is_poll=False)
@@ -299,7 +302,10 @@ class BlockExplorer:
         self._add_trials(self._second, (), self._name, False)
 
     def explore(self) -> Runs:
-        """Run each fault at each request, and then the pairs. Stop if the test no longer passes without faults."""
+        """Yield the runs that try each fault at each request of the block, and then any pairs of faults.
+
+        Stops early if the test no longer passes without faults, or too many runs hang.
+        """
         while self.pending and None not in self._findings.failures:
             if self._options.counts_errors and self._hangs >= _HANGS_MAX and self._findings.has_failed:
                 self._note(f"The remaining faults were not tried, because {_HANGS_MAX} runs did not end.")

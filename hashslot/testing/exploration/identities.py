@@ -85,7 +85,10 @@ class SourceIndex:
     """The statements of a project's files."""
 
     def __init__(self, root: Path | None = None) -> None:
-        """Name files relative to `root`, by default the current directory."""
+        """Create an empty cache of the statements in source files, for finding the one that sent a request.
+
+        Files are named relative to `root`, by default the current directory.
+        """
         self._directory = Path.cwd()
         self._root = root or self._directory
         self._files: dict[str, dict[int, Statement]] = {}

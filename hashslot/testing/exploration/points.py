@@ -31,7 +31,10 @@ class RequestSequence:
     """
 
     def __init__(self, requests: Sequence[Request], ignored: Sequence[bytes]) -> None:
-        """Classify `requests`. `ignored` holds glob patterns for keys."""
+        """Select the `requests` of one run that can get faults (`explored`), and find those that only poll (`polls`).
+
+        Requests whose key matches a glob pattern in `ignored` are left out.
+        """
         self._requests = requests
         self.explored = [request for request in requests if request.outcome and not _is_ignored(request, ignored)]
         self.polls: set[Request] = set()

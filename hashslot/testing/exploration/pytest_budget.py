@@ -159,7 +159,7 @@ class BudgetedSuite:
             self._take_trials(member, block)
 
     def _take_trials(self, member: _Member, block: BlockExplorer) -> None:
-        """Move the pending trials of `block` to the schedule."""
+        """Move the faults that `block` has yet to try, for the test of `member`, into the whole suite's schedule."""
         while block.pending:
             trial = block.pending.popleft()
             request, call = trial.request, trial.request.call

@@ -68,7 +68,10 @@ class RepeatedTest:
         """Whether the first call has ended."""
 
     def explore_whole_body(self, session: SessionServers) -> None:
-        """Make the test's body a block. As with fixtures, the `setUp` and `tearDown` of a unittest case get no faults."""
+        """Treat the test's whole body as an `explore()` block, so that all its requests can get faults.
+
+        As with fixtures, the `setUp` and `tearDown` of a unittest case get no faults.
+        """
         if not surround_test_method(self.item, partial(self._begin_blocks, session)):
             self._begin_blocks(session)
 
@@ -163,7 +166,7 @@ class RepeatedTest:
         limit_s = min(limit_s, self.choose_limit_s(self.run.result.plan, when, self.elapsed_s))
 
         def run_hook() -> None:
-            """Run the phase."""
+            """Call pytest's hook for the test phase `when` (setup, call or teardown), within the time limit."""
             with limit_time(limit_s) if limit_s < inf else nullcontext():
                 getattr(item.ihook, f"pytest_runtest_{when}")(item=item, **arguments)
 
@@ -192,7 +195,10 @@ class RepeatedTest:
 
 
 def is_failed_by_plugin(report: pytest.TestReport, call: pytest.CallInfo[None]) -> bool:
-    """Return whether a plugin has failed `report`, although `call` raised nothing. One run of a strict xfail may pass."""
+    """Return whether a pytest plugin has marked `report` as failed, although the test's `call` raised nothing.
+
+    The unexpected pass of a strict xfail test does not count, because another run of that test may still fail.
+    """
     return report.failed and call.excinfo is None and not report.longreprtext.startswith("[XPASS(strict)]")
 
 

@@ -156,5 +156,5 @@ def _format_omissions(lines_by_test: Mapping[str, Sequence[str]], label: str) ->
 
 
 def _list_tests(tests: Sequence[str]) -> str:
-    """Return the first of `tests`, and the number of the others."""
+    """Format the first few test names in `tests` as a comma-separated list, followed by "and N more" if needed."""
     return ", ".join(tests[:_TESTS_MAX]) + (f" and {len(tests) - _TESTS_MAX} more" if len(tests) > _TESTS_MAX else "")

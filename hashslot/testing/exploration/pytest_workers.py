@@ -19,7 +19,7 @@ class WorkerDirectory:
     """The directory of one session, as one process uses it. An interrupted controller removes it early."""
 
     def __init__(self, path: str) -> None:
-        """Use the directory `path`."""
+        """Use the directory `path` to share claimed faults and results between pytest-xdist workers."""
         self.path = Path(path)
         self._claimed: set[LineFault] = set()
 

@@ -83,7 +83,10 @@ def format_report(findings: Findings, format_replay: Callable[[RunPlan], str]) -
 
 
 def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) -> list[Entry]:
-    """Return the warnings, the failures that no warning explains, and the unstable findings. Keys can repeat."""
+    """Return the report entries for `findings`: warnings, other failures, and findings that did not reproduce.
+
+    A failure that a warning explains gets no entry of its own. Several entries may have the same `key`.
+    """
     entries, explained = [], set[RunPlan]()
     for key, effects in findings.warnings.items():
         failed = [effect for effect in effects if _has_failed_assertion(effect.run)]

@@ -85,7 +85,10 @@ class Run:
             self.result.blocks.clear()
 
     def create_block(self, target: ExplorationTarget, options: ExploreOptions, name: str = "") -> TracedBlock:
-        """Add a block to this run. By default, its name is its number."""
+        """Create the `TracedBlock` that records one `explore()` block of this run and injects its planned faults.
+
+        `name` defaults to the block's position in the run, counted from 1.
+        """
         plan, name = self.result.plan, name or str(len(self.result.blocks) + 1)
         block = TracedBlock(target, options, plan.injections if name == plan.block else ())
         self.result.blocks[name] = block.recording
@@ -129,7 +132,10 @@ def _is_allowed(error: BaseException, allow: AllowedErrors) -> bool:
 
 @contextmanager
 def inject_in_background(block: TracedBlock) -> Iterator[None]:
-    """Run `block` for the context. Another thread injects its faults, because this one waits for the request's reply."""
+    """Trace the requests sent inside the context, and inject the faults planned for `block` from a background thread.
+
+    The calling thread cannot inject them, because it is blocked waiting for a reply.
+    """
     __tracebackhide__ = True
     is_ending, errors = threading.Event(), list[Exception]()
 

@@ -86,7 +86,7 @@ class Schedule:
         """The runs that seem to hang, each with the time that it would take to be sure."""
 
     def add(self, candidate: Candidate) -> None:
-        """Add `candidate`, whose test must be in `usual_s`."""
+        """Queue the fault-injection run `candidate`. The normal duration of its test must already be in `usual_s`."""
         heapq.heappush(self._queue, (self._rank(candidate), next(self._numbers), candidate))
 
     def record(self, candidate: Candidate, duration_s: float, *, has_reached: bool) -> None:

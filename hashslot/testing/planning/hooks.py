@@ -59,7 +59,7 @@ class SuitePlanner:
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> Iterator[None]:
-        """Record the setup of `item`."""
+        """Record the Redis commands that are sent while the fixtures of the test `item` are set up."""
         with self.recorder.attribute_to(item.nodeid, is_body=False):
             yield
 

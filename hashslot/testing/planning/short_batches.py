@@ -19,7 +19,10 @@ class ShortBatches:
     """The commands for several keys that a suite has sent, by command and source line."""
 
     def __init__(self, accepted: AcceptedProblems) -> None:
-        """Ignore the commands whose keys may span slots, according to `accepted`."""
+        """Prepare to find multi-key commands that the tests only ever run with one key.
+
+        Commands whose cross-slot problems the user has `accepted` are ignored.
+        """
         self._accepted = accepted
         self._with_one_key: set[tuple[str, str]] = set()
         self._with_several_keys: set[tuple[str, str]] = set()

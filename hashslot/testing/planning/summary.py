@@ -79,7 +79,7 @@ class SuiteSummary:
         self._report = build_report(workload, [], DEFAULT_SHARDS, doubts) if workload.requests else None
 
     def _read_requests(self, batches: list[bytes], is_cluster: bool) -> Iterator[LoggedRequest]:
-        """Yield the requests in `batches`, and remember their origins."""
+        """Decode the recorded `batches` and yield their requests, noting the test and source line that sent each."""
         for test, site, command in read_batches(batches):
             if self._origins[-1:] != [(test, site)]:
                 self._origins.append((test, sys.intern(site)))
@@ -139,7 +139,10 @@ def _identify_cause(kind: str, culprit: LoggedOperation, site: str) -> tuple[str
 
 
 def _format_fixes(report: PlanReport, *, is_verbose: bool) -> Iterator[str]:
-    """Yield the changes to the code, and then the tags. Those come last, because tests often choose their own keys."""
+    """Yield the report lines that suggest fixes: code changes first, and then hash tags for the keys.
+
+    Tags that seem to fit only the tests' own keys are shown only if `is_verbose`.
+    """
     yield from (f"  {change}" for change in wording.list_code_changes(report))
     proposals = [each for each in report.proposals if is_verbose or not _fits_only_tests(each)]
     if proposals:
