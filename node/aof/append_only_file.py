@@ -128,7 +128,10 @@ class AppendOnlyFile:
         self._append(b"".join([*parts, _EXEC]))
 
     def _can_record(self) -> bool:
-        """Return whether appending is on, after turning it off if too much is queued for a failing disk."""
+        """Return whether writes are being appended to the AOF.
+
+        If the disk is failing and too much is queued, this first drops the queue and stops appending until a rewrite.
+        """
         if self._is_recording and self.writer.error and self.writer.queued > _QUEUED_MAX:
             self._is_recording = False
             self.writer.discard_and_require_base()
@@ -170,7 +173,10 @@ class AppendOnlyFile:
         return self.writer.safe_offset
 
     def request_fsync(self) -> int:
-        """Fsync all that was appended in the background, whatever `appendfsync` says. Return the position that ends it."""
+        """Start a background fsync of the AOF, regardless of `appendfsync`.
+
+        Returns the number of bytes appended so far, to be passed to `is_awaiting_fsync`.
+        """
         if self.is_enabled:
             self.writer.request_sync()
         return self.writer.appended

@@ -89,8 +89,9 @@ def encode_select(database: int) -> bytes:
 
 
 def explain_converted_line_ends(file: BinaryIO, requests_offset: int) -> str | None:
-    """Return the cause and a remedy if the requests that begin at `requests_offset` in `file` have other line ends than
-    CR LF, otherwise None.
+    """Return an explanation and a remedy if a text-mode copy has changed the line ends of the AOF `file`, or else None.
+
+    Only the first request is inspected, which begins at `requests_offset`.
     """
     file.seek(requests_offset)
     match = _FIRST_HEADER.match(file.read(_SCAN_BYTES))

@@ -281,7 +281,7 @@ class AofWriter(AofWriterFields):
         self.on_progress()
 
     def fail_direct_fsync(self, error: OSError) -> None:
-        """Handle the `error` of the engine's fsync."""
+        """Mark the AOF as failed and require a rewrite, because an fsync by the native engine has failed with `error`."""
         assert self._file is not None
         mark_failure(self._file.path)
         self.record_failed_fsync(error)
@@ -541,7 +541,7 @@ class AofWriter(AofWriterFields):
         return self.synced < self.written and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
 
     def get_idle_ms(self, now_ms: int) -> int:
-        """Return for how long `tick` can wait, even if there are writes."""
+        """Return the ms until `tick` must next run to fsync the AOF or retry a write. New writes do not shorten that."""
         if self.error or self._queue or self._sync_is_late:
             return 0
         due_in_ms = self._sync_started_ms + _FSYNC_INTERVAL_MS - now_ms

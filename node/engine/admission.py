@@ -250,7 +250,10 @@ class Admission:
     # Scripts ----------------------------------------------------------------------------------------------------------
 
     def _get_script_states(self, client: Client) -> int:
-        """Return the states that can forbid a script of `client`, or a command in it. Nothing is evicted in a script."""
+        """Return the node's current states that can refuse a script of `client` or its commands, as `SlowPathFlags`.
+
+        Examples are being read-only, stale or out of memory. No keys are evicted to make room.
+        """
         if client.is_primary:
             return 0
         return self._node.flags.mask & (_UNWRITABLE | _STALE) | (_OUT_OF_MEMORY if self._node.memory.is_full else 0)

@@ -49,6 +49,9 @@ LISTED_COMMANDS = {name: kind for kind, names in _NAMES.items() for name in name
 
 
 def choose_direct_call(command: Command) -> DirectCall:
-    """Return how the handler of `command` may be called. Unless it is listed, that depends on whether it works on data."""
+    """Return whether and how the native engine may call the Python handler of `command`, bypassing the executor.
+
+    By default it may for ordinary data commands, and for no others. `LISTED_COMMANDS` has the exceptions.
+    """
     is_data = command.group not in _NOT_DATA_GROUPS and not int(command.flags) & _EXCLUDING_FLAGS and not command.subcommands
     return LISTED_COMMANDS.get(command.name, DirectCall.PLAIN if is_data else DirectCall.NEVER)

@@ -183,7 +183,11 @@ class Executor:
         return None
 
     def _end_pipeline(self, client: Client, command: Command, batch: list[Args], began_ns: int) -> None:
-        """Record the last `batch` of calls of `command`, which began at `began_ns`, and the changes not yet counted."""
+        """Update the command statistics and the count of changes at the end of a pipeline.
+
+        `batch` holds the pipeline's last consecutive calls of `command`, which began at `began_ns`. If many changed keys
+        await search indexing, some are indexed now.
+        """
         if batch:
             self._record_batch(client, command, batch, self._ticks_ns() - began_ns)
         if self._context.dirty:  # Changes that are not propagated are added up once for the whole pipeline.

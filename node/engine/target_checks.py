@@ -58,7 +58,7 @@ def check_request(config: Config, table: CommandTable, monitors: Monitors, clien
 
 
 def _is_handshake(args: Args) -> bool:
-    """Return whether the request `args` begins with one of `_HANDSHAKES`."""
+    """Return whether the request `args` shows that its sender is a replica, a migration's source or a hashslot tool."""
     start = _HANDSHAKE_BY_COMMAND.get(args[0].upper())
     return start is not None and [arg.upper() for arg in args[: len(start)]] == start
 

@@ -112,7 +112,10 @@ class NativeAccessStore:
         return last_ms // 1000 & 0xFFFFFF or 1
 
     def tick(self, databases: Sequence[Database], *, is_recording: bool) -> None:
-        """Give each keyspace the current time and the LFU settings. Unless Python `is_recording`, lookups count as uses."""
+        """Pass the current time and the LFU settings to the native keyspace of each of `databases`.
+
+        If `is_recording`, Python records key accesses itself. Otherwise the keyspace records one on every lookup.
+        """
         config, self._is_recording = self._config, is_recording
         growth = config.lfu_log_factor + 1 if self._is_lfu else 0
         clock, is_lrm = self._encode_clock(self._context.now_ms, INITIAL_FREQUENCY), is_lrm_policy(config.maxmemory_policy)

@@ -59,7 +59,7 @@ class WorkingMemory(AccountGroup):
             )
 
     def waive_limit(self) -> None:
-        """Let the running query finish even above the limit, because that frees memory."""
+        """Exempt the running query from `maxmemory-queries`. Use this for a query that frees memory by finishing."""
         assert self.active is not None
         self.active.is_limited = False
 

@@ -46,7 +46,7 @@ class DiscardDirectory:
     """The sets that a node keeps. `sets` has their records by name, including those that could not be written."""
 
     def __init__(self, config: Config) -> None:
-        """Create an empty list, without reading the disk."""
+        """Represent the directory in which this node saves discarded keys. Nothing is read until `load`."""
         self.path = Path(config.dir, DIRECTORY_NAME, Path(config.cluster_config_file).name + SETS_SUFFIX).absolute()
         self.sets: dict[str, DiscardedSet] = {}
 

@@ -115,7 +115,7 @@ class DiscardSaver:
         return name
 
     def _save_slice(self) -> int | None:
-        """Encode some more keys of the first save, and have a thread write them. A `Job`."""
+        """Encode more keys for the oldest unfinished save of discarded keys, and have a thread write them. A `Job`."""
         if not self._saves:
             return None
         save = self._saves[0]

@@ -143,7 +143,7 @@ class DiscardSnapshot:
         return 1 + len(data) // _BYTES_PER_COST
 
     def _pop_queue(self) -> None:
-        """Remove the first queued value. If its key has changed since, what it has kept is freed incrementally."""
+        """Remove the first entry of the snapshot's queue, and incrementally free any old value that it was retaining."""
         chunks = self._queue.popleft()
         if self._attached_key is None and isinstance(chunks, KeyChunks) and chunks.retained is not None:
             self._free([chunks.retained])

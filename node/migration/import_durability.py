@@ -25,7 +25,7 @@ class ImportDurability:
     """Decides when the AOF and the replicas of a target have the keys that it has imported."""
 
     def __init__(self, core: NodeCore, replication: Replication, aof: AppendOnlyFile) -> None:
-        """Watch the replicas of `replication`, and the node's own `aof`."""
+        """Create the helper that waits until the keys of a slot import have reached this node's `aof` and its replicas."""
         self._core, self._replication, self._aof = core, replication, aof
 
     def call_when_stored(self, job: ImportJob, done: Callable[[], None]) -> None:

@@ -180,8 +180,9 @@ class SlotMigrations:
     def needs_full_sync(self) -> bool:
         """Return whether this replica needs a full sync, because nodes.conf lists an import that its loaded data lacks.
 
-        After a power loss, nodes.conf can be ahead of the AOF. A successor that never received the import accepts a partial
-        resync, and never ends the import. If this node were elected later, it would delete the slots' keys as that import's.
+        After a power loss, nodes.conf can be ahead of the AOF. A new primary that never saw the slot import would accept a
+        partial resync, and never end the import. If this replica were promoted later, it would mistake the slots' keys for
+        leftovers of that import, and delete them.
         """
         return any(job.name in self._unreplayed_imports for job in self.active_jobs(ImportJob))
 
@@ -343,9 +344,10 @@ class SlotMigrations:
             self._propagator.propagate(core.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def on_partial_resync(self) -> None:
-        """On a primary, announce the open slots again and close the replica's others, unless it must keep its offset.
+        """After a replica's partial resync, send SETSLOT again to bring its importing and migrating slots up to date.
 
-        The backlog lacks the SETSLOTs from a time when some replica may not have supported them.
+        The backlog may lack those commands, because they are not propagated while any replica does not support them. Does
+        nothing on a replica, or while clients are paused.
         """
         if self._core.cluster is not None and not self._core.flags.mask & (SlowPathFlags.REPLICA | SlowPathFlags.PAUSED):
             self.marks.propagate_open_slots()
@@ -372,9 +374,10 @@ class SlotMigrations:
         self._unreplayed_imports.difference_update(grant.job for grant in read_snapshot_slots(aux_fields).imports)
 
     def on_full_sync_loaded(self, records: RecordLoader) -> None:
-        """Replace this replica's marks and imports by those of the full sync whose other `records` it has installed.
+        """After a full sync, replace this replica's state of slot migrations with the primary's, from the RDB's `records`.
 
-        A primary of another server or an older version announces its marks in the stream that follows.
+        That covers the slots that are importing or migrating, and the atomic imports in progress. Another server or an
+        older hashslot sends the states of its slots later, in the replication stream.
         """
         self.partial_values.clear()
         cluster, io = self._core.cluster, self._core.io
@@ -582,7 +585,11 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _remove_imported_keys(self, job: ImportJob) -> None:
-        """Delete the stale keys of the import `job`, or else those in slots that this node neither owns nor imports."""
+        """Delete unwanted keys in the slots of the import `job` in the background, and then notify the job.
+
+        The slots to empty are `job.stale_bits` if there are any. Otherwise they are the job's slots that this node neither
+        owns nor imports. Keys that may exist nowhere else are saved to a file first.
+        """
         cluster = self._core.cluster
         assert cluster is not None
         slots = bits_to_slots(job.stale_bits or job.bits & ~cluster.slotmap.owned_or_importing_bits(cluster.myself.id))

@@ -349,9 +349,9 @@ class KeyMigrator:
         return batch.deferred
 
     def encode_skip_request(self, slot: int, key: bytes) -> bytes:
-        """Return the UNINDEXED request to send with `key`, or b"" if it needs none (`SearchState.encode_skip_request`).
+        """Return the request that makes MIGRATE's target omit `key` from the same search indexes as this node does.
 
-        The result is also b"" unless `slot` is migrating to a hashslot node.
+        Returns b"" if no index here has skipped the key, or `slot` is not migrating to a hashslot node.
         """
         cluster, request = self.core.cluster, self._search.encode_skip_request(key)
         if not request or cluster is None or slot not in cluster.slotmap.migrating:

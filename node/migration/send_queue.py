@@ -37,7 +37,7 @@ class SendQueue:
         return self._size + self._count_unsent()
 
     def write(self, data: bytes) -> None:
-        """Send `data` now or later."""
+        """Queue `data` for the migration's target, and send as much of the queue as the connection takes now."""
         pieces = self._pieces
         with self._account:
             for start in range(0, len(data), _PIECE_BYTES):

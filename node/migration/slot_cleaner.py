@@ -165,7 +165,7 @@ class SlotCleaner:
         self._run_due_callbacks()
 
     def finish_saving(self) -> None:
-        """Save all keys that wait for that now, blocking until they are durable."""
+        """Finish saving all keys of lost slots now, blocking until they are on disk."""
         self._save_unconfirmed_slots()
         self._saver.finish()
 
@@ -222,9 +222,10 @@ class SlotCleaner:
         return [slot for slot in foreign if database.slots[slot] and slot not in accounted_for]
 
     def announce_handover(self, target: NodeId | None, ranges: Sequence[SlotRange]) -> None:
-        """Record that this primary is about to grant `ranges` to `target`, or with None that this has failed.
+        """Record, and notify the replicas, that this primary is about to hand the slot `ranges` to the node `target`.
 
-        Its replicas are notified, so that they need not save the keys either. Other servers see a plain GETACK.
+        The shard may then delete those keys without saving them first. A `target` of None withdraws the announcement,
+        because the handover failed. It is sent as extra arguments of REPLCONF GETACK, which other servers ignore.
         """
         cluster, replication = self._core.cluster, self._replication
         assert cluster is not None
@@ -286,7 +287,7 @@ class SlotCleaner:
         """Save the keys of `slots`, which are in `_unsaved`, and then delete them."""
 
         def on_saved() -> None:
-            """Let the deletion begin."""
+            """Start deleting the keys of the slots in the background, now that saving them to a file has ended."""
             self.custody.on_keys_saved(ranges_to_bits(slots_to_ranges(slots)))
             self._unsaved.difference_update(slots)
             self._slots.update(dict.fromkeys(slots))

@@ -228,7 +228,10 @@ class SlotSnapshot:
         self._attached_key = None
 
     def _write_small_value(self, key: bytes, value: Value) -> int:
-        """Output a value with few elements, and return the work done. If they turn out to be long, the rest is queued."""
+        """Output the commands that recreate `key`, whose `value` has few elements, and return the work done.
+
+        If the commands prove large because the elements are long, the remaining ones are queued for later steps.
+        """
         requests, size = self._encode_value(key, value), 0
         for request in requests:
             self._output.append(request)

@@ -41,7 +41,7 @@ class SnapshotSlots(Struct, frozen=True, omit_defaults=True):
 
 
 def read_snapshot_slots(aux_fields: Mapping[bytes, bytes]) -> SnapshotSlots:
-    """Return the state in the header `aux_fields`. It is empty if the field is missing or malformed."""
+    """Return the state of slot migrations stored in an RDB's `aux_fields`. It is empty if missing or malformed."""
     try:
         return msgspec.json.decode(aux_fields.get(_AUX_FIELD, b"{}"), type=SnapshotSlots)
     except (msgspec.DecodeError, UnicodeError):

@@ -66,7 +66,10 @@ class StreamClaims:
             self._propagate(self._build_claim(cluster.handovers.table.select(gained)))
 
     def build_claim_to_moved_slots(self) -> Args:
-        """Return the arguments of the claim to all of this primary's slots that have a handover number, if there are any."""
+        """Return the arguments with which this primary announces to its replicas the slots that it got by a handover.
+
+        They follow `REPLCONF GETACK * CLAIM`. Returns [] if none of its slots has a handover number.
+        """
         assert self._core.cluster is not None
         records = self._core.cluster.handovers.table.select(self._get_shard_bits())
         return self._build_claim([record for record in records if record.number])

@@ -46,7 +46,10 @@ class StreamMarks:
         return applied + [request for request in self.unapplied if request.action is not SlotAction.NODE]
 
     def propagate_open_slots(self) -> None:
-        """Send the replicas SETSLOT for each slot that is open here, or that a replica had open when it connected."""
+        """Send the replicas SETSLOT for each slot that is importing or migrating on this node.
+
+        Also send SETSLOT STABLE for any other slot that a replica reported as importing or migrating when it connected.
+        """
         assert self._core.cluster is not None
         slotmap, reported = self._core.cluster.slotmap, set[int]()
         if not self._replication.is_stream_frozen:
@@ -78,6 +81,6 @@ class StreamMarks:
         return SetSlotRequest(slot, SlotAction.STABLE)
 
     def _propagate_setslot(self, request: SetSlotRequest) -> None:
-        """Send the replicas `request`, if all of them support SETSLOT and the offset may grow."""
+        """Send the SETSLOT `request` to the replicas, if all support it and the replication stream may be appended to."""
         if not self._replication.is_stream_frozen and self.may_propagate():
             self._propagator.propagate_within_shard(self._core.databases[0], request.encode())

@@ -29,7 +29,10 @@ _OPTIONS = SaveOptions(compress=False, version=RDB_VERSION_FIELD_EXPIRY)
 
 
 def encode_as_chunks(key: bytes, value: Value, expire_ms: int | None) -> Iterator[bytes]:
-    """Return the RESTORE-CHUNK requests that create `key`. They depend on `value` as those of `dump_chunks` do."""
+    """Return an iterator over the RESTORE-CHUNK requests that create `key` with `value` and its expiry time.
+
+    `value` must not change during iteration, unless the result is a `ValueChunks` that has been detached.
+    """
     return transform_chunks(dump_chunks(value, _OPTIONS), partial(_encode_requests, key, expire_ms))
 
 

@@ -521,7 +521,10 @@ class ClusterBus:
         self._node.blocking.recheck_routing()
 
     def _drop_silent_link(self, effect: events.DropSilentLink) -> None:
-        """Have this replica reconnect if its link to the primary is silent, after time to read what is on its way."""
+        """Make this replica reconnect if its primary has sent nothing since `effect.since_ms`.
+
+        That is checked after a short delay, so that data in transit can still arrive.
+        """
         if (replica_side := self._node.replication.replica_side) is not None:
             self._loop.call_later(_SILENT_LINK_GRACE_S, replica_side.disconnect_if_silent, effect.since_ms)
 

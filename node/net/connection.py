@@ -313,7 +313,10 @@ class Connection(asyncio.Protocol):
         return self.can_use_fast_path
 
     def finish_direct_call(self) -> bool:
-        """Note that the native engine has called a stateful Python handler itself, and return what `serve` would."""
+        """Note that the native engine has called a Python handler that may have changed the client's or the node's state.
+
+        Returns whether the native engine may serve the client's next request itself.
+        """
         self._server.on_slow_path_request()
         return self.can_use_fast_path
 
@@ -572,7 +575,10 @@ class Connection(asyncio.Protocol):
             self._write(data)
 
     def _write(self, data: bytes) -> None:
-        """Pass `data` to the transport. The native transport reads its label, and holds it if necessary."""
+        """Write `data` to the client's transport, and count it in the statistics.
+
+        The native transport may still hold it back, if it is labelled as revealing data that is not yet committed.
+        """
         if not data:
             return
         stats = self._node.stats

@@ -38,7 +38,10 @@ class Housekeeping:
     """Decides in which ticks a node does its periodic work, and which connections it checks."""
 
     def __init__(self, node: Node, connections: dict[int, Connection]) -> None:
-        """Ration the work of `node`, whose client `connections` are kept up to date by the caller."""
+        """Create the object that decides how much periodic work `node` does in each tick, according to its activity.
+
+        `connections` maps client IDs to their connections, and is kept up to date by the caller.
+        """
         self._node, self._connections = node, connections
         self.has_served_in_python = True
         """Whether a request has taken the slow path since the last tick. Starting the node counts as one."""

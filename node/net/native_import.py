@@ -21,7 +21,11 @@ class NativeImport:
         self._core, self._applier, self._send_stream = core, applier, send_stream
 
     def apply(self, client: Client, data: bytes) -> int:
-        """Run the first requests in `data` that have a fast path as the source's `client`, and return their size."""
+        """Run the leading requests in `data`, from a slot migration's source `client`, in the native engine.
+
+        Stops at the first request that needs Python, and returns the number of bytes consumed. Runs none if `maxmemory` is
+        set.
+        """
         stats = self._core.stats
         client.last_seen_ms, errors = self._core.io.clock_ms(), stats.total_error_replies
         if self._core.config.maxmemory or not (size := self._applier.apply_import(client, data)):

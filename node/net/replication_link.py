@@ -180,7 +180,10 @@ class _PrimaryConnection(NodeConnection):
         self._timer = self._link.loop.call_later(_STALL_S, self._on_stall_check)
 
     def _on_stall_check(self) -> None:
-        """Start catching up if this call is late, and otherwise schedule the next one if it is needed."""
+        """Check from this timer's lateness whether the process has stalled, and if so, read the primary's pending input.
+
+        Otherwise restart the timer, unless the native engine can detect stalls itself.
+        """
         self.catch_up_if_stalled()
         if self._held_output is not None:
             return

@@ -571,7 +571,7 @@ class NodeServer:
             aof.tick(self.clock_ms(), monotonic_ms())
 
     def _prepare_sleep(self, now_ms: int) -> int:
-        """Return for how many ms `_run_due_tasks` can wait, and have the next write end that wait if necessary."""
+        """Return for how many ms no periodic task will be due. If a write could change that, make it wake the timer."""
         idle_ms, aof = self._housekeeping.get_idle_ms(now_ms), self.node.aof
         if aof.is_enabled:
             idle_ms = min(idle_ms, aof.writer.get_idle_ms(now_ms))

@@ -136,7 +136,11 @@ def _select_served_slots(shard: LocalShard, request: ShardRequest) -> int:
 def _run_task(
     shard: LocalShard, request: ShardRequest, slots: int, task: ShardTask[T], may_postpone: bool
 ) -> Steps[ShardAnswer[T]]:
-    """Run `task` on `slots`. Give up if one of them stops being served, or keys leave one that is migrating."""
+    """Run the query `task` on this node's keys in the bitmask `slots`, and return the answer.
+
+    The answer reports the slots as interrupted if, meanwhile, the node stops serving one of them, or a migration or flush
+    changes which keys it holds.
+    """
     assert shard.core.cluster is not None
     slotmap, database = shard.core.cluster.slotmap, shard.core.databases[0]
     is_open = request.role is not Role.OWNER

@@ -106,7 +106,7 @@ def fetch_in_background(shard: LocalShard) -> None:
     keeper, scheduler, steps = shard.catalog_keeper, shard.core.io.scheduler, fetch_newest_catalog(shard)
 
     def advance() -> None:
-        """Run the steps until they wait or end. A `Job`."""
+        """Continue the background fetch of index definitions until it ends, or must wait and is rescheduled. A `Job`."""
         keeper.set_fetching(False)
         with suppress(CommandError):
             if (awaited := next(filter(None, steps), None)) is not None:

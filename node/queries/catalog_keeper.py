@@ -183,9 +183,10 @@ class CatalogKeeper:
         return not catalog.is_newer_than(self._search.catalog)
 
     def on_slots_changed(self) -> None:
-        """Announce the catalog to the nodes that have become voters or are about to, if this node is or just was a voter.
+        """After slot owners have changed, send this node's index definitions to the primaries that may lack them.
 
-        A new voter announces it to all, in case its predecessor has failed before it could.
+        A node that already had slots sends them to new owners and migration targets. A node that has just got its first
+        slots sends them to all owners, in case the previous owner failed before it could.
         """
         cluster = self._core.cluster
         assert cluster is not None

@@ -19,7 +19,7 @@ def get_node_tag(shard: LocalShard) -> int:
 
 
 def _compute_tag(node_id: str) -> int:
-    """Return the tag of the node `node_id`."""
+    """Hash `node_id` to the small positive number that identifies that node in FT.CURSOR requests."""
     return int.from_bytes(node_id.encode(), "big") % (TAG_LIMIT - 3) + 1  # The divisor is a prime.
 
 

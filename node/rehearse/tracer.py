@@ -212,7 +212,7 @@ class RequestTracer:
         )
 
     def _watch_keys(self, client: Client, command: Command, args: Args, request: Arrived) -> RequestKeys:
-        """Return the keys of `request`, which is about to run."""
+        """Record the state of the keys of `request` before it runs, and return that record for a later comparison."""
         at = self._breakpoint
         may_repeat = at is not None and at.outcome is not None and at.command in ("", request.command)
         digest_value = self._digest_value if may_repeat else None

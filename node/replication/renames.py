@@ -10,10 +10,10 @@ from hashslot.node.protocol.registry import Args, CommandTable, Flag
 
 
 def restore_propagated_name(table: CommandTable, args: Args, *, is_foreign: bool = False) -> Args:
-    """Return the propagated command `args` with its original name.
+    """Return the command `args`, from the primary or the AOF, with any `rename-command` undone.
 
-    A name is ambiguous if it is the original name of one command and the new name of another. It then means the original,
-    unless the other command is a write and `is_foreign` says that Redis or Valkey has written `args`.
+    A name can be both the original name of command A and the new name of command B. It is then taken to mean A, unless B is
+    a write and `args` was written by Redis or Valkey (`is_foreign`).
     """
     name = args[0].lower()
     original = table.original_names.get(name)

@@ -143,7 +143,7 @@ class ReplicaSide(ReplicaSideFields):
             self._stalled_ms = self._core.io.monotonic_ms() - duration_ms
 
     def on_fresh_input(self) -> None:
-        """Note that input has arrived which did not wait in the socket during a stall."""
+        """Record that new input from the primary counts as recent contact again, after this process had stalled."""
         self._stalled_ms = None
 
     def on_connecting(self) -> None:
@@ -438,7 +438,10 @@ class ReplicaSide(ReplicaSideFields):
         load.set_clients_blocked(core.config.repl_diskless_load in ("on-empty-db", *_FLUSHING_MODES))
 
     def _may_have_unique_writes(self, offer: sync_session.FullResync) -> bool:
-        """Return whether this cluster node has keys of its shard from a history that `offer` may not include."""
+        """Return whether the full sync `offer` might overwrite writes that only this cluster node has.
+
+        It might if the node holds keys of its current shard, under a replication ID other than the offer's.
+        """
         cluster = self._core.cluster
         if cluster is None or cluster.history.origin is DataOrigin.FOREIGN or not len(self._core.databases[0]):
             return False

@@ -15,7 +15,7 @@ class ReplicaWaits:
     """The waits in progress, at most one for each owner."""
 
     def __init__(self, io: NodeIO) -> None:
-        """Start with no waits."""
+        """Create an empty registry of the callbacks that wait for replicas to catch up."""
         self._io = io
         self.by_owner: dict[Hashable, tuple[Callable[[], object], Callable[[], None]]] = {}
         self._is_check_scheduled = False
@@ -30,13 +30,13 @@ class ReplicaWaits:
         self.by_owner.pop(owner, None)
 
     def wake(self) -> None:
-        """Test the conditions in the next event-loop iteration."""
+        """Schedule a check of all pending waits for replicas to catch up, for the next event-loop iteration."""
         if self.by_owner and not self._is_check_scheduled:
             self._is_check_scheduled = True
             self._io.call_later(0, self._finish_satisfied)
 
     def _finish_satisfied(self) -> None:
-        """End the waits whose condition holds. One that ends may cancel or replace another."""
+        """End each wait whose replicas have caught up, and call its callback, which may cancel or replace other waits."""
         self._is_check_scheduled = False
         for owner in list(self.by_owner):
             if owner in self.by_owner and self.by_owner[owner][0]():

@@ -609,7 +609,10 @@ class Replication(ReplicationFields):
     # Periodic work and connections ------------------------------------------------------------------------------------
 
     def end_period(self) -> None:
-        """Have the next `tick` do the once-a-second work, because the one after it may be a whole second later."""
+        """Make the next `tick` send the PINGs and ACKs and check the timeouts that are otherwise due once a second.
+
+        A quiet node needs this, because its following tick may be a whole second later.
+        """
         self._ticked_ms -= _TICK_MS
 
     def tick(self, now_ms: int) -> None:

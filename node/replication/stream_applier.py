@@ -48,7 +48,10 @@ class StreamApplier:
         return bool(self.parser.buffered_bytes or self._transaction_bytes)
 
     def discard_input(self) -> None:
-        """Forget all input that does not count towards the offset yet. A running slice ends after its current command."""
+        """Drop the primary's input that has not been applied, including an unfinished transaction.
+
+        If `apply_slice` is running, it stops after the current command.
+        """
         self.parser = StreamParser()
         self._transaction_bytes, self._transaction_commands = [], []
 

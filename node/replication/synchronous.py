@@ -109,7 +109,7 @@ class SynchronousReplication(SynchronousFields):
             self._core.io.call_soon(self._review_in_sync_set)
 
     def _review_in_sync_set(self) -> None:
-        """Have the state machine review the in-sync set."""
+        """Have the cluster state machine re-evaluate which replicas must acknowledge each write (the in-sync set)."""
         with suppress(OSError):
             self._step(self._cluster.on_sync_link_changed)
 

@@ -281,9 +281,10 @@ class TermTable:
         return 300 * len(self._postings) + 250 * len(self._parts) + 110 * self.record_count
 
     def put(self, number: int, parts: list[Part]) -> tuple[int, int] | None:
-        """Replace the terms of a document. Return its length and highest frequency, or None if nothing has changed.
+        """Replace the indexed terms of the document `number` with `parts`, each a (field, weight, terms) tuple.
 
-        A word counts with the weight of its field. An alternative counts once, and adds nothing to the length.
+        Returns the document's length and its highest term frequency, or None if the terms are unchanged. A word counts with
+        the weight of its field. A stem or synonym counts once, and adds nothing to the length.
         """
         parts = [part for part in parts if part[2]]
         if parts == self._parts.get(number, []):

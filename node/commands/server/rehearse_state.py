@@ -290,7 +290,7 @@ def _copy_data(ctx: Context) -> BaselineData:
 
 
 def _copy_without_sharing(value: Value) -> Value | DumpedValue:
-    """Return `value` in a form that keeps none of the native keyspace's memory alive. Reading a string has copied it."""
+    """Return a copy of `value` that shares no memory with the native keyspace. Any type but a string is serialized."""
     return copy_value(value) if type(value) in STRING_TYPES else DumpedValue(dump(value, _LOSSLESS))
 
 

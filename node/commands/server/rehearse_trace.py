@@ -73,7 +73,11 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
 
 
 def _list_waits_ms(database: Database, now_ms: int) -> Iterator[int]:
-    """Yield the TTL of each key and of the next hash field, and 0 for pending stream entries, whose idle time grows."""
+    """Yield the delays in ms after which the passing of time alone changes something in `database`.
+
+    These are the TTL of each key, the shortest TTL of a hash field, and 0 for each stream with pending entries, because
+    their idle time grows constantly.
+    """
     yield from (expiry_ms - now_ms for expiry_ms in database.expires.values() if expiry_ms > now_ms)
     if (field_expiry_ms := database.next_field_expiry_ms) is not None:
         yield max(0, field_expiry_ms - now_ms)

@@ -141,6 +141,9 @@ class NearestSearch:
 
 
 def _prefers_graph(effort: int, needed: int, matching: int) -> bool:
-    """Return whether to search the graph with `effort` for `needed` candidates, rather than scan `matching` vectors."""
+    """Return whether searching the HNSW graph is cheaper than comparing the vectors of all `matching` documents.
+
+    `needed` is the number of candidates that the graph must yield, and `effort` the search's width (EF_RUNTIME).
+    """
     comparisons = _COMPARISONS_MIN + _COMPARISONS_PER_EFFORT * effort
     return comparisons <= min(matching, COMPARISONS_MAX) and needed * _SCANNED_PER_CANDIDATE <= matching
