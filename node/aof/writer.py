@@ -46,7 +46,7 @@ def get_failure_marker(path: Path) -> Path:
 
 
 def mark_failure(path: Path) -> None:
-    """Try to create the failure marker of the AOF file `path`."""
+    """Create a marker file that warns the next process of a failed fsync or close of the AOF file `path`. Ignore errors."""
     with suppress(OSError):
         get_failure_marker(path).touch()
 

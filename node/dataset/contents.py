@@ -124,6 +124,6 @@ class RecordLoader:
         self.library_sources = []  # Another RDB preamble of the same AOF has its own.
 
     def install_catalog(self) -> None:
-        """Replace the node's catalog, and index all keys again, because loading them has not notified the indexes."""
+        """Install the loaded search index definitions, and rebuild the indexes, which have not seen the loaded keys."""
         self._dataset.search.install(self.catalog or Catalog())
         self._dataset.search.rebuild()

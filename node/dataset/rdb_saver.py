@@ -148,9 +148,9 @@ class RdbSaver:
         self._core.io.scheduler.start(lambda: self._run_slice(save))
 
     def replace_outdated_file(self) -> None:
-        """Delete the RDB file, which belongs to a history that this node has left, and begin to save a new one.
+        """Delete the RDB file, whose replication history this node no longer follows, and start saving a new one.
 
-        A running save is from that history too, and starts again.
+        A running background save is outdated too, and is restarted. Without a file or a running save, nothing is saved.
         """
         has_file, was_saving = self.path.is_file(), self.in_progress
         self.abort_background_save()  # Its thread could otherwise put a file in the place of the deleted one.

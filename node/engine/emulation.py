@@ -268,7 +268,7 @@ class EmulatedCommandTable(CommandTable):
         return (self.describe(command) or command).allows(args)
 
     def _needs_resolving(self, command: Command) -> bool:
-        """Return whether `command` has subcommands, is missing from the version, or has another arity there."""
+        """Return whether `command` has subcommands, or the emulated server version lacks it or gives it another arity."""
         described = self.describe(command)
         return bool(command.subcommands) or described is None or described.arity != command.arity
 

@@ -63,7 +63,7 @@ class Accounting(Protocol):
         """Update the memory count after idle JSON documents have been converted from Python objects back to text."""
 
     def has_too_many_documents(self, limit: int) -> bool:
-        """Return whether more JSON documents are open than the engine can afford under a `maxmemory` of `limit`."""
+        """Return whether too many JSON documents are held parsed, rather than as text, for a `maxmemory` of `limit`."""
 
     def is_exhausted(self) -> bool:
         """Return whether the operating system has refused an allocation, and still has no memory to spare."""

@@ -189,7 +189,7 @@ class MemoryLimiter:
             self._peak, self.peak_ms = used, core.now_ms
 
     def _count_all_but_backlog(self) -> int:
-        """Return the part of `used` that is not in a buffer, an account or the replication backlog."""
+        """Return `used_memory` less the buffers, the memory of queries and transfers, and the replication backlog."""
         held = self.working.held_bytes + self.transfers.count_bytes()
         return self.used - self._buffer_bytes - held - self._measure_stream().backlog
 

@@ -55,7 +55,7 @@ class AllocatorAccounting:
         """Do nothing: the allocator's count already reflects any change in the size of JSON documents."""
 
     def has_too_many_documents(self, limit: int) -> bool:
-        """Return False, because the memory of a closed document is reused."""
+        """Return False: the native engine need not limit the number of parsed JSON documents, as it reuses their memory."""
         return False
 
     def is_exhausted(self) -> bool:
@@ -145,7 +145,7 @@ class NativeSampler:
         self.is_still_searching = False
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
-        """Return the score and name of the best key in the next part of `database`, or None if that has none."""
+        """Sample the next part of `database`, and return (score, key) for the best key to evict, or None if it has none."""
         served = _build_visible_slot_map(database) if database.hidden else None
         victim = _get_keyspace(database).choose_eviction_candidate(
             policy.native_code, self._config.maxmemory_samples, served

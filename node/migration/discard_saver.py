@@ -102,7 +102,7 @@ class DiscardSaver:
             self._end_if_written(save)
 
     def delete_all(self) -> None:
-        """Delete all sets, so that a test does not see those of an earlier one. Raises: OSError."""
+        """Delete all files of discarded keys, so that a test does not see those of an earlier test. Raises: OSError."""
         self.finish()
         for name in list(self.directory.sets):
             self.directory.delete(name)
@@ -136,7 +136,10 @@ class DiscardSaver:
         return _DISK_POLL_MS if is_waiting else 0
 
     def _encode(self, save: _Save, cost_max: int) -> None:
-        """Give the writer of `save` the next part of the snapshot and, after the last, the final record."""
+        """Encode the next discarded keys of `save`, within the work budget `cost_max`, and queue them for writing.
+
+        After the last key, or on an error, also queue the metadata record that completes the save.
+        """
         core = self._core
         if not save.limit:
             room, save.limit = self.directory.measure_room(core.config.cluster_discarded_max_size)

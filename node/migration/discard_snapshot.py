@@ -34,7 +34,10 @@ class DiscardSnapshot:
     def __init__(
         self, database: Database, slots: Sequence[int], size_max: int, compress: bool, free: Callable[[list[Any]], None]
     ) -> None:
-        """Start a snapshot that stops before it exceeds `size_max` bytes. `free` releases leftovers incrementally."""
+        """Start an incremental RDB snapshot of the keys in `slots`, which are about to be discarded.
+
+        It is truncated before it exceeds `size_max` bytes. `free` is called to release leftover objects incrementally.
+        """
         self.size_max = size_max
         self.finished = False
         self.is_truncated = False
@@ -88,7 +91,7 @@ class DiscardSnapshot:
         self.size_max = size_max
 
     def step(self, cost_max: int) -> bytes:
-        """Do about as much work as `cost_max` small strings take, and return the next bytes of the RDB data."""
+        """Encode the next keys, and return the resulting RDB bytes. `cost_max` limits the work; a small string costs 1."""
         cursor, budget = self._cursor, cost_max
         while budget > 0:
             if self.is_truncated or (cursor.done and not self._queue):

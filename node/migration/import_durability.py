@@ -53,7 +53,7 @@ class ImportDurability:
         replication.waits.start(job, is_safe, done)
 
     def cancel_wait(self, job: MigrationJob) -> None:
-        """End the wait of `job`, if it has one, without calling its callback."""
+        """Stop waiting for the keys imported by `job` to become durable, without calling the wait's callback."""
         self._replication.waits.cancel(job)
 
     def _have_candidates_reached(self, offset: int) -> bool:

@@ -49,7 +49,7 @@ class SendQueue:
             self._io.scheduler.start(self._send_pieces, _RETRY_MS)
 
     def _send_pieces(self) -> int | None:
-        """Pass pieces to the connection while its buffer is empty. A `Job`."""
+        """Write queued data to the connection until its write buffer is no longer empty. A `Job`."""
         while self._pieces and not self._count_unsent():
             piece = bytes(self._pieces[0])
             with self._account:

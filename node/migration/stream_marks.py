@@ -60,7 +60,7 @@ class StreamMarks:
         self.propagate([*slotmap.migrating, *slotmap.importing, *sorted(closed)])
 
     def propagate(self, slots: Iterable[int]) -> None:
-        """Send the replicas the SETSLOT that gives each of `slots` the state that it has here: open or stable."""
+        """Send the replicas a SETSLOT with this node's state of each of `slots`: MIGRATING, IMPORTING or STABLE."""
         for slot in slots:
             self._propagate_setslot(self._describe_slot(slot))
 

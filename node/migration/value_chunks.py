@@ -99,7 +99,7 @@ class PartialValues:
             self._exempt(-self._payload_sizes.pop(key))
 
     def discard_deleted(self, database: Database) -> None:
-        """Forget the values whose keys have been deleted from `database`, as those of a failed import are."""
+        """Drop the partly received values whose keys are no longer in `database`, as after a failed slot import."""
         for key in [key for key in self._decoders if key not in database.get_mapping(key)]:
             self.discard(key)
 

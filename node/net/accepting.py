@@ -50,7 +50,7 @@ class AcceptLoop:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, sock: socket.socket, create_protocol: ProtocolFactory, backlog: int
     ) -> None:
-        """Take over `sock` and start accepting, with the arguments of `start_accepting`."""
+        """Listen on the bound socket `sock`, and start serving each new connection with a `create_protocol()`."""
         self._loop, self._socket, self._create_protocol = loop, sock, create_protocol
         sock.setblocking(False)
         sock.listen(backlog)

@@ -160,7 +160,11 @@ class ClusterBus:
             link.abandon()
 
     def is_tick_due(self) -> bool:
-        """Return whether the state machine needs the current tick, or has news from replication or nodes.conf to act on."""
+        """Return whether the cluster state machine's periodic work must run in this tick.
+
+        It must if its idle period is over, nodes.conf awaits an fsync, the host may have been suspended, or it has yet to
+        learn of a relevant change in replication.
+        """
         cluster, replication = self._cluster, self._node.replication
         if monotonic_ms() >= cluster.idle_until_ms or self._unsynced_ms is not None:
             return True
@@ -222,7 +226,10 @@ class ClusterBus:
         self.apply_effects(cluster.set_offset(offset, monotonic_ms(), data_link))
 
     def _on_replication_link_up(self) -> None:
-        """Report at once that this replica has its primary's data: the primary may restart before the next tick."""
+        """Notify the cluster state machine that this replica has synced with its primary.
+
+        This does not wait for the next tick, because the primary might restart before then.
+        """
         self._cluster.on_stream_started(self._node.replication.offset)
         if self._cluster.sync.is_in_use:
             with suppress(OSError):

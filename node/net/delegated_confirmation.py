@@ -53,9 +53,9 @@ class DelegatedConfirmation:
             self._probe.watch(self._writes, self._on_late)
 
     def review(self) -> None:
-        """Extend the delegation to the native engine if its conditions still hold, and otherwise end it.
+        """Let the native engine go on confirming writes if the cluster's state still allows it, and otherwise stop it.
 
-        Call this after each step that may have changed the cluster.
+        Call this after anything that may have changed the cluster's state.
         """
         if self._writes is None:
             return

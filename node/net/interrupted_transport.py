@@ -26,7 +26,10 @@ class PartitionedTransport:
         return getattr(self.inner, name)
 
     def write(self, data: bytes, *, is_first: bool = False) -> None:
-        """Keep `data`, unless the connection is closing. With `is_first`, it goes before the other output."""
+        """Hold `data` until the simulated partition ends, or drop it if the connection is closing.
+
+        With `is_first`, it is held in either case, ahead of the other output.
+        """
         if is_first or not self._is_closing:
             self._output.insert(0 if is_first else len(self._output), data)
             self._output_bytes += len(data)
@@ -51,7 +54,7 @@ class PartitionedTransport:
         self.close()
 
     def reconnect(self) -> None:
-        """Deliver what has been held back."""
+        """End the simulated partition: send the client the held output, then close the connection if that was requested."""
         for data in self._output:
             if not self.inner.is_closing():
                 self.inner.write(data)

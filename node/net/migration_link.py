@@ -182,7 +182,10 @@ class _ImportLink(asyncio.Protocol):
         return 0
 
     def _apply_piece(self) -> bool:
-        """Run the next few commands, or pass the connection a part of a long one. Return False if more must arrive first."""
+        """Run the next few buffered commands of the slot import, or feed the parser the next part of a long command.
+
+        Returns False if nothing can be done until more input arrives.
+        """
         connection, native, size = self._connection, self._native, None
         if native is not None and connection.is_between_requests:
             if applied := native.apply(connection.client, self._unapplied):

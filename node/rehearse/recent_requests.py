@@ -53,7 +53,10 @@ class RecentRequests:
         self._batches.clear()
 
     def add(self, client: Client, time_ns: int, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
-        """Record `requests` with their encoded `replies`. The last ones have no reply if they are waiting."""
+        """Record the recent `requests` of `client` and their encoded `replies`, shortened, for a test report.
+
+        `replies` is shorter than `requests` if the last requests are still waiting.
+        """
         first = max(0, len(requests) - _PIPELINE_MAX)
         for index, args in enumerate(requests[first:], first):
             shortened = shorten_request(args)

@@ -165,7 +165,7 @@ class JsonDocument:
         return values
 
     def _read_field(self, field: SchemaField) -> list[Any]:
-        """Return the values of `field`. An array stands for its elements."""
+        """Return the values to index for `field`, or `MISSING`. If its path matches one array, the elements are used."""
         values = self._find_values(field.path)
         if not values:
             return MISSING

@@ -58,7 +58,7 @@ def _describe(index: SearchIndex, options: QueryOptions, clause: syntax.Clause) 
 
 
 def _describe_filter(clause: syntax.Clause) -> list[bytes]:
-    """Return the lines for a clause without text or vectors."""
+    """Return the lines of FT.EXPLAIN's output for a tag, numeric, geo, `ismissing` or `*` clause."""
     if isinstance(clause, syntax.TagClause):
         tags = [_PATTERNS[tag.kind] % tag.text if isinstance(tag, syntax.Pattern) else tag.text for tag in clause.tags]
         return _nest(b"TAG:@%b " % clause.field, tags)

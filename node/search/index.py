@@ -126,7 +126,7 @@ class SearchIndex:
         self._hash_seed = self.version  # Text must be analyzed again, although it has not changed.
 
     def _create_tables(self, field: SchemaField) -> Iterator[Store]:
-        """Create the tables of `field`, unless it has them, and yield the function that writes to each."""
+        """Create any missing index tables for `field`, and yield for each a function that stores a document's values."""
         name = field.name
         if field.kind is FieldKind.NUMERIC:
             yield self.numbers.setdefault(name, NumberTable()).put

@@ -270,7 +270,7 @@ def _adopt_current_data(ctx: Context, args: Args) -> None:
 
 
 def _copy_data(ctx: Context) -> BaselineData:
-    """Return a copy of all keys, with their TTLs from now, and of the function libraries and the catalog.
+    """Return a copy of all keys with their remaining TTLs, the function libraries and the search index definitions.
 
     It is exempt from `maxmemory` until `Baselines.close_unused_accounts` finds it unused.
     """

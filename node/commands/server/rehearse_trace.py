@@ -24,12 +24,15 @@ from hashslot.node.types.streams.stream import Stream
 def rehearse_trace(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE TRACE COMMANDS | EXPIRY | START | END | BREAK counter breakpoint | RESUME client-id | REFUSE count`.
 
-    COMMANDS reports what MONITOR would show, administrative commands, and what a target refuses. It does so until the node
-    stops, regardless of resets and of the other subcommands.
-    EXPIRY returns the milliseconds until time alone changes any data, or nil. It returns 0 if a client is blocked,
-    because that client may give up at any time.
-    Without a trace, the last four do nothing, because the node may have been restarted or reset since START.
-    END returns whether there was one.
+    START and END begin and end a trace of an application's requests. END replies with whether one was running. BREAK sets a
+    breakpoint, RESUME continues a client that has stopped at it, and REFUSE closes the connections of the next `count`
+    requests. Those three do nothing without a trace, because the node may have been restarted or reset since START.
+
+    COMMANDS starts a separate log of what MONITOR would show, of administrative commands, and of requests that the imitated
+    service refuses. It lasts until the node stops, regardless of resets.
+
+    EXPIRY returns the milliseconds until time alone changes any data, or nil. It returns 0 if a client is blocked, because
+    that client may give up at any time.
     """
     node, injector = ctx.node, ctx.node.fault_injection
     match args[2].upper(), args[3:]:

@@ -142,7 +142,7 @@ def _describe_definition(schema: Schema) -> Reply:
 
 
 def _describe_failures(failures: list[Failure], name: bytes | None) -> dict[str, Reply]:
-    """Return the `Index Errors` of the field `name`, or with None, of the whole index."""
+    """Return FT.INFO's `Index Errors` section for the field `name`, or for the whole index if `name` is None."""
     own, none = [failure for failure in failures if failure[0] == name], IndexingFailures()
     reason, key = own[-1][2:] if own else (none.reason.encode(), none.key)
     return {

@@ -179,7 +179,10 @@ class SearchTask(Struct):
         return ShardHits(total, [hit for key in keys if (hit := loader.hits.pop(key, None)) is not None])
 
     def _find_nearest(self, selection: Selection, loader: _HitLoader, has_peers: bool) -> Steps[ShardHits]:
-        """Return the results of a KNN query. If they are many, only those that can be in the reply get their fields."""
+        """Return this shard's nearest neighbours for a KNN query.
+
+        If there are many, fields are loaded only for those that can fall within the reply's LIMIT, where that is known.
+        """
         request, count = self.request, self.prepared.nearest_count or 0
         is_by_distance = request.sort_by == self.prepared.distance_names[0] and not request.is_descending
         is_page_known = not has_peers or is_by_distance or not request.count

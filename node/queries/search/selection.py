@@ -168,7 +168,7 @@ class StatisticsTask(Struct):
     prepared: PreparedQuery
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[TermStatistics]:
-        """Return the statistics of the documents in `scope`."""
+        """Return the document and term counts in `scope` from which the query's cluster-wide scores are computed."""
         selection = yield from Selection.start(shard, self.prepared, scope, is_scored=False, uses_graph=False)
         return (yield from selection.collect_statistics())
 
