@@ -105,7 +105,11 @@ class CatalogRound:
         self._retry_ms: dict[NodeId, int] = {}
 
     def choose_receivers(self, voters: Collection[NodeId], now_ms: int) -> list[NodeId]:
-        """Return the `voters` to send the request to now. Report each to `on_answer` or `on_failure`."""
+        """Return the `voters` to send the search index catalog request to now, and mark them as awaited.
+
+        These have not answered, and have no pending request or retry delay. The caller must report each one's outcome to
+        `on_answer` or `on_failure`.
+        """
         missing = [node for node in self.list_missing(voters) if node not in self._awaited]
         due = [node for node in missing if self._retry_ms.get(node, now_ms) <= now_ms]
         self._awaited.update(due)

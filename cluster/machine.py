@@ -579,7 +579,10 @@ class ClusterMachine(ClusterCore):
         return handovers.build_status(self, receiver, known_digest, is_notice=is_notice)
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
-        """Answer the request in the trusted sync `status` of `sender`, and count its answer to this node's request."""
+        """Process the synchronous replication `status` in a trusted ping from `sender`.
+
+        This answers its requests for a sync epoch or a new voter list, and counts its votes on this node's own requests.
+        """
         voter_rounds.on_status(self, sender, status, now_ms)
         sync_epochs.on_status(self, sender, status, header.primary is None, now_ms)
         if sender is self.myself.primary and header.cluster_ok and status.stage is SyncStage.ACTIVE:

@@ -26,7 +26,10 @@ _UNHEALTHY = HANDSHAKE | NOADDR | PFAIL | FAIL
 
 
 def update_steady_state(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
-    """Decide at a tick whether this node is steady. `period_ms` is the ping period."""
+    """Set `gossip.is_steady` to whether the cluster has been trouble-free long enough to reduce the gossip traffic.
+
+    Trouble is a late, failing or recently forgotten member. `period_ms` is the ping period.
+    """
     if gossip.members.blacklist or _has_troubled_member(gossip, now_ms - period_ms // 2, now_ms):
         gossip.disturb(now_ms)
     gossip.is_steady = now_ms - gossip.disturbed_ms > max(SETTLE_PERIODS * period_ms, MIN_SETTLE_MS)

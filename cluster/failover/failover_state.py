@@ -251,7 +251,7 @@ class Challenge(Struct):
         return self.stage is ChallengeStage.CHALLENGING
 
     def enter_stage(self, stage: ChallengeStage, now_ms: int = 0) -> None:
-        """Change to `stage` at `now_ms`."""
+        """Move this replica's attempt to replace its restarted primary to `stage`, starting at `now_ms`."""
         self.stage, self.since_ms = checked_transition(_CHALLENGE_TRANSITIONS, self.stage, stage), now_ms
 
 

@@ -361,7 +361,7 @@ def _refuse_slots(core: ClusterCore, claimant: Member, epoch: int, bits: int, no
 
 
 def _is_returning_predecessor(core: ClusterCore, claimant: Member, now_ms: int) -> bool:
-    """Return whether this node has replaced `claimant`, and may outbid it."""
+    """Return whether `claimant` is the primary that this node replaced, and this node may take a higher config epoch."""
     return claimant.id == core.succession.predecessor and epochs.may_bump(core, now_ms)
 
 

@@ -128,7 +128,7 @@ def _can_give_slot(core: ClusterCore, slot: int, target: Member) -> bool:
 
 
 def _rule_out_grant(core: ClusterCore, bits: int, grant_number: int, now_ms: int) -> None:
-    """Make it impossible to grant this node's slots among `bits` under the handover number `grant_number`.
+    """Prevent the atomic migration with the handover number `grant_number` from ever moving the slots in `bits`.
 
     This node hands the slots to its own shard under the next number. Slots with a pending handover are left alone.
     """
@@ -311,7 +311,7 @@ def _list_pending(core: ClusterCore, receiver: Member | None) -> tuple[Record, .
 
 
 def _list_offers(core: ClusterCore) -> tuple[Record, ...]:
-    """Return this primary's offers that are still pending."""
+    """Return the pending slot handovers that this primary has asked the voters to commit on its behalf."""
     state = core.handovers
     if not state.offers or not core.myself.is_primary:
         return ()

@@ -50,7 +50,10 @@ class HandoverTable:
         self.records = list(records)
 
     def split(self, first: int, last: int) -> Iterator[Record]:
-        """Yield records for exactly the slots from `first` to `last`. Those that have never moved have no shard."""
+        """Yield this table's handover records, trimmed to cover exactly the slots from `first` to `last`.
+
+        Slots that were never handed over get a record with the number 0 and no shard.
+        """
         start, end = bisect_left(self.records, first, key=_LAST), bisect_right(self.records, last, key=_FIRST)
         for run in self.records[start:end]:
             if first < run.first:
@@ -65,7 +68,7 @@ class HandoverTable:
         return next(self.split(slot, slot)).number
 
     def select(self, bits: int) -> list[Record]:
-        """Return records for exactly the slots in the bitmask `bits`."""
+        """Return this table's handover records, trimmed to cover exactly the slots in the bitmask `bits`."""
         return [part for first, last in bits_to_ranges(bits) for part in self.split(first, last)]
 
     def list_news(self, records: Iterable[Record]) -> list[Record]:

@@ -51,7 +51,10 @@ def is_foreign_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
 
 
 def record_foreign_move(core: ClusterCore, bits: int, new_owner: Member, now_ms: int) -> None:
-    """Assign the slots `bits` to `new_owner`, for which `is_foreign_move` holds, and save that later."""
+    """Record that the slots in the bitmask `bits` have moved between two other shards, to `new_owner`.
+
+    The save of nodes.conf is delayed. The caller must have checked with `is_foreign_move` that this is safe.
+    """
     core.set_slot_owners(bits, new_owner)
     save_later(core, now_ms)
 

@@ -262,7 +262,7 @@ def may_reopen_slot(core: ClusterCore, request: SetSlotRequest) -> bool:
 
 
 def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> None:
-    """Carry out `request`, or begin to.
+    """Carry out the CLUSTER SETSLOT `request`. If it needs a handover between shards, this only starts it.
 
     Unlike in Redis, migrating and importing marks are fsynced. After a power loss, a source without its mark would
     serve the keys that have moved as missing, and a target without its mark would not serve them at all.
@@ -328,7 +328,10 @@ def _postpone_mark(core: ClusterCore, request: SetSlotRequest) -> None:
 
 
 def set_postponed_marks(core: ClusterCore, now_ms: int) -> None:
-    """Set the postponed marks whose peers have become known, or drop them if they no longer apply. Called on every tick."""
+    """Apply the replicated SETSLOT MIGRATING and IMPORTING commands that were waiting for their peer node to be known.
+
+    Those that no longer apply are dropped. Called on every tick.
+    """
     slotmap = core.slotmap
     for slot, mark in list(slotmap.postponed_marks.items()):
         if not _knows_shard_of(core, mark.peer):

@@ -231,7 +231,7 @@ def on_sync_accepted(core: ClusterCore, *, is_full: bool) -> None:
 
 
 def name_link(core: ClusterCore) -> None:
-    """Give this replica's new link a random name, and have that announced."""
+    """Give this replica's new replication link a random ID, and schedule its announcement on the cluster bus."""
     core.sync.link = 1 + int(core.random.random() * _LINK_NAMES)
     core.sync.must_announce = True
 

@@ -86,5 +86,5 @@ def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
 
 
 def find_record(status: SyncStatus, shard: str) -> ShardRecord:
-    """Return the record of `shard` in `status`, which is empty if it has none."""
+    """Return the accepted and promised sync epochs that `status` reports for `shard`, or an empty record if none."""
     return next((record for record in status.records if record.shard == shard), ShardRecord(shard))

@@ -68,7 +68,10 @@ def build_status(
 
 
 def _has_lost_primary(core: ClusterCore) -> bool:
-    """Return whether this replica cannot reach its primary. Only other nodes' records can then show that it was removed."""
+    """Return whether this node is a replica whose primary is flagged as PFAIL or FAIL.
+
+    It can then learn only from other nodes that it has been removed from the in-sync set.
+    """
     return core.myself.primary is not None and core.myself.primary.is_down
 
 
@@ -146,7 +149,10 @@ def _is_being_replaced(core: ClusterCore, sender: Member, status: SyncStatus) ->
 
 
 def _raise_record(core: ClusterCore, other: ShardRecord) -> ShardRecord:
-    """Raise this node's record of a shard to the epochs in `other`, have it saved if it changed, and return it."""
+    """Merge `other` into this node's record of a shard's accepted and promised sync epochs, keeping the higher ones.
+
+    Returns the merged record, and requests a save of nodes.conf if it has changed.
+    """
     record = core.sync.get_record(other.shard)
     accepted = max(record.accepted, other.accepted)
     raised = ShardRecord(other.shard, accepted, max(record.promised, other.promised, accepted))
@@ -218,7 +224,10 @@ def _may_have_successor(core: ClusterCore) -> bool:
 
 
 def _update_stage(core: ClusterCore) -> None:
-    """Move this primary to the stage that its settings, its data and its own shard's record imply."""
+    """Recompute whether synchronous replication lets this primary serve, and update its `SyncStage`.
+
+    It becomes FENCED if it may lack acknowledged writes, and PENDING if a majority must first confirm its sync epoch.
+    """
     sync, stage = core.sync, core.sync.stage
     record = sync.get_record(core.shard_name)
     is_overtaken = record.accepted > sync.won
@@ -323,7 +332,7 @@ def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None
 
 
 def learn_records(core: ClusterCore, status: SyncStatus) -> None:
-    """Take over all records in another node's `status`."""
+    """Merge every shard's accepted and promised sync epochs from another node's `status` into this node's own."""
     for record in status.records:
         _learn_record(core, record)
 
@@ -411,7 +420,10 @@ def _win_election(core: ClusterCore) -> None:
 
 
 def _complete_round(core: ClusterCore, now_ms: int) -> None:
-    """Start serving in the sync epoch that a majority has saved, and stop waiting for the replicas that it leaves out."""
+    """Start using this primary's new sync epoch, which a majority has just confirmed.
+
+    Replies no longer wait for the replicas that are outside the new epoch's in-sync set.
+    """
     sync = core.sync
     assert sync.held == sync.won == sync.asked, "a round ends in the epoch that it won"
     is_first, was_forced = not sync.confirmed, sync.is_forced
@@ -497,7 +509,10 @@ def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
 
 
 def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
-    """Merge the records in the `status` of this primary's predecessor, and become established in its place."""
+    """Take over the shard's vote from this primary's predecessor, which has sent `status`.
+
+    This node adopts the predecessor's accepted and promised sync epochs, and may then vote alone for its shard.
+    """
     learn_records(core, status)
     establish(core, status.won)
 

@@ -139,7 +139,7 @@ class SyncState(Struct):
     """The last log line about that wait."""
 
     def enter_stage(self, stage: SyncStage) -> None:
-        """Change to `stage`, and have that announced."""
+        """Move synchronous replication to `stage` and, if that is a change, schedule an announcement to other nodes."""
         self.must_announce |= stage is not self.stage
         self.stage = checked_transition(_STAGE_TRANSITIONS, self.stage, stage)
 
@@ -148,7 +148,7 @@ class SyncState(Struct):
         return self.records.get(shard) or ShardRecord(shard)
 
     def close_round(self) -> None:
-        """End the open round, if any."""
+        """End this primary's request for a new sync epoch, if one is in progress, and discard the votes."""
         self.must_announce |= self.phase is not RoundPhase.IDLE
         self.phase, self.asked = RoundPhase.IDLE, 0
         self.answers.clear()

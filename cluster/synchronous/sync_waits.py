@@ -47,7 +47,10 @@ def is_round_overdue(core: ClusterCore) -> bool:
 
 
 def tick(core: ClusterCore) -> None:
-    """Time this primary's wait. From a node timeout on, log for which nodes it waits whenever they change."""
+    """Track how long this synchronous primary has been fenced or waiting for votes. Called on every tick.
+
+    After a node timeout, it logs a warning that names the awaited nodes, and again whenever they change.
+    """
     sync = core.sync
     is_waiting = sync.phase is not RoundPhase.IDLE or sync.stage is SyncStage.FENCED
     sync.waited_ms = sync.waited_ms + TICK_MS if is_waiting else 0

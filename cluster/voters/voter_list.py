@@ -157,7 +157,7 @@ def end_recency(core: ClusterCore, now_ms: int) -> None:
 
 
 def refresh(core: ClusterCore) -> None:
-    """Mark the primary of each listed shard as its voter, and compute which shards should be listed."""
+    """Recompute which members vote, one primary per shard in the voter list, and which shards belong in that list."""
     state, listed = core.voters, set(core.voters.current.shards)
     primaries: dict[str, Member] = {}
     for member in core.members.values():
@@ -212,7 +212,7 @@ def is_awaiting_removal(core: ClusterCore, member: Member) -> bool:
 
 
 def is_spreading(core: ClusterCore) -> bool:
-    """Return whether this node has just taken a list that a working node is known to lack."""
+    """Return whether this node has recently adopted a new voter list that some reachable node may not have yet."""
     if not core.voters.taken_ms or not core.voters.current.shards:
         return False
     others = [member for member in core.gossip.members.others() if not member.is_down and get_status(member) is not None]

@@ -65,7 +65,10 @@ def _take_over_records(core: ClusterCore, status: SyncStatus) -> None:
 
 
 def _gather_records(core: ClusterCore, status: SyncStatus) -> None:
-    """Take over the sync records in an answer, so that the next list carries all that a majority has saved."""
+    """Merge the shards' sync epochs from a voter's `status` into this node's, to be sent with the next voter list.
+
+    The new voters thus learn every epoch that a majority of the old ones has saved.
+    """
     sync_epochs.learn_records(core, status)
 
 
@@ -122,7 +125,10 @@ def _leave_emptied_shard(core: ClusterCore) -> None:
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """Ping the nodes that this voter's round is waiting for, and warn if the list cannot follow the owners."""
+    """Ping the other nodes while this node is waiting for votes on a new voter list. Called on every tick.
+
+    Also warns once if the list needs to change, but too few voters answer.
+    """
     state = core.voters
     state.is_stale = True
     if state.phase is not RoundPhase.IDLE:

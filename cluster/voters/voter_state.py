@@ -38,6 +38,6 @@ class VoterState(Struct):
     """This node has logged that too few of the listed shards are left to change the list."""
 
     def close_round(self) -> None:
-        """End the open round, if any."""
+        """End this node's attempt to change the voter list, if one is scheduled or in progress, and discard the votes."""
         self.phase, self.asked, self.due_ms = RoundPhase.IDLE, 0, 0
         self.answers.clear()

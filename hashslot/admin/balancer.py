@@ -177,7 +177,7 @@ class Balancer:
         self._report_state(BalanceEvent("paused", f"Paused: {reason}."))
 
     def _report(self, event: BalanceEvent) -> None:
-        """Send `event`, which begins a new state."""
+        """Record `event` as the balancer's current state, and pass it to the `on_event` callback."""
         self._state = event.text if event.kind == "paused" else event.kind
         self._on_event(event)
 

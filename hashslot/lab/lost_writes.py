@@ -171,7 +171,10 @@ class LostWriteCounter:
         await asyncio.gather(*(self._run_writer(writer, is_enabled) for writer in self._writers))
 
     async def _run_writer(self, writer: CheckedWriter, is_enabled: Callable[[], bool]) -> None:
-        """Run one writer. After a failure it appends nothing until a check succeeds, so an outage displaces no history."""
+        """Make `writer` append values and periodically read them back while `is_enabled()` is true, until cancelled.
+
+        After a failure it appends nothing until a read succeeds, so that failed writes do not displace unchecked ones.
+        """
         has_failed = False
         try:
             while True:

@@ -135,7 +135,7 @@ class ClientHistory:
     """The load generator's recent results, with which a page that was just opened fills its chart."""
 
     def __init__(self) -> None:
-        """Start with no results."""
+        """Create an empty, bounded history of the load generator's statistics."""
         self.points: deque[Frame] = deque(maxlen=_HISTORY_S)
 
     def add_frame(self, frame: Frame) -> None:

@@ -217,7 +217,7 @@ class WaitTracker:
     """Reports each node of a synchronous shard that starts to wait for other nodes."""
 
     def __init__(self) -> None:
-        """Start with no node waiting."""
+        """Create an empty record of why each synchronous node is waiting, so that only changes reach the timeline."""
         self._explanations: dict[str, tuple[str, str] | None] = {}
 
     def on_node_stats(self, at_s: float, sample: ClusterSample, node: str, stats: NodeStats) -> list[LabEvent]:

@@ -47,7 +47,7 @@ def tag_shared_id(key_sets: Sequence[KeySet], find_pattern: Callable[[bytes], st
 
 
 def _put_braces(pattern: str, index: int) -> str:
-    """Return `pattern` as a rule whose tag is its `*` number `index`."""
+    """Return the key `pattern` with braces around the `*` at `index`: `user:*:*` and 0 give `user:{*}:*`."""
     parts = pattern.split("*")
     return "*".join(parts[: index + 1]) + "{*}" + "*".join(parts[index + 1 :])
 

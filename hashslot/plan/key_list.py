@@ -42,7 +42,10 @@ class AmbiguousKeysError(PlanError):
     """Each line may be one key, but there is a `doubt`, which names a line."""
 
     def __init__(self, doubt: str, remedy: str = "", excerpt: str = "") -> None:
-        """Create the error. `remedy` says what to do if the lines are not keys."""
+        """Create the error for a file whose lines may or may not be key names.
+
+        `doubt` says why that is unclear, `excerpt` quotes the file, and `remedy` says what to do if they are not keys.
+        """
         super().__init__(doubt, excerpt, f"{remedy}\n{_USE_HEADER}".lstrip())
         self.doubt = str(self).partition("\n")[0]
 

@@ -113,7 +113,7 @@ def split_quoted(text: bytes) -> tuple[bytes, list[bytes]]:
 
 
 def _explain_line(number: int, line: bytes) -> PlanError:
-    """Return the error for `line`, which is not a request."""
+    """Build the `PlanError` that explains why `line`, at line `number` of a MONITOR log, is not a valid entry."""
     if _REFUSAL.match(line):
         return PlanError(f"line {number:,} shows that MONITOR did not run", format_key(line))
     return PlanError(

@@ -163,7 +163,7 @@ class _Transactions:
     """The open transaction and the watched keys of each client."""
 
     def __init__(self) -> None:
-        """Start with no client."""
+        """Create an empty tracker of each client's open MULTI transaction and watched keys."""
         self.open: dict[bytes, LoggedOperation] = {}
         self._watched: dict[bytes, list[bytes]] = {}
 

@@ -45,7 +45,7 @@ class KeyPatterns:
     """Learns the patterns of keys. A pattern may become more general later: `find` also brings one up to date."""
 
     def __init__(self) -> None:
-        """Start with no key."""
+        """Create an empty tree that learns patterns such as `user:*:cart` from the keys that it is given."""
         self._root = _PatternNode()
         self._node_count = 0
         self._cache: dict[bytes, bytes] = {}

@@ -151,7 +151,10 @@ def needs_other_shards(operation: LoggedOperation) -> bool:
 
 
 def _find_slot_problem(operation: LoggedOperation, used: Sequence[bytes], find_slot: Callable[[bytes], int]) -> str:
-    """Return the kind of problem that the slots of `operation` cause, or ""."""
+    """Return how the keys of `operation` break the cluster's slot rules, such as `CROSS_SLOT`, or "" if they do not.
+
+    `used` has all keys that it accessed, including those that a script did not declare.
+    """
     if len(used) == 1 and operation.keys and not operation.watched:
         return ""
     slots = set(map(find_slot, operation.keys))

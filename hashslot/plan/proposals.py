@@ -110,7 +110,10 @@ class TagSearch:
         )
 
     def _fixes_all(self, rules: list[str], groups: Iterable[OperationGroup], limit: int | None = None) -> bool:
-        """Return whether `rules` give one tag to each key set of `groups`, or to the first `limit` of each group."""
+        """Return whether the tag `rules` give all keys of each sampled operation in `groups` the same hash tag.
+
+        `limit` is the largest number of samples to check per group.
+        """
         return all(map(self._compile(*rules), self._list_key_sets(groups, limit)))
 
     def _list_key_sets(self, groups: Iterable[OperationGroup], limit: int | None) -> list[KeySet]:
@@ -136,7 +139,11 @@ class TagSearch:
         return rules
 
     def _find_families(self, failing: list[OperationGroup]) -> list[_KeyFamily]:
-        """Return the families of the `failing` groups, the largest first. Beyond `_MAX_FAMILIES`, they count as one."""
+        """Combine groups of operations that share a key pattern into families, whose keys must be tagged together.
+
+        Returns the families that contain a `failing` group, with the most failures first. All beyond the first
+        `_MAX_FAMILIES` are merged into one.
+        """
         families: list[_KeyFamily] = []
         for group in (*failing, *self._working):
             keys = chain.from_iterable(self._key_sets[group])

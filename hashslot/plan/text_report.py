@@ -112,7 +112,7 @@ def _format_matches(all_matches: Sequence[TagMatches], indent: str) -> Iterator[
 
 
 def _format_remaining(remaining: Sequence[RemainingGroup]) -> Iterator[str]:
-    """Yield the largest groups that a proposal leaves, followed by their remedy."""
+    """Yield report lines for the largest groups of operations that proposed hash tags do not fix, with their remedies."""
     for remedy in dict.fromkeys(group.remedy for group in remaining):
         groups = [group for group in remaining if group.remedy == remedy]
         for group in groups[:_MAX_PROBLEMS]:
@@ -160,7 +160,10 @@ def format_limits(report: PlanReport) -> Iterator[str]:
 
 
 def _format_spots(title: str, spots: Sequence[HotSpot], describe: Callable[[HotSpot], str]) -> Iterator[str]:
-    """Yield one line with as many of the first `spots` as fit, unless there are none."""
+    """Yield one line with `title` and as many of the keys or tags in `spots` as fit. Yields nothing if it is empty.
+
+    `describe` returns the text to put in parentheses after each name.
+    """
     if spots:
         entries = (f"{_shorten(spot.name, 60)} ({describe(spot)})" for spot in spots[:_MAX_HOT_SPOTS])
         first, *longer = (f"  {title}: {text}" for text in accumulate(entries, "{}, {}".format))

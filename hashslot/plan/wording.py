@@ -61,7 +61,7 @@ def group_by_kind(problems: Iterable[ClusterProblem]) -> dict[str, list[ClusterP
 
 
 def merge_databases(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
-    """Return `problems` with one entry for each database other than 0, whose requests all have the same cause."""
+    """Return `problems`, most frequent first, with all uses of the same nonzero database merged into one entry."""
     merged: dict[tuple[int, int], ClusterProblem] = {}
     for index, problem in enumerate(problems):
         if problem.database:
@@ -88,7 +88,7 @@ def summarize_workload(report: PlanReport) -> str:
 
 
 def list_notes(report: PlanReport) -> list[str]:
-    """Return what a reader must know about the sources of `report`."""
+    """Return the report's notes on its input, such as what a source lacks and which numbers are estimates."""
     notes = [f"{source.name}: {note}." for source in report.sources for note in source.notes]
     if any(source.format == AOF for source in report.sources):
         notes.append("An AOF has only writes, and shows a script as a transaction. A MONITOR log has all requests.")
@@ -139,7 +139,7 @@ def describe_matches(matches: TagMatches) -> str:
 
 
 def list_proposal_caveats(report: PlanReport, proposal: TagProposal) -> list[str]:
-    """Return what a reader must know before choosing `proposal`."""
+    """Return a warning if the hash tags of `proposal` would put all or much of the load in one slot, or else none."""
     if proposal.tags == [PREFIX_ALL_KEYS]:
         return [
             "Many libraries have a setting for such a prefix. All keys are then on one shard, so more shards do not help."
@@ -202,7 +202,7 @@ def _join_commands(problems: Iterable[ClusterProblem]) -> str:
 
 
 def list_layout_caveats(report: PlanReport) -> list[str]:
-    """Return what a reader must know about the load of the shards."""
+    """Return a warning that the per-shard loads in `report` will change if it has cross-slot requests, or else none."""
     if not _count_slot_problems(report):
         return []
     return ["Requests that span slots count for their first key, so these figures change once they are fixed."]

@@ -138,7 +138,10 @@ class WorkloadTotals:
             self.duration_s = max(self.duration_s, last_s - first_s)
 
     def _add_operation(self, operation: LoggedOperation, source: str, ran_on_cluster: bool) -> None:
-        """Count `operation` for its keys, and its problems. Its requests count for the slot of its first key."""
+        """Add `operation` to the usage of its keys, and record any problems that it would have on a cluster.
+
+        Its load is attributed to the slot of its first key.
+        """
         request, keys = operation.request, operation.keys
         if request.client == SCRIPT_CLIENT:
             self.coverage.orphaned_commands += 1
@@ -168,7 +171,7 @@ class WorkloadTotals:
             usage.bytes += size
 
     def _check_target(self, target: Target, operation: LoggedOperation, source: str) -> None:
-        """Add each command of `operation` that `target` refuses to the groups."""
+        """Record a problem for each command in `operation` that the managed service `target` would refuse."""
         for kind, culprit, keys in find_refusals(target, operation):
             if not self.accepted.accept(kind, format_command(culprit), keys):
                 self.groups.add(kind, culprit, keys, source)

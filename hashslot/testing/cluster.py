@@ -406,7 +406,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         self._execute(stayed, ["REHEARSE", "TELL"])
 
         def are_claims_accepted() -> bool:
-            """Return whether all claims to slots are known. A restarted node's view may be the outdated one at first."""
+            """Return whether each isolated node that still claims slots is a slot owner in all other nodes' views."""
             claimants = list(filter(self._owns_slots, isolated))
             return not claimants or all(view[node.id].slots for view in map(self._fetch_view, stayed) for node in claimants)
 

@@ -87,7 +87,7 @@ class ClusterClientFactory:
             __slots__ = ()
 
             async def initialize(self, node: Any = None) -> None:
-                """Load the table. From now on, this is an ordinary parser."""
+                """Load the command table from the cache or, failing that, from `node`. Then revert to the base class."""
                 self.__class__ = base
                 await base.initialize(self, _NodeWithoutCommands(node) if key in cache._tables else node)
                 self.node = node  # type: ignore[misc]

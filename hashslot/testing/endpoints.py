@@ -90,6 +90,6 @@ def close_client(client: Any) -> None:
 
 
 async def close_async_client(client: Any) -> None:
-    """Like `close_client`, for an asyncio client."""
+    """Close an asyncio client of any redis-py version or, for a `Sentinel`, its client for each sentinel."""
     for own_client in getattr(client, "sentinels", [client]):
         await (getattr(own_client, "aclose", None) or own_client.close)()

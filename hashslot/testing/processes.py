@@ -147,7 +147,7 @@ class NodeProcesses(ClientEndpoint):
 
     @property
     def _details(self) -> LauncherReply:
-        """The launcher's last reply. Fails as `_require_launcher` does."""
+        """The latest reply from the launcher process that runs the nodes. Raises: NotStarted if they are not running."""
         self._require_launcher()
         return self._last_reply
 

@@ -118,7 +118,7 @@ class BackupRestorer:
         return self._existing == "replace"
 
     def run(self, definitions: DefinitionRestorer) -> None:
-        """Write everything, compare the counts, and print the result."""
+        """Restore the functions and indexes in `definitions` and all keys, verify the key counts, and print the result."""
         primaries, writer = self._primaries, KeyWriter(self._inspector, replaces=self._replaces)
         run_ids = {owner: _read_run_id(owner) for owner in dict.fromkeys(primaries.owners) if owner is not None}
         primaries.execute_for_key(MARKER_KEY, "SET", MARKER_KEY, self._source.fingerprint)

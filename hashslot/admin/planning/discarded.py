@@ -74,7 +74,7 @@ def describe_set(observed: ObservedCluster, stored: StoredSet) -> str:
 
 
 def find_discard_problems(observed: ObservedCluster, listing: DiscardedListing) -> Iterator[Problem]:
-    """Yield a problem for each node that keeps sets, and a warning for each that works but did not list them."""
+    """Yield a problem for each node that has discarded keys, and a warning for each that refused to list them."""
     for member in observed.reachable_nodes:
         if records := [each.record for each in listing.sets if each.node == member.id]:
             yield _build_problem(observed, member.id, records)

@@ -45,7 +45,10 @@ class LargeKey:
         return self.existed and not self._replaces
 
     def add(self, piece: PendingKey) -> None:
-        """Add `piece` to the scratch key. A refused command is not retried, because the commands are not idempotent."""
+        """Append `piece` of the large value to the temporary key in which the value is assembled on the server.
+
+        A refused command is not retried, because the commands are not idempotent.
+        """
         self.gone_ms = None if self.gone_ms is None or piece.gone_ms is None else max(self.gone_ms, piece.gone_ms)
         if self.is_kept:
             return
@@ -63,7 +66,7 @@ class LargeKey:
                 raise build_refusal(self.owner, request[0].decode(), reply)
 
     def finish(self) -> bool:
-        """Give the scratch key the name of the key. Return False if it has expired meanwhile."""
+        """Rename the temporary key, in which the value was assembled, to the real key. Return False if it has expired."""
         if self.is_kept:
             return True
         try:

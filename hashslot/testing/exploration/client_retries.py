@@ -43,11 +43,11 @@ def _list_retried_errors(owner: type) -> tuple[type[Exception], ...]:
 
 
 def _wrap_policy_method(owner: type, original: Method) -> Method:
-    """Return the replacement for `original`, a method of the `Retry` class `owner`."""
+    """Wrap `original`, a method of a client's `Retry` class, so that connection errors and timeouts are retried."""
     errors = _list_retried_errors(owner)
 
     def call(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Call the method on a copy of `policy` that retries."""
+        """Call the original `Retry` method on a copy of `policy` that allows at least one retry."""
         retrying = copy.copy(policy)
         retrying._retries = policy._retries or 1
         retrying._supported_errors = (*policy._supported_errors, *errors)

@@ -119,12 +119,12 @@ class EarlyTimeout:
         package = owner.__module__.partition(".")[0]
 
         def read(connection: object, /, *args: Any, **kwargs: Any) -> Any:
-            """Read a reply."""
+            """Call the connection's original `read_response`, tracking the wait so that it can time out early."""
             with self._track_read(package, _get_timeout_s(connection, kwargs)):
                 return original(connection, *args, **kwargs)
 
         async def read_async(connection: object, /, *args: Any, **kwargs: Any) -> Any:
-            """Read a reply in an event loop."""
+            """Await the connection's original `read_response`, tracking the wait so that it can time out early."""
             with self._track_read(package, _get_timeout_s(connection, kwargs)):
                 return await original(connection, *args, **kwargs)
 

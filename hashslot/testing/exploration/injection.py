@@ -75,7 +75,7 @@ class TracedBlock:
     """One block of one run. Between `begin` and `end`, call `poll` every `POLL_INTERVAL_S` while it returns True."""
 
     def __init__(self, target: ExplorationTarget, options: ExploreOptions, injections: Sequence[Injection]) -> None:
-        """Prepare to inject `injections`, one after the other."""
+        """Prepare to trace one `explore()` block on the servers of `target`, and inject the `injections` in order."""
         self._target, self._servers, self._injections = target, target.servers, injections
         self.recording = Recording(options)
         self._steps = self._inject_all()
@@ -176,7 +176,7 @@ class TracedBlock:
         return ["REHEARSE", "TRACE", "BREAK", counter, msgspec.json.encode(at)]
 
     def _set_breakpoint(self, at: Breakpoint) -> None:
-        """Make all nodes stop at `at`, counted from now."""
+        """Set the breakpoint `at` on all nodes, so that they hold back the matching request. Matches count from now."""
         self._target.execute(self._target.list_nodes(), self._build_break(at))
 
     def _await_stop(self) -> Generator[None, None, _Stop | None]:

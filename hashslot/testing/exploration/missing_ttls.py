@@ -101,7 +101,7 @@ class UsualTtls:
         return peers[0] if peers and all(usual.setter for usual in peers) else None
 
     def _filter_similar(self, name: _Name, others: Iterable[_Name]) -> Iterator[_Name]:
-        """Yield those of `others` that have the database and the fixed parts of `name`."""
+        """Yield the (database, key) pairs in `others` that equal `name`, apart from the random parts of the key."""
         pattern = self._patterns.choose(name[1])
         return ((database, key) for database, key in others if database == name[0] and glob.match(pattern, key))
 

@@ -140,7 +140,10 @@ class BudgetedSuite:
         )
 
     def _prepare(self, member: _Member) -> None:
-        """Run the test without faults again, which shows its random keys, and plan its runs anew."""
+        """Run the test of `member` a second time without faults, and reschedule its runs with faults.
+
+        Comparing the two runs shows which key names are random. A test that now fails is abandoned.
+        """
         result = self._run(member, RunPlan())
         if result.error is not None and not has_hung(result):
             result = self._run(member, RunPlan())

@@ -125,7 +125,10 @@ class ExploredSuite:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> bool | None:
-        """Perform a run of the budget in place of pytest's setup, call and teardown."""
+        """Run the test `item` with the faults that the time-budgeted exploration has chosen, and return True.
+
+        Returns None if no such run is in progress, so that pytest runs the test normally.
+        """
         if self.budget is None or self.budget.current is None:
             return None
         self._explored[item] = self.budget.current
@@ -141,7 +144,7 @@ class ExploredSuite:
             self._workers.write_result(self.budget.build_result(is_finished=self._is_spent))
 
     def _report_budget(self, results: list[BudgetResult]) -> None:
-        """Fail the tests that have findings in `results`, and describe how far the budget has reached."""
+        """Report the `results` of a time-budgeted exploration: the tests that failed, and how many faults were tried."""
         for result in results:
             self.outcomes |= result["outcomes"]
             for test, outcome in result["outcomes"].items():
@@ -163,7 +166,10 @@ class ExploredSuite:
             self._errors.append("no fault was tried. Check that the tests use hashslot's servers, or raise the budget.")
 
     def _log_failure(self, test: str, outcome: ExplorationOutcome) -> None:
-        """Give `test`, which has passed without faults, a second result for pytest's counts and for JUnit reports."""
+        """Report to pytest that `test` has failed under injected faults, with `outcome` as the message.
+
+        Its fault-free run was already reported as passed, so this is a second result in the counts and JUnit reports.
+        """
         text = "\n\n".join([outcome["summary"], *(text for _, _, text in outcome["entries"])])
         build_report = partial(pytest.TestReport, test, self._locations.get(test, (test, None, test)), {})
         self._config.hook.pytest_runtest_logreport(report=build_report("failed", text, "call", hashslot_exploration=outcome))
@@ -185,7 +191,10 @@ class ExploredSuite:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def _report_accepted(self, file: AcceptedFile, *, is_complete: bool) -> None:
-        """Count the entries of `file` that have occurred, name those that are gone, and update it if that is wanted."""
+        """Compare this session's findings with the `file` of accepted findings, and add the result to the summary.
+
+        If the user has asked for an update and the exploration `is_complete`, the file is rewritten.
+        """
         seen = {parse_entry(line) for outcome in self.outcomes.values() for line in outcome["identities"]}
         gone = {entry for entry in file.entries - seen if is_complete and self._is_obsolete(entry)}
         self.lines += [f"No longer occurs: {entry}" for entry in sorted(gone)]

@@ -128,10 +128,10 @@ class RunResult:
 
     @property
     def has_raised_injected_error(self) -> bool:
-        """Whether the run has ended in the error that its faults cause in a client, and does not count as failed for it.
+        """Whether the run ended only with the client error that its injected fault causes, which is not a test failure.
 
-        This applies if `counts_errors` is set, after downtime, which no client can hide, and to an error that the
-        test has reported as the client's.
+        Such an error is tolerated if the option `counts_errors` is set, if the fault was downtime, or if the test has
+        itself reported the error as the client's.
         """
         options, faults = self.recording.options, [fired.fault for fired in self.recording.fired]
         if self.error is not None and self.error.is_from_client:
@@ -145,7 +145,10 @@ class TraceReader:
     """Collects the requests of a trace that is being written."""
 
     def __init__(self, file: BinaryIO, calls: CallLog, requests: list[Request]) -> None:
-        """Read the unbuffered `file`, and append its requests to `requests`."""
+        """Prepare to read the nodes' trace events from the unbuffered `file`, appending each request to `requests`.
+
+        `calls` supplies the client call that sent each request.
+        """
         self._file, self._calls, self._requests = file, calls, requests
         self._by_id: dict[RequestId, Request] = {}
         self._partial_line = b""

@@ -19,7 +19,7 @@ class _Interrupter:
     """A signal handler that raises KeyboardInterrupt."""
 
     def __init__(self) -> None:
-        """Start without a signal."""
+        """Create a SIGTERM handler that has not received the signal yet."""
         self.last_ns: int | None = None
 
     def __call__(self, number: int, frame: FrameType | None) -> None:

@@ -111,7 +111,7 @@ class SuitePlanner:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
-        """Print the plan."""
+        """Print the "cluster plan" section, which says whether the tests' commands would run on a cluster."""
         if self._lines:
             terminalreporter.section("cluster plan")
             terminalreporter.line("\n".join(self._lines))
