@@ -99,7 +99,7 @@ class CatalogRound:
     """One request to all primaries with slots. If they change meanwhile, as in a failover, the new ones are asked too."""
 
     def __init__(self) -> None:
-        """Begin a round in which no node has been asked."""
+        """Begin collecting the voters' search index catalogs, with no node asked yet."""
         self._answers: dict[NodeId, VoterAnswer] = {}
         self._awaited: set[NodeId] = set()
         self._retry_ms: dict[NodeId, int] = {}
@@ -116,7 +116,7 @@ class CatalogRound:
         return due
 
     def on_answer(self, node: NodeId, answer: VoterAnswer) -> None:
-        """Record the `answer` that `node` has given as a primary."""
+        """Record the `answer` of the primary `node`, which holds its search index catalog, and stop waiting for it."""
         self._awaited.remove(node)
         self._answers[node] = answer
 

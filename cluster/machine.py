@@ -283,7 +283,7 @@ class ClusterMachine(ClusterCore):
         return self.outbox.finish()
 
     def _update_state(self, now_ms: int) -> None:
-        """Recompute `cluster_state` if that has been requested, and whether this primary is confirmed."""
+        """Recompute `cluster_state` if requested, and `is_confirmed`: whether this node is sure that it lacks no data."""
         if self.outbox.needs_state_update:
             self.outbox.needs_state_update, self.idle_until_ms = False, 0
             health.update_cluster_state(self, now_ms)
@@ -557,7 +557,10 @@ class ClusterMachine(ClusterCore):
     # Callbacks from the gossip layer (`gossip.interfaces.ClusterLayer`) -----------------------------------------------
 
     def build_sync_status(self, receiver: Member) -> SyncStatus | None:
-        """Return this node's sync status for a ping to `receiver`, or None if either has no use for it."""
+        """Return this node's synchronous replication status, to include in a ping to `receiver`.
+
+        Returns None if synchronous replication is not in use, or `receiver` is not a hashslot node.
+        """
         if not self.sync.is_in_use or not receiver.is_hashslot:
             return None
         with_records, stalled = sync_epochs.needs_records(self, receiver), isolated_primary.find_stalled_primary(receiver)

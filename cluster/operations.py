@@ -333,9 +333,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def record_import(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """Save an import of this node's shard until `end_migration`, and return the effects.
+        """Record in nodes.conf that this shard is importing the slots of `grant` by atomic migration. Return the effects.
 
-        Otherwise this node would delete the keys after a restart, when it may have their only copy.
+        The record lasts until `end_migration`. Without it, a restart would delete the imported keys, which may be the only
+        copy.
         """
         slotmap = self._core.slotmap
         if is_id(grant.job) and is_id(grant.peer):

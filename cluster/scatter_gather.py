@@ -129,7 +129,7 @@ class Gathering(Generic[T]):
 
     @property
     def is_retrying(self) -> bool:
-        """Whether some slots wait to be assigned to a node."""
+        """Whether some slots of this cluster-wide query are still waiting for a request to be sent to their owner."""
         return bool(self._unassigned)
 
     def assign_slots(self, owners: Mapping[NodeId, int], now_ms: int) -> list[ShardRequest]:

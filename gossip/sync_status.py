@@ -113,11 +113,14 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     """None if its version has no list of voters."""
 
     def differs_from(self, other: SyncStatus | None) -> bool:
-        """Return whether this status has news that the receiver must act on, compared with the `other` one."""
+        """Return whether this status differs from the sender's previous one, `other`, in a way that needs handling.
+
+        Fields that change with every write, such as the committed offset, are ignored.
+        """
         return other is None or self._summarize() != other._summarize()
 
     def _summarize(self) -> tuple[object, ...]:
-        """Return the fields that change only with the sender's role in the protocol, and not with each write."""
+        """Return a tuple for comparing two statuses, without the fields that change with each write."""
         flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records
         voters = self.voters and replace(self.voters, shards=None)
         return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members, self.heir, voters

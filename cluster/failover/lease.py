@@ -54,7 +54,7 @@ def is_needed(core: ClusterCore) -> bool:
 
 
 def count_others_needed(core: ClusterCore) -> int:
-    """Return how many other voters form a majority with this node, which counts only if it is a voter itself."""
+    """Return how many other voters this node needs for a majority: one less than the quorum if it votes itself."""
     return quorum(core.voter_count) - core.myself.is_voter
 
 
@@ -138,7 +138,10 @@ def is_lost(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _is_valid_but_for_recent_votes(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether a majority has renewed the lease, counting the voters that this node has just voted to replace."""
+    """Return whether this primary's lease would be valid had it not just voted to replace some other primaries.
+
+    Their answers to its pings normally stop counting toward the lease after such a vote.
+    """
     timeout_ms = core.settings.node_timeout_ms
     recent_ms = now_ms - timeout_ms // SUCCESSOR_WAIT_DIVISOR
     voters = [

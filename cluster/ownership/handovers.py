@@ -197,7 +197,10 @@ def _has_voter_for_offers(core: ClusterCore) -> bool:
 
 
 def _offer(core: ClusterCore, records: list[Record], previous_offers: Sequence[Record]) -> None:
-    """Ask the voters to commit the pending handovers `records`. They are notified only if one is a new offer."""
+    """Ask the voters to commit the pending slot handovers `records` on this primary's behalf.
+
+    No extra message is sent if all of them are among the `previous_offers`.
+    """
     core.handovers.offers = tuple(records)
     if not set(records) <= set(previous_offers):
         core.slotmap.news.receivers.update(set(core.slotmap.owners()) - {core.myself.id})
@@ -464,7 +467,10 @@ def apply_newer_records(core: ClusterCore, records: Iterable[Record], now_ms: in
 
 
 def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> None:
-    """Store `records`, which are newer than this node's, and give their slots to the primaries of their shards."""
+    """Store the slot handover `records`, and assign each one's slots to the primary of the shard that it names.
+
+    The records must be newer than this node's.
+    """
     bits_by_shard: dict[str, int] = {}
     for record in sorted(records):
         core.handovers.store(record)
@@ -511,10 +517,10 @@ def _on_slots_received(core: ClusterCore, bits: int, now_ms: int) -> None:
 
 
 def take_owed_epoch(core: ClusterCore, now_ms: int) -> None:
-    """After receiving slots, take the highest config epoch as Redis does, as soon as this primary may.
+    """Take the highest config epoch, as Redis does, if this primary has received slots and may now raise its epoch.
 
-    The handover does not need that epoch. But nodes without numbers believe only a higher one, and clients such as
-    Valkey GLIDE scan a node again only if its epoch has changed.
+    The handover itself does not need that epoch. But nodes without handover numbers believe only a higher one, and clients
+    such as Valkey GLIDE scan a node again only if its epoch has changed.
     """
     if not core.handovers.owes_epoch or not epochs.may_bump(core, now_ms):
         return

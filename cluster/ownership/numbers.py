@@ -46,7 +46,7 @@ class HandoverTable:
     """The latest known record of each slot, as runs of adjacent slots. A slot that has never moved has the number 0."""
 
     def __init__(self, records: Iterable[Record] = ()) -> None:
-        """Create a table of `records`, which must be sorted and must not overlap."""
+        """Create a table of each slot's latest handover from `records`, which must be sorted and must not overlap."""
         self.records = list(records)
 
     def split(self, first: int, last: int) -> Iterator[Record]:

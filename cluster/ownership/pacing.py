@@ -42,7 +42,10 @@ def _keeps_voters(core: ClusterCore, bits: int, new_owner: Member) -> bool:
 
 
 def is_foreign_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
-    """Return whether assigning the slots `bits` to `new_owner` concerns only other shards, and leaves the same voters."""
+    """Return whether moving the slots in the bitmask `bits` to `new_owner` involves only other shards.
+
+    Also false if the move would add or remove a voter, by giving a primary its first slot or taking its last.
+    """
     slotmap = core.slotmap
     if bits & slots_to_bits((*slotmap.migrating, *slotmap.importing)):
         return False

@@ -200,7 +200,9 @@ def _choose_for_source(core: ClusterCore, slot: int, target: Member, has_keys_in
 
 
 def _find_primary(core: ClusterCore, request: SetSlotRequest, error: str) -> Member:
-    """Return the node that `request` names. For a replicated request, return its successor if it has been replaced since.
+    """Return the primary whose ID is given in the SETSLOT `request`.
+
+    If the request came through replication and that node has since become a replica, return its primary instead.
 
     Raises: ClusterError if it is a replica or is in handshake, or with the message `error` if it is unknown.
     """

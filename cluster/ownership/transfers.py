@@ -53,7 +53,10 @@ def _choose_primary_to_follow(core: ClusterCore, new_owner: Member, *, is_failov
 
 
 def outbid(core: ClusterCore, epoch: int, reason: str, now_ms: int) -> None:
-    """Take a config epoch above `epoch` and announce it, so that a claim in `epoch` ends. Does nothing on a replica."""
+    """Take a config epoch above `epoch` and announce it, to override a rival's claim to this primary's slots.
+
+    Does nothing on a replica, if its epoch is already higher, or while it may not take a new one.
+    """
     if core.myself.is_primary and epoch >= core.myself.config_epoch and epochs.may_bump(core, now_ms):
         epochs.bump_config_epoch(core, reason)
         core.gossip.broadcast_pong(now_ms)

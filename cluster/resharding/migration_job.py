@@ -70,7 +70,7 @@ class MigrationJob:
 
     @property
     def grant(self) -> SlotGrant:
-        """This job's name, slots and other node."""
+        """A `SlotGrant` that identifies this migration by its name, the node at the other end and its slot ranges."""
         return SlotGrant(self.name, self.peer, self.ranges)
 
     @property

@@ -80,7 +80,10 @@ def is_synchronous(core: ClusterCore) -> bool:
 
 
 def can_commit(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this node can expect its committed offset to advance. If not, held replies have an unknown outcome."""
+    """Return whether writes that are waiting for a synchronous commit can still be committed on this node.
+
+    A replica needs its replication link. A primary must be serving synchronously, and not have lost its lease.
+    """
     if core.myself.is_replica:
         return core.sync.has_stream and core.replication_link.connected
     return core.sync.stage is SyncStage.ACTIVE and not lease.is_lost(core, now_ms)

@@ -166,7 +166,11 @@ def _raise_record(core: ClusterCore, other: ShardRecord) -> ShardRecord:
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """Update this primary's stage, advance its round, and announce what has changed. Called after every event."""
+    """Advance synchronous replication after any event, and send the other nodes this node's status if it has changed.
+
+    A primary rechecks whether it may serve, and requests a new sync epoch if it needs one. A replica gives a new
+    replication link its ID.
+    """
     sync = core.sync
     if core.myself.is_primary:
         _update_stage(core)
@@ -314,9 +318,10 @@ def _open_round(core: ClusterCore) -> None:
 
 
 def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None:
-    """Count `status` as the answer of `sender` if it agrees with the current phase of this primary's round.
+    """Count a vote from `sender` if its `status` agrees with this primary's current request for a sync epoch.
 
-    Also merges the sender's record of this shard. A primary that is not established merges the records of all shards.
+    Also merges the sync epochs that `sender` knows for this shard or, until this primary may vote alone for its shard, for
+    all shards.
     """
     sync, shard = core.sync, core.shard_name
     for record in status.records:
@@ -346,9 +351,9 @@ def _learn_record(core: ClusterCore, record: ShardRecord) -> None:
 
 
 def _advance_round(core: ClusterCore, now_ms: int) -> bool:
-    """Complete the current phase of the open round if a majority agrees, and return whether it was completed.
+    """Finish the election or confirmation of this primary's next sync epoch, if a majority agrees. Return True if so.
 
-    If a higher sync epoch has been won or promised, the round is abandoned instead, and retried after a random delay.
+    If a higher sync epoch has been won or promised, the attempt is abandoned instead, and retried after a random delay.
     """
     sync = core.sync
     if sync.won > sync.asked or not _may_confirm(sync.get_record(core.shard_name), sync.asked):
@@ -370,7 +375,7 @@ def _has_majority(core: ClusterCore) -> bool:
 
 
 def _list_agreeing_shards(core: ClusterCore) -> list[str]:
-    """Return the shards that have agreed with the current phase of the open round."""
+    """Return the shards that have voted for this primary's next sync epoch in the current phase."""
     answers = {**core.sync.answers, core.myself.id: build_status(core, with_records=True)}
     return shard_answers.list_agreeing_shards(core, answers)
 

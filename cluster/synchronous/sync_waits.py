@@ -42,7 +42,7 @@ def list_awaited_nodes(core: ClusterCore) -> list[Member]:
 
 
 def is_round_overdue(core: ClusterCore) -> bool:
-    """Return whether this primary has been waiting for a majority of the shards for a node timeout."""
+    """Return whether this primary's request for a sync epoch has gone without a majority for a whole node timeout."""
     return core.sync.phase is not RoundPhase.IDLE and core.sync.waited_ms >= core.settings.node_timeout_ms
 
 

@@ -74,7 +74,7 @@ def may_lack_list(core: ClusterCore, member: Member) -> bool:
 
 
 def get_status(member: Member) -> VoterStatus | None:
-    """Return what `member` last said about the voters, or None if it has said nothing."""
+    """Return the state of the voter list that `member` reported in its last ping, or None if it reported none."""
     return None if member.sync is None else member.sync.voters
 
 
@@ -174,7 +174,10 @@ def refresh(core: ClusterCore) -> None:
 
 
 def _may_have_list(core: ClusterCore, shards: Collection[str]) -> bool:
-    """Return whether one of `shards` is synchronous, and none has a node that is known to count voters as Redis does."""
+    """Return whether `shards` may use an explicit voter list, instead of letting the slot owners vote as in Redis.
+
+    At least one must be synchronous, and none may have a node that is known to lack support for the list.
+    """
     if not any(is_synchronous_epoch(core.sync.get_record(shard).accepted) for shard in shards):
         return False
     return not any(_ignores_lists(member) and core.get_shard_name(member) in shards for member in core.members.values())

@@ -83,7 +83,10 @@ def _raise_ballot(core: ClusterCore, other: Ballot) -> None:
 
 
 def _agrees_with_round(core: ClusterCore, ballot: Ballot) -> bool:
-    """Return whether a node with `ballot` agrees with the current phase of this node's open round."""
+    """Return whether another node's Paxos `ballot` is a vote for this node's current attempt to change the voter list.
+
+    It must have promised this node's ballot number and, in the second phase, accepted it too.
+    """
     state = core.voters
     if state.phase is RoundPhase.IDLE or ballot.promised != state.asked:
         return False
@@ -172,7 +175,7 @@ def _advance(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _close_round(core: ClusterCore) -> bool:
-    """Cancel this node's open or scheduled round. Always returns False, which `_advance` passes on as its result."""
+    """Cancel this node's attempt to change the voter list. Always returns False, meaning that no step follows."""
     core.sync.must_announce |= core.voters.phase is not RoundPhase.IDLE
     core.voters.close_round()
     return False
@@ -195,7 +198,10 @@ def _open_round_if_due(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _find_turn_ms(core: ClusterCore) -> int:
-    """Return how long this voter waits before it opens a round: `TURN_MS` for each working voter with a lower ID."""
+    """Return how long this voter waits before proposing a new voter list, so that the voters take turns.
+
+    The wait is `TURN_MS` for each working voter with a lower ID.
+    """
     return TURN_MS * sum(voter.id < core.myself.id and not voter.is_down for voter in core.list_voters())
 
 

@@ -256,7 +256,7 @@ class _MoveLog:
     """The balancer's `ProgressReporter`: it passes the remarks of a move on as events."""
 
     def __init__(self, on_event: Callable[[BalanceEvent], None]) -> None:
-        """Create a reporter that calls `on_event`."""
+        """Create a progress reporter for slot moves that counts the slots, and passes messages to `on_event`."""
         self._on_event = on_event
         self.slots_moved = 0
 

@@ -54,7 +54,10 @@ class SetRestorer:
         return writer.tally
 
     def _read_batches(self, advance: Advance) -> Iterator[list[KeyRecord]]:
-        """Yield the set's keys in batches. A partial file may end within a value."""
+        """Download the file of discarded keys from its node, and yield the keys in batches.
+
+        `advance` receives the number of bytes read. An incomplete file may end in the middle of a value.
+        """
         reader = RawRdbReader()
         for data in read_file(self._cluster, self.stored, self.stored.record.size - FOOTER_BYTES):
             try:

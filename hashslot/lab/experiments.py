@@ -69,7 +69,7 @@ class ExperimentRunner:
         self, monitor: ClusterMonitor, actions: LabActions, generator: LoadGenerator, writes: LostWriteCounter,
         balancer: BalancerSwitch,
     ) -> None:  # fmt: skip
-        """Prepare to change the cluster through `actions`, and to observe it through the other arguments."""
+        """Prepare to run the lab's scripted experiments, such as a failover, which change the cluster through `actions`."""
         self._monitor = monitor
         assert actions.own_nodes is not None
         self._actions, self._nodes = actions, actions.own_nodes

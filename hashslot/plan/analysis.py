@@ -65,7 +65,7 @@ def analyze_sources(
 
 
 def summarize_source(source: WorkloadSource) -> SourceSummary:
-    """Return what the report says about `source`, which has been read."""
+    """Return the name, format and notes of the input `source` for the report. It must have been read already."""
     return SourceSummary(_format_path(source.name), source.format, source.notes)
 
 

@@ -22,7 +22,10 @@ _NAMESPACE = re.compile(r"(.*?[^\W_][:/|#.]).+")
 
 
 def tag_shared_id(key_sets: Sequence[KeySet], find_pattern: Callable[[bytes], str]) -> Iterator[list[str]]:
-    """Yield tags around an ID that all keys of an operation have, such as `user:{*}:*`."""
+    """Yield candidate lists of rules, such as `user:{*}:*`, that make a shared ID the hash tag of related keys.
+
+    Each of `key_sets` has the keys of one operation. `find_pattern` maps a key to its pattern.
+    """
     values: dict[tuple[str, int], set[bytes]] = {}
     votes: Counter[tuple[str, int]] = Counter()
     for keys in key_sets:
@@ -101,7 +104,10 @@ def add_existing_tag(keys: Sequence[bytes], find_pattern: Callable[[bytes], str]
 
 
 def add_prefix(patterns: Sequence[str], tag: str = "") -> Iterator[list[str]]:
-    """Yield rules that add one prefix to all `patterns`, such as `+{cart}order:*`. `tag` defaults to their first name."""
+    """Yield candidate lists of rules that prefix all key `patterns` with one hash tag, such as `+{cart}order:*`.
+
+    `tag` defaults to the first word in the patterns.
+    """
     tag = tag or next(iter(_NAME.findall(" ".join(patterns))), "app")
     for covering in (set(patterns), {_NAMESPACE.sub(r"\1*", pattern) for pattern in patterns}):
         starts = [pattern[:-1] for pattern in covering if pattern.endswith("*")]

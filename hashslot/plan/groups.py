@@ -133,7 +133,7 @@ class OperationGroups:
 
 @cache
 def _format_name(name: str) -> str:
-    """Return the `name` of an entry of the command table, as users write it."""
+    """Format an internal command `name` as users write it: "client|list" becomes "CLIENT LIST"."""
     return name.upper().replace("|", " ")
 
 

@@ -74,7 +74,7 @@ def _make_scrollable(content: str) -> str:
 
 
 def _format_given_tags(report: PlanReport) -> Iterator[str]:
-    """Yield the tags that the report assumes, and what they cost."""
+    """Yield HTML that shows the hash tags that the user has given, if any, and their effect on the shards' balance."""
     if report.tags:
         after = [layout.busiest_to_mean for layout in report.layouts]
         balance = wording.describe_balance(report, after, report.untagged_busiest_to_mean)
@@ -218,7 +218,7 @@ def _format_layout(report: PlanReport, layout: ShardLayout, label: str) -> Itera
 
 
 def _format_limits(report: PlanReport) -> Iterator[str]:
-    """Yield the hottest keys and tags, and the largest keys."""
+    """Yield the HTML tables of the hottest keys, the busiest hash tags and the largest keys."""
     about = " (estimated)" if "hot_keys" in report.estimated else ""
     yield from _format_spots(report, f"Hottest keys{about}", "key", report.hot_keys)
     yield from _format_spots(report, f"Busiest hash tags{about}", "hash tag", report.hot_tags)

@@ -60,7 +60,7 @@ class KeyListForm:
 
 
 def remove_separator_hint(sample: list[bytes]) -> list[bytes]:
-    """Return the first lines of a table, `sample`, with a blank line in place of a spreadsheet's `sep=,`."""
+    """Return `sample`, the first lines of a CSV file, with any leading `sep=,` line from a spreadsheet blanked out."""
     has_hint = re.fullmatch(rb'"?sep=[\t,;| ]"?[\s,;]*', sample[0], re.IGNORECASE) and any(map(bytes.strip, sample[1:]))
     return [b"", *sample[1:]] if has_hint else sample
 

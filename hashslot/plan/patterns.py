@@ -53,7 +53,7 @@ class KeyPatterns:
         """The patterns that `learn_shared_ids` has found."""
 
     def find(self, key: bytes) -> bytes:
-        """Return the pattern of `key`."""
+        """Return `key` with `*` in place of the parts that look like IDs: `user:7:cart` gives `user:*:cart`."""
         shape = key.translate(_DIGITS_TO_ZERO) if len(key) <= _MAX_KEY_BYTES else key[:_MAX_KEY_BYTES] + b"*"
         pattern = self._cache.get(shape)
         if pattern is None:
@@ -127,7 +127,10 @@ class KeyPatterns:
 
 
 def _mask_each_part(pattern: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each part of `pattern` that may be an ID, the largest first, and `pattern` with a `*` in its place."""
+    """For each part of the key `pattern` that may be an ID, yield (the part, `pattern` with `*` in its place).
+
+    Larger parts come first.
+    """
     for start, end in dict.fromkeys(match.span() for parts in _POSSIBLE_IDS for match in parts.finditer(pattern)):
         if (general := pattern[:start] + b"*" + pattern[end:]).strip(_SEPARATORS + b"*._-"):
             yield pattern[start:end], general

@@ -77,7 +77,10 @@ class TagSearch:
         self._working = [group for group in self._key_sets if group.kind == WORKING]
 
     def propose(self) -> list[CheckedRules]:
-        """Return the proposals that fix something and break nothing, sorted by how much they fix."""
+        """Search for sets of hash tag rules that fix cross-slot operations without breaking the sampled working ones.
+
+        The set that fixes the most comes first.
+        """
         found = [self._tag_families(self._fixable)]
         if any("{*}" not in rule for rule in found[0] if rule not in self._given.rules):
             atomic = [group for group in self._fixable if group.command not in SPLIT_BY_CLIENTS]

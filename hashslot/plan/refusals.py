@@ -37,7 +37,10 @@ def _is_known_command(full_name: bytes) -> bool:
 
 
 def find_refusals(target: Target, operation: LoggedOperation, *, in_multi: bool = False) -> Iterator[Finding]:
-    """Yield a problem for `operation`, and for each of its parts, if `target` refuses it."""
+    """Yield a problem for each command in `operation` that the managed service `target` would refuse.
+
+    The commands inside a transaction or script are checked too.
+    """
     in_script = operation.request.client == SCRIPT_CLIENT
     if refusal := find_refusal(target, operation.request.args, in_multi=in_multi, in_script=in_script):
         yield _KINDS[refusal.kind], operation, operation.keys

@@ -61,7 +61,7 @@ class RequestBuilder:
     """Turns operations into `ReplayUnit`s, and remembers the scripts and functions that the log has loaded."""
 
     def __init__(self, tags: TagRules) -> None:
-        """Start with no scripts. Keys are renamed by `tags`."""
+        """Create a builder that turns logged operations into requests to replay, renaming their keys by `tags`."""
         self._tags = tags
         self._scripts: dict[bytes, bytes] = {}
         self._libraries: dict[bytes, bytes] = {}
@@ -143,7 +143,7 @@ class RequestBuilder:
 
 
 def _is_administrative(operation: LoggedOperation) -> bool:
-    """Return whether the command `operation` manages the server, writes all keys as FLUSHALL does, or is `_NEVER_SENT`."""
+    """Return whether `operation` is a command that a replay must not send, such as an admin command or FLUSHALL."""
     if (command := operation.command) is None:
         return False
     writes_all_keys = is_for_whole_database(command) and command.flags & Flag.WRITE

@@ -64,7 +64,7 @@ class TagRules:
         """Each rule and the prefix that it adds, by the group of `_match` that marks its closing brace."""
 
     def apply(self, key: bytes) -> tuple[str, bytes]:
-        """Return the rule that `key` follows and its new name, or "" and `key` if none matches."""
+        """Rename `key` by the hash tag rule that matches it. Return (rule, new key), or ("", `key`) if none matches."""
         bare = remove_braces(key) if 123 in key or 125 in key else key  # These are "{" and "}".
         match = self._match(bare)
         if match is None or (group := match.lastindex) is None:

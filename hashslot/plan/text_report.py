@@ -72,7 +72,10 @@ def _format_problems(report: PlanReport) -> Iterator[str]:
 
 
 def _format_problem(problem: ClusterProblem) -> Iterator[str]:
-    """Yield the count, command and patterns of `problem`, and its example if that says more."""
+    """Yield a report line with the count, command and key patterns of `problem`, then one with an example.
+
+    The example is left out if it is only the command's name.
+    """
     heading = _shorten(f"  {problem.count:>9,}  {problem.command or 'stored keys'} {' '.join(problem.patterns)}".rstrip())
     place = f"line {problem.line:,}" if problem.line else "such as"
     if problem.example == problem.command:
@@ -87,7 +90,7 @@ def format_proposals(
     proposals: Sequence[TagProposal],
     format_tags: Callable[[list[str]], str] = wording.format_tag_options,
 ) -> Iterator[str]:
-    """Yield the tags of `proposals`, which are from `report`, with their cost."""
+    """Yield the report lines for each of `proposals`: its hash tags, what they fix, and their effect on the balance."""
     before = [layout.busiest_to_mean for layout in report.layouts]
     for index, proposal in enumerate(proposals):
         balance = wording.describe_balance(report, proposal.busiest_to_mean, before)
@@ -146,7 +149,7 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
 
 
 def format_limits(report: PlanReport) -> Iterator[str]:
-    """Yield the hottest keys and tags, the largest keys, and the limits that they set."""
+    """Yield report lines for the hottest keys and tags, the largest keys, and the most shards that would still help."""
 
     def describe_share(spot: HotSpot) -> str:
         """Format the share of all requests that go to the key or tag `spot`, or its memory use if it gets no requests."""

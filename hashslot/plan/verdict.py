@@ -14,7 +14,11 @@ from hashslot.plan.workload import CheckCoverage
 
 
 def decide_verdict(coverage: CheckCoverage, problems: Sequence[ClusterProblem], doubts: Sequence[str]) -> Verdict:
-    """Return the answer to "Will it run on a cluster?"."""
+    """Decide whether the workload will run on a cluster.
+
+    Returns "no" if it has definite `problems`, "unknown" if no request had keys, "uncertain" if the check has gaps
+    (`doubts`), and otherwise "yes".
+    """
     if sum(problem.count for problem in problems) > coverage.unix_problems:
         return "no"
     if not coverage.has_keys:

@@ -516,7 +516,7 @@ class SimulatedCluster(World):
 
 
 def _find_percentile(counts: Counter[float], percent: int) -> float:
-    """Return the smallest of the values in `counts` that at least `percent` percent of their occurrences do not exceed."""
+    """Return the `percent` percentile, by nearest rank, of a histogram. `counts` maps each value to its frequency."""
     values, rank = sorted(counts), counts.total() * percent / 100
     totals = accumulate(counts[value] for value in values)
     return round(next(value for value, total in zip(values, totals, strict=True) if total >= rank), 3)

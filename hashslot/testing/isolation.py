@@ -37,7 +37,7 @@ class SessionServers:
 
     @contextmanager
     def run(self, servers: ManagedServers, fixture: str) -> Iterator[None]:
-        """Run `servers` for the fixture named `fixture` inside the context."""
+        """Start `servers` and register them under the name of their pytest `fixture`. Stop them when the context ends."""
         with servers, self._recorder.record(servers) if self._recorder else nullcontext():
             self.running[servers] = fixture
             if self.isolates:
@@ -54,7 +54,7 @@ class SessionServers:
                 self._reset_once(servers)
 
     def prepare_for_client(self, servers: Any) -> None:
-        """Reset `servers`, which any fixture may have supplied, unless that has been done for the current test."""
+        """Reset `servers` before a client fixture connects to them, unless they were already reset for this test."""
         self._reset_once(servers)
         self._requested.append(servers)
 

@@ -173,7 +173,7 @@ class NodeProcesses(ClientEndpoint):
 
     @property
     def _shared_directory(self) -> RehearseDirectory:
-        """The files that are shared with the nodes."""
+        """The directory of files through which the test process and its nodes exchange state."""
         return RehearseDirectory(self._directory / DIRECTORY_NAME)
 
     # Nodes ------------------------------------------------------------------------------------------------------------

@@ -277,7 +277,7 @@ class SentinelGroup(ManagedServers):
         return "master" if node.number == self._primary_number else "slave" if self._serves_data(node) else "sentinel"
 
     def _format_instance(self, node: NodeHandle) -> str:
-        """Return `node` as Sentinel describes an instance in its events."""
+        """Format `node` as in a Sentinel event message, such as "master mymaster 127.0.0.1 6379"."""
         primary = f"{self.service_name} {self.host} {self.port}"
         if node.number == self._primary_number:
             return f"master {primary}"

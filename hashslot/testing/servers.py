@@ -185,7 +185,7 @@ class ManagedServers(ExplorableServers):
         self._apply_network_faults()
 
     def _apply_network_faults(self) -> None:
-        """Send the running nodes their lag and their latency, where these have changed."""
+        """Configure each running node with its injected replication lag and network latency, if these have changed."""
         for node in self._running_nodes:
             requests = self._network.build_delays(node.id, lags=self._is_lagging(node))
             if requests != self._sent_network_faults.get(node.pid, InjectedFaults().build_delays(node.id)):
@@ -280,7 +280,7 @@ class ManagedServers(ExplorableServers):
         return True
 
     def _on_saved(self, node: NodeHandle) -> None:
-        """Note that `node`, which is about to be killed, has saved its data."""
+        """Subclass hook, called when `node` has saved its data and is about to be killed. Does nothing by default."""
         return
 
     def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:

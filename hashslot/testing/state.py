@@ -311,7 +311,7 @@ class ResettableServers(ClockedServers):
         self._are_layers_pinned = True
 
     def _replay_layer(self, layer: SeedLayer) -> None:
-        """Redo the changes in `layer` on all nodes."""
+        """Send each node the commands that recreate `layer`, the data and settings written by a wider-scoped fixture."""
         clock = self._clock
         if layer.keeps_expiry:  # Its expiry times may lie before the current time.
             self._set_clock(ClockState(frozen_ms=0, is_followed=True), is_mocked=True)

@@ -144,7 +144,10 @@ class BackupRestorer:
         display.print_line(f"{outcome}: the target has {found:,} keys, and should have at least {expected:,}.")
 
     def _compare_counts(self, tally: RestoreTally) -> tuple[int, int]:
-        """Return how many keys the target has, and how many it must have. Raises: AdminError if a database has too few."""
+        """Count the target's keys after a restore. Return that number, and the minimum expected according to `tally`.
+
+        Raises: AdminError if a database has too few.
+        """
         self._primaries.refresh()
         self._primaries.require_settled()
         found = _count_keys(self._primaries)

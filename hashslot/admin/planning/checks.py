@@ -259,7 +259,10 @@ def _check_waiting_shards(observed: ObservedCluster) -> Iterator[Problem]:
 
 
 def _check_in_sync_sets(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield the problems of synchronous shards: a single copy, and voters that void the guarantee."""
+    """Yield a warning for each synchronous primary that has no replica in sync.
+
+    Also warns if a voter lacks synchronous replication, because acknowledged writes could then be lost.
+    """
     primaries = [member for member in observed.members.values() if member.is_primary and member.sync_state]
     for primary in primaries:
         if primary.sync_state != "fenced" and "one-copy" in primary.sync_warnings and primary.entry.slots:

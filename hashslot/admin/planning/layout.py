@@ -162,7 +162,10 @@ class _PrimaryMatcher:
         return False
 
     def _move_one_away(self, place: _Place) -> bool:
-        """Choose another node for one of the groups whose chosen node is at `place`. Return whether that worked."""
+        """Make room on the host `place` by picking a different primary for one of the groups that have theirs there.
+
+        Returns whether that was possible.
+        """
         on_host = self._groups_by_host[place]
         for index in list(on_host):
             if self._assign(index):

@@ -45,7 +45,7 @@ def judge_cluster(observed: ObservedCluster, problems: Sequence[Problem], discar
 
 
 def _degrades(problem: Problem) -> bool:
-    """Return whether a cluster that has `problem` is not healthy."""
+    """Return whether `problem` is serious enough that the cluster does not count as healthy."""
     return problem.severity is Severity.ERROR or problem.kind in _DEGRADING_WARNINGS
 
 

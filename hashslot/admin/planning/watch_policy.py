@@ -120,7 +120,10 @@ class WatchPolicy:
         return reason
 
     def on_failure(self, now_s: float) -> None:
-        """Start the cool-down and drop the samples, since clients behave differently while something fails."""
+        """Pause balancing for the cool-down period, because something in the cluster has failed.
+
+        The load samples are dropped too, since clients behave differently during a failure.
+        """
         self._history.keep_latest(0)
         self._corrections_left = 0
         self._cool_until_s = now_s + self._settings.cooldown_s

@@ -143,7 +143,7 @@ class KeyWriter:
             self._large_key = None
 
     def _count_restored(self, database: int, gone_ms: int | None, count: int) -> None:
-        """Count `count` new keys of `database` that last until `gone_ms`."""
+        """Add `count` restored keys of `database` to the tally. `gone_ms` is their expiry time, or None."""
         self.tally.restored += count
         self.tally.restored_keys.add(database, gone_ms, count)
 

@@ -103,7 +103,7 @@ def scenario(
 
 
 def _choose_metric(loads: SlotLoads, by: str) -> str:
-    """Return the name of the metric of `loads` that `by` selects."""
+    """Resolve the user's metric name `by` to a key of `loads.costs`. An empty `by` selects the default metric."""
     if not by:
         by = loads.choose_default_metric()
     names = [name.replace("-", "_") for name in loads.costs]

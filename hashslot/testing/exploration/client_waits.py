@@ -45,7 +45,10 @@ class EarlyTimeout:
     """Lets one read of the thread that has created this object time out early."""
 
     def __init__(self, remaining_s: float) -> None:
-        """Prepare to watch the current thread's reads. `remaining_s` is how long the block may run after a timeout."""
+        """Prepare to make the current thread's Redis clients time out at once, instead of after their real timeout.
+
+        `remaining_s` is how long the `explore()` block may go on running after a timeout.
+        """
         self._thread_id, self._remaining_s = threading.get_ident(), remaining_s
         self._reads: list[_Read] = []
         self._is_armed = False

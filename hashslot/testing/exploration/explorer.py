@@ -59,7 +59,7 @@ class KnownFindings:
     confirmed: set[FindingId] = field(default_factory=set)
 
     def has(self, finding: FindingId | None) -> bool:
-        """Return whether `finding` is accepted or confirmed."""
+        """Return whether the user has accepted `finding`, or an earlier run has already reproduced it."""
         return finding in self.accepted or finding in self.confirmed
 
 
@@ -115,7 +115,10 @@ class Findings:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the test fails."""
+        """Whether these findings make the explored test fail: a run has failed, or strict mode treats a warning as one.
+
+        If all findings are accepted, only a failure without faults counts.
+        """
         if self.accepts_all:
             return None in self.failures
         return bool(self.failures) or self.is_strict
@@ -125,7 +128,10 @@ class Explorer:
     """Plans the runs of one test."""
 
     def __init__(self, replayed: RunPlan | None = None, known: KnownFindings | None = None) -> None:
-        """Explore the test, or inject only the faults of `replayed`."""
+        """Start planning the runs that explore one test under faults. `self.plan` is then the first run to perform.
+
+        With `replayed`, only the faults of that run are injected. `known` has the findings already accepted or reproduced.
+        """
         self.findings, self._known = Findings(), known or KnownFindings()
         self._runs = self._explore() if replayed is None else self._replay(replayed)
         self.plan: RunPlan | None = next(self._runs)

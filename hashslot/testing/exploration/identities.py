@@ -46,7 +46,7 @@ class FindingId(NamedTuple):
     text: str
 
     def __str__(self) -> str:
-        """Return its line in the file of accepted findings."""
+        """Format this finding as a line for the file of accepted findings."""
         return SEPARATOR.join(self)
 
     @property

@@ -227,7 +227,7 @@ class TracedBlock:
                 self._repairs.close()
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:
-        """Inject `fault`, while its request waits at `stop`."""
+        """Inject `fault`, such as a crash or a closed connection, while a node holds a request at the breakpoint `stop`."""
         servers, node = self._servers, stop.node
         match fault:
             case Fault.CLOSED | Fault.LOST_REPLY:

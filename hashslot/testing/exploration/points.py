@@ -113,7 +113,7 @@ class KeyGeneralizer:
         self._reversed_suffixes = {prefix for key in self._keys for prefix in _list_prefixes(key[::-1])}
 
     def choose(self, key: bytes | None) -> bytes:
-        """Return a glob pattern for `key` and its counterparts in other runs."""
+        """Return a glob pattern that matches `key` in other runs of the test too, with `*` in place of its random part."""
         if key is None:
             return b"*"
         if key in self._keys:

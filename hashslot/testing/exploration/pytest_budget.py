@@ -227,7 +227,7 @@ class BudgetedSuite:
         self._withdraw(member)
 
     def _withdraw(self, member: _Member) -> None:
-        """Remove the runs of `member` from the schedule."""
+        """Remove the remaining fault-injection runs of the test `member` from the schedule."""
         for candidate in member.remaining:
             candidate.is_withdrawn = True
             self._schedule.postponed.pop(candidate, None)

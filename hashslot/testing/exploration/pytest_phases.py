@@ -203,7 +203,10 @@ def is_failed_by_plugin(report: pytest.TestReport, call: pytest.CallInfo[None]) 
 
 
 def _allow_new_instances(method: Any) -> None:
-    """Keep Hypothesis from rejecting a second instance of the class of a `@given` method, as it does for parameters."""
+    """Let the Hypothesis `@given` test `method` be rerun on a new instance of its class.
+
+    This suppresses the health check `differing_executors`.
+    """
     if (settings := getattr(method, "_hypothesis_internal_use_settings", None)) is not None:
         checks = {*settings.suppress_health_check, import_module("hypothesis").HealthCheck.differing_executors}
         method._hypothesis_internal_use_settings = type(settings)(settings, suppress_health_check=checks)

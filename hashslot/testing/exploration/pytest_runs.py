@@ -88,7 +88,7 @@ class ExploredTest(RepeatedTest):
         return "\n".join(lines)
 
     def _explore(self, session: SessionServers | None) -> None:
-        """Perform the remaining runs, and fail or skip unless all have passed."""
+        """Rerun the test with each planned fault. Fail it if the runs find a problem, or skip it if they are incomplete."""
         if session is not None and not session.isolates:
             raise ExplorationError("An exploration must reset the servers. Run it without --hashslot-no-isolation.")
         if self._replay and not self.run.result.has_fired:

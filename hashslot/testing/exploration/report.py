@@ -119,7 +119,7 @@ def _format_error(error: RunError) -> str:
 
 
 def _format_block(parts: Iterable[tuple[str, str]]) -> str:
-    """Return the labelled `parts` in two columns."""
+    """Format the (label, text) pairs in `parts` as lines with two aligned columns."""
     return "\n".join(f"{label + ':':9}{text}".replace("\n", "\n" + " " * 9) for label, text in parts)
 
 
@@ -144,7 +144,7 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
 
 
 def _describe_ended_tasks(run: RunResult) -> Iterator[tuple[str, str]]:
-    """Yield the first tasks and threads that the injected error has ended in `run`."""
+    """Yield a ("Task", text) report row for each of the first few tasks or threads that the fault in `run` crashed."""
     for sentence in list(dict.fromkeys(run.recording.ended_tasks))[:_TASKS_MAX]:
         yield "Task", sentence
 

@@ -103,9 +103,10 @@ class Schedule:
             self._quick_places.add(candidate.combination.place)
 
     def choose(self, remaining_s: float) -> Candidate | None:
-        """Return the next run, or None if no other fits into `remaining_s`.
+        """Return the fault-injection run to perform next, or None if none fits into the `remaining_s` seconds.
 
-        Postponed runs come last, and get up to half of the budget. The caller removes them from `postponed`.
+        Runs that were postponed because they seem to hang come last, and get up to half of the time budget. The caller
+        removes them from `postponed`.
         """
         fitting = [each for each, limit_s in self.postponed.items() if limit_s / 2 < remaining_s]
         suspect = min(fitting, key=lambda each: (each.is_sent_by_test, self.postponed[each]), default=None)

@@ -50,7 +50,10 @@ class RunTimeout(BaseException):
 
 
 def choose_limit_s(plan: RunPlan, first: RunResult, usual_s: float) -> float:
-    """Return the default time limit of the run `plan`. A run without faults, such as `first`, takes `usual_s` seconds."""
+    """Return the default number of seconds after which a test run with the faults of `plan` counts as hung.
+
+    `first` is the result of a fault-free run, and `usual_s` the duration of such a run.
+    """
     return _BASE_S + _SLOWDOWN * usual_s + compute_waits_s(plan, first)
 
 
