@@ -7,11 +7,11 @@ Subcommands:
     page                rewrite the chart and tables of the report from the stored results of `apps`
     complexity          the cost of operations on small and very large collections
     elements            memory per element
-    stalls              how long requests on large collections delay other clients
+    pauses              how long large requests, large datasets, migrations and background jobs delay other clients
     states              the overhead of watched keys, blocked clients and subscribers
     tls                 the overhead of encryption
     eviction            the hit rate of a full cache
-    maxmemory           keys held under a limit, growth per type, JSON documents, and pauses with large data
+    maxmemory           keys held under a limit, growth per type, and JSON documents
     profile GET -P 16   where time goes inside the Python engine
 
 Only ratios within one run are meaningful, because processes are not pinned and the machine has other load.
@@ -33,10 +33,23 @@ from typing import Any
 import click
 from rich.console import Console
 
-from tests.bench import applications, cluster, encrypted, eviction, load, memory, memory_targets, persistence, stalls, states
+from tests.bench import (
+    applications,
+    cluster,
+    encrypted,
+    eviction,
+    load,
+    memory,
+    memory_targets,
+    pauses,
+    pauses_requests,
+    persistence,
+    states,
+)
 from tests.bench import complexity as costs
 from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan
+from tests.bench.pauses_plan import PausePlan
 from tests.bench.report import BenchReport
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
 from tests.bench.servers import (
@@ -188,7 +201,7 @@ def main(
             )
             results.memory = memory.measure(kinds, contents, show_status)
         if "PING" in wanted:
-            results.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, round_count, show_status)
+            results.pings = pauses_requests.measure_during_pipeline(kinds, PIPELINED_SETS, round_count, show_status)
         if "UP" in wanted:
             results.start = cluster.measure(max(round_count, 3), show_status)
     if page:
@@ -361,18 +374,36 @@ def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
     _print_results(form, encrypted.as_json(results), result_tables)
 
 
-@main.command("stalls")
-@click.option(
-    "--elements", "size", type=click.IntRange(1000), default=1_000_000, show_default=True, help="Elements per key."
-)
-@_servers_option("redis,hashslot")
+@main.command("pauses")
+@click.option("--parts", default=",".join(pauses.PARTS), show_default=True, help="The parts to measure.")
+@click.option("--only", default="", help="Measure only these cases of memory, migration and discard, such as hash,stream.")
+@click.option("--share", type=click.FloatRange(0, min_open=True), default=1.0, show_default=True, help="Scale every size.")
+@click.option("--rounds", type=click.IntRange(1), default=3, show_default=True, help="Rounds of the background part.")
+@click.option("--cpu", is_flag=True, help="Measure a PING in the server's CPU time, not in elapsed time (Linux only).")
+@click.option("--servers", default="", help="Servers for requests [redis,hashslot] and memory [hashslot,valkey].")
 @_add_format_options
-def stalls_of_big(size: int, servers: str, form: str) -> None:
-    """Measure how long other clients stall while large collections are freed, stored or first sampled."""
-    with _show_progress() as show_status:
-        kinds = _parse_servers(servers)
-        results = stalls.measure(kinds, size, show_status)
-    _print_results(form, stalls.as_json(results), [stalls.build_table(results, [kind.name for kind in kinds], size)])
+def measure_pauses(parts: str, only: str, share: float, rounds: int, cpu: bool, servers: str, form: str) -> None:
+    """Measure how long other clients wait. The exit status is 1 if migration or background misses its limit."""
+    names = [name.lower() for name in _parse_names(parts, [name.upper() for name in pauses.PARTS])]
+    selected = _parse_names(only, sorted({case.upper() for name in names for case in pauses.PARTS[name].cases}))
+    failures = []
+    for name in names:
+        part = pauses.PARTS[name]
+        cases = [case for case in part.cases if not selected or case.upper() in selected]
+        if selected and not cases:
+            continue
+        rows = []
+        try:
+            with _show_progress(name) as show_status:
+                kinds = _parse_servers(servers or part.servers)
+                for row in part.measure(PausePlan(kinds, cases, share, rounds, cpu, show_status)):
+                    rows.append(row)
+        finally:  # An interrupted run prints what it has measured.
+            if rows:
+                _print_results(form, {name: [asdict(row) for row in rows]}, [pauses.build_table(part.title, rows)])
+        failures += [f"{name}, {row.case}: {row.failure}" for row in rows if row.failure]
+    if failures:
+        sys.exit("\n".join(failures))
 
 
 @main.command("persistence")

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 import click
 
-from tests.bench import memory_pauses as pauses
 from tests.bench.client import encode
 from tests.bench.servers import BenchServer, ServerProgram, find_real_server, prepare_hashslot, start_empty_server
 from tests.support.generators.value_shapes import SHAPES
@@ -27,7 +26,7 @@ def print_table(headings: list[str], rows: Iterator[list[str]]) -> None:
 
 @click.group()
 def main() -> None:
-    """Measure memory limits, JSON documents and pauses. Set HASHSLOT_NATIVE=0 for the Python engine."""
+    """Measure memory limits and JSON documents. Set HASHSLOT_NATIVE=0 for the Python engine."""
 
 
 def _count_keys_held(kind: ServerProgram, maxmemory: int) -> int:
@@ -110,25 +109,6 @@ def json_documents(documents: int) -> None:
             return [name, f"{document:.0f}", f"{string:.0f}", f"{document / string:.2f}"]
 
         print_table(["request", "ns", "ns for a string", "ratio"], map(measure, pairs))
-
-
-@main.command("pauses")
-@click.option("--keys", "key_count", default=10_000_000, show_default=True)
-@click.option("--elements", default=5_000_000, show_default=True)
-@click.option("--only", default=",".join(pauses.DATASETS), show_default=True)
-@click.option("--valkey/--no-valkey", default=True, show_default=True)
-def longest_pauses(key_count: int, elements: int, only: str, valkey: bool) -> None:
-    """The most CPU time for which a request waits, in ms, with Valkey's in parentheses. Target: 10 ms."""
-
-    def measure(name: str) -> list[str]:
-        count = key_count if name in pauses.MANY_KEYS else elements
-        cells = [f"{ms:.1f}" for ms in pauses.measure(prepare_hashslot(), name, count)]
-        if valkey and name not in pauses.ONLY_OURS:
-            theirs = pauses.measure(find_real_server("valkey"), name, count)
-            cells = [f"{cell} ({ms:.1f})" for cell, ms in zip(cells, theirs, strict=True)]
-        return [f"{name}, {count:,}", *cells]
-
-    print_table(["data", *pauses.PHASES], map(measure, only.split(",")))
 
 
 if __name__ == "__main__":

@@ -5,9 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import platform
-import shutil
 import statistics
-import subprocess
 import tempfile
 import threading
 import time
@@ -15,12 +13,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from textwrap import fill
-from typing import Any, Self
+from typing import Any
 
-from tests.bench import event_loop, load
-from tests.bench.client import BenchClient, BenchError, encode
+from tests.bench import load, pauses_event_loop
+from tests.bench.client import BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, MIXED_ELEMENTS, generate_add_requests, generate_mixed_requests
-from tests.bench.event_loop import LoopLatency
+from tests.bench.pauses_event_loop import LoopLatency, run_background_load
+from tests.bench.ping_probe import record_pings
 from tests.bench.requests import REQUESTS
 from tests.bench.servers import NAMES, OURS, BenchServer, ServerProgram, start_and_load, start_without_waiting
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
@@ -85,9 +84,6 @@ def measure_snapshots(
     kinds: Sequence[ServerProgram], count: int, show_status: Callable[[str], None]
 ) -> tuple[list[SnapshotCost], list[PingLatency]]:
     """Measure RDB saving and loading for strings, each collection type and a mix. Latency is measured with the mix."""
-    program = shutil.which("redis-benchmark")
-    if program is None:
-        raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
     costs, waits = [], []
     contents = {"string": count // 2, **dict.fromkeys(ADD_COMMANDS, count // 20), MIXED: count}
     for kind in kinds:
@@ -97,7 +93,7 @@ def measure_snapshots(
                 with start_and_load(Path(name), kind, *_OPTIONS) as server:
                     held, save_s = _measure_save(server, content, number)
                     if content == MIXED:
-                        waits += _measure_latency_while_saving(server, program, number)
+                        waits += _measure_latency_while_saving(server, number)
                 load_s = _measure_load_cpu_s(Path(name), kind, held)
                 if content == MIXED:
                     waits.append(_measure_latency_while_loading("load", Path(name), kind))
@@ -127,73 +123,41 @@ def _measure_load_cpu_s(directory: Path, kind: ServerProgram, count: int, *optio
 # Latency --------------------------------------------------------------------------------------------------------------
 
 
-class _LatencyProbe:
-    """A context manager that measures PING latency and samples memory, in two threads."""
+def _measure_latency(server: BenchServer, during: str, operation: Callable[[], object]) -> PingLatency:
+    """Run `operation`, which is labelled `during`, while one thread sends PINGs and another samples the memory."""
+    memory, stop = [server.read_memory_with_children()], threading.Event()
 
-    def __init__(self, server: BenchServer) -> None:
-        self._running = server
-        self._client = BenchClient(server.port, server.kind.name, loading=True)
-        self._over = threading.Event()
-        self._threads = [threading.Thread(target=self._ping), threading.Thread(target=self._sample_memory)]
-        self.waits_ms: list[float] = []
-        self._memory: list[int] = []
+    def sample_memory() -> None:
+        while not stop.wait(0.1):
+            memory.append(server.read_memory_with_children())
 
-    def _ping(self) -> None:
-        while not self._over.is_set():
-            began = time.perf_counter()
-            self._client.execute("PING")
-            self.waits_ms.append((time.perf_counter() - began) * 1000)
-            time.sleep(0.0005)
-
-    def _sample_memory(self) -> None:
-        while not self._over.wait(0.1):
-            self._memory.append(self._running.read_memory_with_children())
-
-    def __enter__(self) -> Self:
-        self._memory.append(self._running.read_memory_with_children())
-        self._began = time.perf_counter()
-        for thread in self._threads:
-            thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.seconds = time.perf_counter() - self._began
-        self._over.set()
-        for thread in self._threads:
-            thread.join()
-        self._memory.append(self._running.read_memory_with_children())
-        self._client.close()
-
-    def summarize(self, during: str) -> PingLatency:
-        """Return the measurements, labelled with the operation `during`."""
-        p99 = statistics.quantiles(self.waits_ms, n=100, method="inclusive")[-1]
-        grown = (max(self._memory) - max(self._memory[0], self._memory[-1])) / (1 << 20)
-        return PingLatency(self._running.kind.name, during, self.seconds, p99, max(self.waits_ms), grown)
+    sampler = threading.Thread(target=sample_memory)
+    with record_pings(server, 0.0005, loading=True) as pings_ms:
+        began_s = time.perf_counter()
+        sampler.start()
+        try:
+            operation()
+            seconds = time.perf_counter() - began_s
+        finally:
+            stop.set()
+    sampler.join()
+    memory.append(server.read_memory_with_children())
+    p99_ms = statistics.quantiles(pings_ms, n=100, method="inclusive")[-1] if len(pings_ms) > 1 else pings_ms[0]
+    grown_mib = (max(memory) - max(memory[0], memory[-1])) / (1 << 20)
+    return PingLatency(server.kind.name, during, seconds, p99_ms, max(pings_ms), grown_mib)
 
 
-def _measure_latency_while_saving(server: BenchServer, program: str, count: int) -> Iterator[PingLatency]:
+def _measure_latency_while_saving(server: BenchServer, count: int) -> Iterator[PingLatency]:
     """Yield the PING latency under write load, before and during BGSAVE."""
-    line = [program, "-p", str(server.port), "-c", "4", "-r", str(count // 2), "-n", "100000000", "-q"]
-    line += ["SET", "string:__rand_int__", "changed"]
-    busy = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    try:
-        with _LatencyProbe(server) as watch:
-            time.sleep(2)
-        yield watch.summarize("traffic only")
-        with _LatencyProbe(server) as watch:
-            _save_in_background(server)
-        yield watch.summarize("BGSAVE")
-    finally:
-        busy.terminate()
-        busy.wait()
+    with run_background_load(server, count, clients=4):
+        yield _measure_latency(server, "traffic only", lambda: time.sleep(2))
+        yield _measure_latency(server, "BGSAVE", lambda: _save_in_background(server))
 
 
 def _measure_latency_while_loading(label: str, directory: Path, kind: ServerProgram, *options: str) -> PingLatency:
     """Return the PING latency from when a server starts listening until it has loaded its data."""
     with start_without_waiting(directory, kind, *_OPTIONS, *options) as server:
-        with _LatencyProbe(server) as watch:
-            server.wait_until_loaded()
-        return watch.summarize(label)
+        return _measure_latency(server, label, server.wait_until_loaded)
 
 
 def _save_in_background(server: BenchServer) -> None:
@@ -264,7 +228,7 @@ class PersistenceResults:
             _build_latency_table(self.waits),
             _build_aof_table(self.appending, self.count),
         ]
-        return [*found, event_loop.build_table(self.held)] if self.held else found
+        return [*found, pauses_event_loop.build_table(self.held)] if self.held else found
 
     def caption(self) -> str:
         """Return a description of the dataset and the machine."""
@@ -285,7 +249,7 @@ def measure(kinds: Sequence[ServerProgram], count: int, show_status: Callable[[s
     before = os.getloadavg()[0]
     costs, waits = measure_snapshots(kinds, count, show_status)
     appended, replays = measure_aof(kinds, count, show_status)
-    held = event_loop.measure(count, show_status) if any(kind.name == OURS for kind in kinds) else []
+    held = pauses_event_loop.measure(count, show_status) if any(kind.name == OURS for kind in kinds) else []
     order = [kind.name for kind in kinds]
     return PersistenceResults(
         count, before, costs, sorted(waits + replays, key=lambda item: order.index(item.server)), appended, held

@@ -5,13 +5,12 @@ The index is the text index of `search.py`. Each owner has 20 documents, whateve
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Callable
 
 from tests.bench.client import BenchClient, encode
+from tests.bench.ping_probe import record_pings
 from tests.bench.search import INDEXES, QUERIES, Corpus, search
-from tests.bench.servers import BenchServer, prepare_hashslot, start_empty_server
+from tests.bench.servers import prepare_hashslot, start_empty_server
 
 SIZES, MEASURED_WRITES, MEASURED_QUERIES = (100_000, 1_000_000), 20_000, 3000
 
@@ -24,18 +23,6 @@ def write(client: BenchClient, corpus: Corpus, numbers: range) -> None:
 
     client.execute_all(map(encode_write, numbers), 100)
     client.execute("FT.INFO", "index")
-
-
-def measure_longest_pause_ms(server: BenchServer, work: Callable[[], object]) -> float:
-    """Return the longest time that a PING took during `work`."""
-    worker, longest_s = threading.Thread(target=work), 0.0
-    with server.connect() as client:
-        worker.start()
-        while worker.is_alive():
-            began_s = time.perf_counter()
-            client.execute("PING")
-            longest_s = max(longest_s, time.perf_counter() - began_s)
-    return longest_s * 1000
 
 
 def main() -> None:
@@ -54,8 +41,10 @@ def main() -> None:
         requests = {row: make(corpus) for name in ("filter", "text") for row, (_, make) in QUERIES[name].items()}
         requests |= {"all documents": search("*"), "an infix": search("*bcd*"), "FT.DROPINDEX": ("FT.DROPINDEX", "index")}
         for row, request in requests.items():
-            pause_ms = measure_longest_pause_ms(server, lambda request=request: (client.execute(*request), time.sleep(0.2)))
-            print(f"longest pause, {row}: {pause_ms:.1f} ms", flush=True)
+            with record_pings(server, interval_s=0) as pings_ms:
+                client.execute(*request)
+                time.sleep(0.2)
+            print(f"longest pause, {row}: {max(pings_ms):.1f} ms", flush=True)
 
 
 if __name__ == "__main__":

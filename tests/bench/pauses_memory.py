@@ -2,7 +2,7 @@
 
 One client sends small requests one after another. A pause is the CPU time that the server's main thread uses during one
 round trip, less the time that the client itself waited for a CPU, during which background work goes on unobserved. The
-kernel updates that CPU time at each timer tick, so a figure may be a few milliseconds off.
+kernel updates that CPU time at each timer tick, so a figure may be a few milliseconds off. The target is 10 ms.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from pathlib import Path
 
 from tests.bench.client import BenchClient, encode
 from tests.bench.datasets import ADD_COMMANDS, generate_add_requests, make_element
-from tests.bench.servers import ServerProgram, start_and_load
+from tests.bench.pauses_plan import PausePlan, PauseRow
+from tests.bench.servers import OURS, ServerProgram, start_and_load
 
 PHASES = ("growing", "BGSAVE with writes", "evicting and freeing, with an AOF")
+KEYS, ELEMENTS = 10_000_000, 5_000_000
 _KEY = "large"
 _QUIET_S = 0.5
 
@@ -125,10 +127,22 @@ def measure(kind: ServerProgram, dataset: str, count: int) -> list[float]:
             time.sleep(0.1)
         limit = int(server.info("memory")["used_memory"]) * 2 // 3
         meter.send([encode("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", limit)])
-        while int(server.info("memory")["used_memory"]) > limit * 1.05:
+        # With a small dataset, even the empty server may exceed the limit.
+        while int(server.info("memory")["used_memory"]) > limit * 1.05 and meter.send([encode("DBSIZE")]) != [0]:
             meter.ping_until("memory", b"lazyfree_pending_objects:0")
         meter.ping_until("memory", b"lazyfree_pending_objects:0")
         results.append(meter.take_longest_ms())
         meter.close()
         server.process.kill()
     return results
+
+
+def measure_rows(plan: PausePlan) -> Iterator[PauseRow]:
+    """Yield a row for each selected dataset on each server."""
+    for name in plan.cases:
+        count = plan.scale(KEYS if name in MANY_KEYS else ELEMENTS)
+        for kind in plan.kinds:
+            if kind.name == OURS or name not in ONLY_OURS:
+                plan.show_status(f"{name}, {count:,} on {kind.name}")
+                pauses_ms = dict(zip(PHASES, measure(kind, name, count), strict=True))
+                yield PauseRow(name, {"size": count, "server": kind.name, **pauses_ms})

@@ -19,9 +19,11 @@ from pathlib import Path
 from tests.bench.client import BenchError
 from tests.bench.datasets import generate_mixed_requests
 from tests.bench.instrumented_node import SIZE, STEP_NS, STEPS
+from tests.bench.pauses_plan import PausePlan, PauseRow
 from tests.bench.servers import BenchServer, ServerProgram, prepare_hashslot, start_and_load
 from tests.bench.tables import ResultTable, format_number, rate_against_target
 
+KEYS = 1_000_000
 TARGET_MS = 5.0
 _TIMEOUT_S = 300.0
 _OPTIONS = ("--save", "", "--cluster-enabled", "no", "--auto-aof-rewrite-percentage", "0", "--enable-debug-command", "yes")
@@ -68,12 +70,12 @@ class _IterationLog:
 
 
 @contextlib.contextmanager
-def _run_background_load(running: BenchServer, count: int) -> Iterator[None]:
-    """Run 50 clients that write and read keys for the duration of the block."""
+def run_background_load(running: BenchServer, count: int, clients: int = 50) -> Iterator[None]:
+    """Overwrite the strings among `count` mixed keys from `clients` connections, for the duration of the block."""
     program = shutil.which("redis-benchmark")
     if program is None:
         raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
-    line = [program, "-p", str(running.port), "-c", "50", "-r", str(count // 2), "-n", "100000000", "-q"]
+    line = [program, "-p", str(running.port), "-c", str(clients), "-r", str(count // 2), "-n", "100000000", "-q"]
     line += ["SET", "string:__rand_int__", "changed"]
     busy = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
@@ -118,7 +120,7 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
             show_status(f"{count:,} keys")
             with running.connect(_TIMEOUT_S) as client:
                 client.execute_all(generate_mixed_requests(count))
-            with _run_background_load(running, count):
+            with run_background_load(running, count):
                 watch("traffic only", running)
                 watch("BGSAVE", running, "BGSAVE", until=("persistence", "rdb_bgsave_in_progress", "0"))
                 show_status("a full sync")
@@ -159,11 +161,17 @@ def _measure_loading(
         with start_and_load(directory, iteration_log.create_program(), *_OPTIONS, *options) as running:
             yield iteration_log.summarize(label)
             if not options:
-                with _run_background_load(running, count):
+                with run_background_load(running, count):
                     iteration_log.reset()
                     running.execute("FLUSHALL", "ASYNC")
                     time.sleep(2)
                     yield iteration_log.summarize("FLUSHALL ASYNC")
+
+
+def measure_rows(plan: PausePlan) -> Iterator[PauseRow]:
+    """Yield a row for each operation."""
+    for item in measure(plan.scale(KEYS), plan.show_status):
+        yield PauseRow(item.during, {"iterations": item.turns, "p99.9": item.p999_ms, "longest": item.longest_ms})
 
 
 def build_table(results: list[LoopLatency]) -> ResultTable:

@@ -6,21 +6,23 @@ PINGs continuously. The result is the slowest PING, up to the end of any backgro
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import statistics
 import subprocess
 import tempfile
-import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import IO, Self
+from typing import IO
 
 from tests.bench.client import BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, fill
+from tests.bench.pauses_plan import PausePlan, PauseRow
+from tests.bench.ping_probe import record_pings
 from tests.bench.servers import BenchServer, ServerProgram, start_servers
-from tests.bench.tables import ResultTable
 
+ELEMENTS = 1_000_000
 PIPELINE_TIMEOUT_S = 120
 
 _AFTERWARDS_S = 1.0
@@ -60,32 +62,12 @@ STEPS = [
 ]
 
 
-class _PingProbe:
-    """A context manager that sends PINGs from a thread. `longest_ms` is the slowest one."""
-
-    def __init__(self, running: BenchServer) -> None:
-        self._client = running.connect()
-        self._over = threading.Event()
-        self._thread = threading.Thread(target=self._run)
-        self.longest_ms = 0.0
-
-    def _run(self) -> None:
-        while not self._over.is_set():
-            began = time.perf_counter()
-            self._client.execute("PING")
-            self.longest_ms = max(self.longest_ms, (time.perf_counter() - began) * 1000)
-            time.sleep(0.0002)
-
-    def __enter__(self) -> Self:
-        self._thread.start()
+@contextlib.contextmanager
+def _record_pings_after_warmup(running: BenchServer, uses_cpu_time: bool = False) -> Iterator[list[float]]:
+    with record_pings(running, 0.0002, uses_cpu_time=uses_cpu_time) as pings_ms:
         time.sleep(0.1)
-        self.longest_ms = 0.0
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._over.set()
-        self._thread.join()
-        self._client.close()
+        pings_ms.clear()
+        yield pings_ms
 
 
 # A long pipeline ------------------------------------------------------------------------------------------------------
@@ -115,43 +97,39 @@ def measure_during_pipeline(
 def _measure_longest_ping(running: BenchServer, command: Sequence[str], requests: IO[bytes]) -> float:
     """Run `command` with `requests` as its input, and return the slowest PING during it, in ms."""
     requests.seek(0)
-    with _PingProbe(running) as pings:
+    with _record_pings_after_warmup(running) as pings_ms:
         done = subprocess.run(command, stdin=requests, capture_output=True, text=True, timeout=PIPELINE_TIMEOUT_S)
     if done.returncode:
         raise BenchError(f"{running.kind.name}: redis-cli --pipe failed: {(done.stdout + done.stderr)[-500:]}")
-    return pings.longest_ms
+    return max(pings_ms)
 
 
 # One request on a large collection ------------------------------------------------------------------------------------
 
-Stalls = dict[tuple[str, str], tuple[float, float]]
-"""(request duration, slowest PING) in ms, by (case, server)."""
 
-
-def measure(kinds: Sequence[ServerProgram], size: int, show_status: Callable[[str], None]) -> Stalls:
-    """Measure every case on collections of `size` elements.
-
-    Raises: BenchError on an error reply.
-    """
-    result: Stalls = {}
-    for kind in kinds:
+def measure_rows(plan: PausePlan) -> Iterator[PauseRow]:
+    """Yield a row for each case, with each server's request duration and slowest PING."""
+    size = plan.scale(ELEMENTS)
+    rows = {step: PauseRow(step.name, {"elements": size}) for step in STEPS}
+    for kind in plan.kinds:
         with start_servers([kind]) as (running,):
             for name in ADD_COMMANDS:
-                show_status(f"{size:,} elements in a {name} on {kind.name}")
+                plan.show_status(f"{size:,} elements in a {name} on {kind.name}")
                 fill(running, name, f"{{s}}:{name}", size)
             for step in STEPS:
-                show_status(f"{step.name} on {kind.name}")
-                result[step.name, kind.name] = _measure_case(running, step)
-    return result
+                plan.show_status(f"{step.name} on {kind.name}")
+                request_ms, ping_ms = _measure_case(running, step, plan.uses_cpu_time)
+                rows[step].results.update({f"{kind.name}, request ms": request_ms, f"{kind.name}, PING ms": ping_ms})
+    yield from rows.values()
 
 
-def _measure_case(running: BenchServer, step: StallCase) -> tuple[float, float]:
+def _measure_case(running: BenchServer, step: StallCase, uses_cpu_time: bool) -> tuple[float, float]:
     """Run one case, and return the request's duration and the slowest PING, in ms."""
     with running.connect(300.0) as client:
         for words in step.before:
             client.execute(*words.split())
         time.sleep(0.2)
-        with _PingProbe(running) as pings:
+        with _record_pings_after_warmup(running, uses_cpu_time) as pings_ms:
             began = time.perf_counter()
             client.execute(*step.request.split())
             took_ms = (time.perf_counter() - began) * 1000
@@ -159,21 +137,4 @@ def _measure_case(running: BenchServer, step: StallCase) -> tuple[float, float]:
         for words in step.after:
             client.execute(*words.split())
         time.sleep(0.2)
-        return took_ms, pings.longest_ms
-
-
-def build_table(stalls: Stalls, servers: Sequence[str], size: int) -> ResultTable:
-    """Return a table with one row per case, and each server's request duration and slowest PING."""
-    headings = ["request", *[f"{server}{suffix}" for server in servers for suffix in ("", ", PING")]]
-    result = ResultTable(f"milliseconds on {size:,} elements", headings, note="PING: the longest wait of another client")
-    for step in STEPS:
-        result.rows.append([step.name, *[f"{ms:,.1f}" for server in servers for ms in stalls[step.name, server]]])
-    return result
-
-
-def as_json(stalls: Stalls) -> list[dict[str, object]]:
-    """Return one JSON record per measurement."""
-    return [
-        {"request": name, "server": server, "request_ms": took, "ping_ms": longest}
-        for (name, server), (took, longest) in stalls.items()
-    ]
+        return took_ms, max(pings_ms)
