@@ -45,7 +45,7 @@ class Catalog(Struct, frozen=True):
 
     @property
     def is_provisional(self) -> bool:
-        """Whether it has definitions that this cluster has not committed."""
+        """Whether this catalog holds search index definitions that the cluster has not committed (version 0)."""
         return not self.version and bool(self.data)
 
     def is_newer_than(self, other: Catalog) -> bool:
@@ -57,7 +57,7 @@ class Catalog(Struct, frozen=True):
         return offer.version > self.version or offer == self
 
     def build_next(self, data: bytes) -> Catalog:
-        """Return the version that follows this one, with the definitions `data`."""
+        """Return a catalog with the next version number and the search index definitions `data`."""
         return Catalog(self.version + 1, data)
 
 
@@ -130,7 +130,7 @@ class CatalogRound:
         return [node for node in voters if node not in self._answers]
 
     def is_disputed(self, node: NodeId) -> bool:
-        """Return whether a node that has answered does not regard `node` as a voter. `node` may then have been replaced."""
+        """Return whether `node` is missing from the voters that some answer lists, a sign that it has been replaced."""
         return any(answer.voters and node not in answer.voters for answer in self._answers.values())
 
     def choose_newest(self, voters: Collection[NodeId]) -> Catalog | None:

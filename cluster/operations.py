@@ -356,7 +356,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def take_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """Claim the slots that a source without handover numbers has granted, and return the effects."""
+        """Complete an atomic import by claiming the slots of `grant` under a new config epoch. Return the effects.
+
+        This is for a source, such as Valkey, that does not support handover numbers.
+        """
         core = self._core
         core.assign_slots(grant.bits, core.myself)
         handovers.record_override(core, grant.bits, core.myself)

@@ -244,7 +244,7 @@ def leave_shard(core: ClusterCore) -> None:
 
 
 def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
-    """Reset the state machines that belong to one role, or to one primary, after this node's role has been set."""
+    """Reset this node's recovery, slot handover and synchronous replication state after its role or primary changed."""
     assert core.myself.is_primary or not core.myself.slot_count, "a replica owns no slots"
     core.recovery, core.challenge, core.succession = RestartRecovery(RecoveryStage.DONE), Challenge(), Succession()
     core.is_confirmed, core.handovers.wanted, core.handovers.disputed = True, 0, 0

@@ -189,7 +189,7 @@ class Gathering(Generic[T]):
         return []
 
     def _accept(self, slots: int, results: list[T], now_ms: int) -> None:
-        """Record that `results` cover `slots`."""
+        """Add a shard's `results` to the query's results, and mark the slots in the bitmask `slots` as done."""
         self.results += results
         self.missing &= ~slots
         self.progress_ms = now_ms

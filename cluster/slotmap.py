@@ -77,7 +77,7 @@ class SlotGrant(Struct, frozen=True):
 
     @property
     def number(self) -> int:
-        """The handover number of the grant, or 0 if one of the shards has no such numbers. See `name_migration`."""
+        """The handover number encoded in this migration's job name, or 0 if a shard does not support such numbers."""
         return int(self.job[-8:], 16) if self.job[:-8].endswith(_NUMBER_MARK) and is_id(self.job) else 0
 
 

@@ -20,7 +20,7 @@ from hashslot.gossip.members import Member
 
 
 def find_shortest_ms(core: ClusterCore) -> int:
-    """Return the shortest time for which an answer of a working voter renews this primary's lease."""
+    """Return the shortest lease that a working voter's PONG gives this primary, since node timeouts may differ."""
     lengths = [core.settings.node_timeout_ms]
     for voter in _list_working_voters(core):
         lengths += filter(None, (voter.timeout_ms, voter.lease_ms))
@@ -28,7 +28,7 @@ def find_shortest_ms(core: ClusterCore) -> int:
 
 
 def find_longest_ms(core: ClusterCore) -> int:
-    """Return the longest lease that this node or a working voter honours."""
+    """Return the length of the longest lease that a primary may hold, according to this node or any working voter."""
     return max([core.honoured_lease_ms, *(voter.honoured_lease_ms for voter in _list_working_voters(core))])
 
 

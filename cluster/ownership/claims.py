@@ -180,7 +180,10 @@ def _is_known_first_hand(member: Member, epoch: int) -> bool:
 
 
 def _learn_epoch(core: ClusterCore, member: Member, epoch: int, claimed: int) -> None:
-    """Record that `member` is a primary with the new config `epoch`, under which it is known to claim only `claimed`."""
+    """Record that `member` is a primary with the new config `epoch`, and claims the slots in the bitmask `claimed`.
+
+    Any other slots assigned to it are flagged as no longer claimed.
+    """
     roles.set_primary_role(core, member)
     core.raise_config_epoch(member, epoch)
     core.slotmap.mark_unclaimed(core.slotmap.bits(member.id) & ~claimed)
@@ -341,8 +344,9 @@ def _find_inherited_bits(core: ClusterCore, claimant: Member, epoch: int, claime
 def _refuse_slots(core: ClusterCore, claimant: Member, epoch: int, bits: int, now_ms: int, *, is_failover: bool) -> int:
     """Return the bitmask of the slots among `bits` that `claimant` may not take, even with its higher config `epoch`.
 
-    A deposed primary takes no owned slot, and a newcomer no protected slot. If this node owns a refused slot, it also takes
-    an epoch above `epoch`, provided that this will end the claim.
+    A primary that has been replaced may take no owned slot. A node that may come from another cluster may take none that a
+    healthy owner is keeping. If this node owns a refused slot, it also takes an epoch above `epoch`, provided that this
+    will end the claim.
     """
     slotmap = core.slotmap
     is_deposed = sync_queries.is_deposed(core, claimant)

@@ -51,7 +51,7 @@ def is_numbered_move(core: ClusterCore, peer: Member) -> bool:
 
 
 def _get_last_status(member: Member) -> HandoverStatus:
-    """Return the status in the last verified ping of `member`, or an empty one."""
+    """Return the slot handover status from the last trusted ping of `member`, or an empty status."""
     return member.handovers or NO_HANDOVERS
 
 
@@ -105,7 +105,10 @@ def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record
 
 
 def _hand_over_empty_slots(core: ClusterCore, target: Member, wanted: int, now_ms: int) -> None:
-    """Begin to hand `target` those of the slots `wanted` that this primary can give it."""
+    """Start handing over the slots in the bitmask `wanted`, which `target` has asked for.
+
+    Slots are skipped if they still have keys, belong or are migrating to another node, or are being handed over already.
+    """
     slotmap, state = core.slotmap, core.handovers
     bits = slots_to_bits(slot for slot in bits_to_slots(wanted & ~state.pending_bits) if _can_give_slot(core, slot, target))
     if not bits or not core.is_confirmed:
@@ -208,7 +211,10 @@ def _offer(core: ClusterCore, records: list[Record], previous_offers: Sequence[R
 
 
 def _commit(core: ClusterCore, records: list[Record], now_ms: int) -> None:
-    """Store the pending handovers `records`, give up their slots, and have that saved and announced."""
+    """Make the pending slot handovers `records` final, giving their slots to the target shards.
+
+    Also requests a save of nodes.conf and an announcement to the other nodes.
+    """
     slotmap = core.slotmap
     _apply_records(core, _select_newer_records(core, _mask_departed(core, records), slotmap.bits(core.myself.id)), now_ms)
     for record in records:
@@ -308,7 +314,7 @@ def build_status(
 
 
 def _list_pending(core: ClusterCore, receiver: Member | None) -> tuple[Record, ...]:
-    """Return the pending handovers that `receiver` is sent. Only a primary and its replicas exchange them."""
+    """Return the pending slot handovers to report to `receiver`. Only a primary and its replicas exchange them."""
     is_in_shard = receiver is None or receiver.primary is core.myself or receiver is core.myself.primary
     return tuple(sorted(core.handovers.pending)) if is_in_shard else ()
 
@@ -462,7 +468,7 @@ def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], 
 
 
 def apply_newer_records(core: ClusterCore, records: Iterable[Record], now_ms: int) -> None:
-    """Apply those parts of the committed `records` that are newer than this node's."""
+    """Apply the committed handover `records` to the slots for which this node has a lower handover number."""
     _apply_records(core, _select_newer_records(core, records, ALL_SLOTS), now_ms)
 
 

@@ -38,7 +38,7 @@ def restrict_records(records: Iterable[Record], bits: int) -> list[Record]:
 
 
 def is_grant(record: Record) -> bool:
-    """Return whether `record` is that of an atomic migration. See `HandoverTable.choose_number`."""
+    """Return whether the handover `record` comes from an atomic slot migration, which an odd number indicates."""
     return record.number % 2 == 1
 
 

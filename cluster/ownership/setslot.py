@@ -322,7 +322,10 @@ def _open_slot(core: ClusterCore, slot: int, peer: Member, now_ms: int, *, is_mi
 
 
 def _postpone_mark(core: ClusterCore, request: SetSlotRequest) -> None:
-    """Clear the slot's migrating or importing mark, and remember the mark of `request` until its peer node is known."""
+    """Put off a SETSLOT MIGRATING or IMPORTING `request` until this node knows the node that it names.
+
+    The slot's current migrating or importing state is cleared at once.
+    """
     core.slotmap.close_slot(request.slot)
     is_migrating = request.action is SlotAction.MIGRATING
     core.slotmap.postponed_marks[request.slot] = PostponedMark(NodeId(request.node), is_migrating)

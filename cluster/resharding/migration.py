@@ -292,10 +292,9 @@ class ImportJob(MigrationJob):
             self._give_up(Stage.FAILED, f"Slots {reason}", now_ms)
 
     def _settle(self, status: OwnershipStatus, now_ms: int, failure: str = "") -> None:
-        """End the import if `status` shows its outcome: success if the slots were granted, failure if they never can be.
+        """End this slot import if `status` shows that the slots have been handed over, or that they never can be.
 
-        While the outcome is unknown, the import continues. If the reason `failure` is given, it is given up instead
-        (`_give_up`).
+        Otherwise the import continues, unless `failure` gives a reason to abort it.
         """
         if status.taken_bits:
             self._log(Level.NOTICE, "completed successfully. This node is now the owner of the slots")

@@ -56,7 +56,10 @@ def is_majority(core: ClusterCore, agreeing: Collection[str]) -> bool:
 
 
 def list_agreeing_shards(core: ClusterCore, answers: Mapping[NodeId, SyncStatus]) -> list[str]:
-    """Return the names of the voting shards that have agreed, given the `answers` of single nodes, including this one."""
+    """Return the names of the shards whose vote for a sync epoch or a voter list is complete.
+
+    `answers` has the status of each node that has agreed, including this one.
+    """
     return [shard for shard, nodes in group_by_shard(core).items() if _has_shard_agreed(shard, nodes, answers)]
 
 

@@ -116,7 +116,11 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_pri
 
 
 def _answer_request(core: ClusterCore, sender: Member, status: SyncStatus) -> None:
-    """Accept the sync epoch that the primary `sender` has won, and promise the one that it asks for, if the rules allow."""
+    """Vote, as a Paxos acceptor, on the sync epochs in the `status` of the primary `sender`.
+
+    The epoch that `sender` has won is accepted unless a higher one was promised. A higher epoch that it asks for is
+    promised, unless `sender` is being replaced, or may lack acknowledged writes and has not been forced.
+    """
     record = core.sync.get_record(status.shard)
     if _may_confirm(record, status.won):
         record = _raise_record(core, ShardRecord(status.shard, status.won, status.won))
@@ -370,7 +374,7 @@ def _advance_round(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _has_majority(core: ClusterCore) -> bool:
-    """Return whether a majority of the voting shards has agreed with the current phase of the open round."""
+    """Return whether a majority of the shards has voted for this primary's next sync epoch in the current phase."""
     return shard_answers.is_majority(core, _list_agreeing_shards(core))
 
 
@@ -490,9 +494,10 @@ def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
 
 
 def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
-    """Return whether this primary may become established by taking over from its predecessor, which has sent `status`.
+    """Return whether this primary may take over its shard's vote from its predecessor, which has sent `status`.
 
-    `status` must name this node as the heir and include the records. No other primary may have led the shard in between.
+    `status` must name this node as the successor and include the shards' sync epochs. No other primary may have led the
+    shard in between.
     """
     sync = core.sync
     is_offered = status.heir == core.myself.id and status.shard == core.shard_name and bool(status.records)
@@ -523,7 +528,7 @@ def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
 
 
 def establish(core: ClusterCore, epoch: int) -> None:
-    """Mark this primary as established: in rounds, its answer alone counts as the answer of its shard.
+    """Mark this primary as established, which lets it vote alone for its shard on sync epochs and voter lists.
 
     Also raises the last sync epoch that it has won to `epoch`. It stays established until its shard has a later epoch.
     """
@@ -559,10 +564,10 @@ def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
 
 
 def _has_led_empty_shard(core: ClusterCore) -> bool:
-    """Return whether this primary won the sync epoch that it holds, and its shard neither owns nor receives slots.
+    """Return whether this primary can keep its sync epoch without its data files, because its shard has no keys.
 
-    It then has all keys of that epoch even without its files. If it gave up the epoch, a slot that arrived before it had
-    won the next would fence it, with no member of the set left to take over.
+    It must have won that epoch itself, and its shard must neither own nor be receiving slots. If it gave up the epoch and a
+    slot then arrived, no node of the shard would be allowed to serve.
     """
     is_winner = core.myself.is_primary and sync_state.was_taken_by(core.sync.held, core.myself.id)
     has_owner = any(owner.shard_id == core.myself.shard_id for owner in core.list_owners())

@@ -65,5 +65,8 @@ def _was_named_in(core: ClusterCore, member: Member, epoch: int) -> bool:
 
 
 def list_foreign_voters(core: ClusterCore) -> list[Member]:
-    """Return the voters that do not follow the rules of synchronous replication, and so void its promise."""
+    """Return the slot owners that run Redis, Valkey or an older hashslot, and so lack synchronous replication.
+
+    Their votes may elect a replica that lacks acknowledged writes.
+    """
     return [core.members[node] for node in core.slotmap.owners() if is_foreign(core.members[node])]

@@ -48,7 +48,7 @@ def is_synchronous_epoch(epoch: int) -> bool:
 
 
 def was_taken_by(epoch: int, node: NodeId) -> bool:
-    """Return whether `node` is the primary of the sync `epoch`."""
+    """Return whether `node` is the primary that created the sync `epoch`, whose number embeds part of its node ID."""
     return epoch % (1 << _COUNTER_SHIFT) >> 1 == int(node[:_TAG_DIGITS], 16)
 
 

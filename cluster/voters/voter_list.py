@@ -66,7 +66,10 @@ def list_unmet_shards(core: ClusterCore) -> set[str]:
 
 
 def may_lack_list(core: ClusterCore, member: Member) -> bool:
-    """Return whether `member` is not known to have this node's list, or a later one of the same generation."""
+    """Return whether `member` may still need this node's voter list.
+
+    It does not if it has reported that list, or a later one of the same generation.
+    """
     current, status = core.voters.current, get_status(member)
     if status is None:
         return current.number > 0 and member.sync is None

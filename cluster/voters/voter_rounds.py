@@ -60,7 +60,10 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int
 
 
 def _take_over_records(core: ClusterCore, status: SyncStatus) -> None:
-    """Merge the sync records that came with a new voter list, so that the records of removed voters are not lost."""
+    """Merge the shards' sync epochs in `status`, which has brought a new voter list, into this node's own.
+
+    Epochs that only the removed voters had saved would otherwise be lost.
+    """
     sync_epochs.learn_records(core, status)
 
 
@@ -73,7 +76,7 @@ def _gather_records(core: ClusterCore, status: SyncStatus) -> None:
 
 
 def _raise_ballot(core: ClusterCore, other: Ballot) -> None:
-    """Adopt the promise in `other` if it is higher than this node's, and its proposal if that is later."""
+    """Merge `other` into this node's Paxos ballot for the voter list, keeping the higher promise and later proposal."""
     own = core.voters.ballot
     latest = other if other.accepted > own.accepted else own
     raised = Ballot(max(own.promised, other.promised), latest.accepted, latest.proposal)
@@ -265,9 +268,10 @@ def _must_repeat_proposal(core: ClusterCore) -> bool:
 
 
 def _is_view_shared(core: ClusterCore) -> bool:
-    """Return whether most working voters see the same owners as this one. For the first list, all voters must.
+    """Return whether most working voters agree with this node on which shards own slots.
 
-    Otherwise two voters with different views would add and remove the same shard in turn.
+    If there is no voter list yet, all voters must agree. Without this check, two voters with different views would keep
+    adding and removing the same shard.
     """
     others = [voter for voter in core.list_voters() if voter is not core.myself]
     digest = voter_list.digest_owners(core)
@@ -295,6 +299,6 @@ def _choose_next_shards(core: ClusterCore) -> set[str] | None:
 
 
 def _is_established(core: ClusterCore, shard: str) -> bool:
-    """Return whether the primary of `shard`, which is another node, says that it can answer for its shard alone."""
+    """Return whether the primary of the other `shard` reports that it may vote for its shard without its replicas."""
     primary = core.find_shard_primary(shard)
     return primary is not None and primary.sync is not None and primary.sync.is_established

@@ -140,7 +140,10 @@ def _require_finished(sets: Sequence[StoredSet]) -> None:
 
 
 def _check_sets(remote: RemoteCluster, sets: Sequence[StoredSet]) -> list[SetRestorer]:
-    """Check the files of `sets`, warn about owners that lack room for their keys, and return a restorer for each set."""
+    """Verify the files of the discarded key `sets`, and return a `SetRestorer` for each.
+
+    Prints a warning for each primary that lacks the memory for the keys.
+    """
     from hashslot.admin import display
     from hashslot.admin.discarded_restore import SetRestorer
     from hashslot.admin.primaries import Primaries
@@ -157,7 +160,10 @@ def _check_sets(remote: RemoteCluster, sets: Sequence[StoredSet]) -> list[SetRes
 
 
 def _restore_set(restorer: SetRestorer) -> bool:
-    """Run `restorer`, print the outcome, and return whether all keys of its set are accounted for."""
+    """Restore one set of discarded keys with `restorer`, and print the outcome.
+
+    Returns whether every key was restored, already existed or had expired.
+    """
     from hashslot.admin import display
 
     record = restorer.stored.record

@@ -96,7 +96,7 @@ def _sum_metric(by_node: dict[NodeId, SlotMetrics], name: str) -> list[int]:
 
 
 def choose_statistics_setting(server: str, metrics: SlotMetrics) -> str:
-    """Return the value, quoted for a shell, that turns on `cluster-slot-stats-enabled` on a running `server`.
+    """Return the shell-quoted value for `CONFIG SET cluster-slot-stats-enabled` that enables it on this `server`.
 
     `server` is its name and version, and `metrics` are those that it reports now.
     """

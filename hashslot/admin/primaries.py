@@ -39,7 +39,7 @@ class Primaries:
         self._adopt_observed()
 
     def _adopt_observed(self) -> None:
-        """Take the owners from the cluster's last observation."""
+        """Rebuild the list of connections to the primaries, and each slot's owner, from the latest query of the cluster."""
         if (cluster := self.cluster) is not None:
             observed = cluster.observed
             by_id = {node: cluster.connection_to(node) for node in observed.slots}

@@ -102,7 +102,7 @@ def _may_fall_back(cluster: RemoteCluster, move: Move, method: str) -> bool:
 
 
 def _describe_classic_risk(cluster: RemoteCluster, move: Move) -> str:
-    """Return a warning to append to the advice to move slots key by key, or "" if neither node of `move` is synchronous."""
+    """Return a clause warning that a key-by-key `move` can lose synchronous writes, or "" if both ends are asynchronous."""
     return ", which can lose synchronous writes if it is interrupted" if _is_synchronous(cluster, move) else ""
 
 

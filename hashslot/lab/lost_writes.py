@@ -58,7 +58,10 @@ class CheckedWriter:
     """
 
     def __init__(self, client: RoutingClient, key_prefix: str) -> None:
-        """Prepare to write through `client` to lists whose keys are `key_prefix`, which has a hash tag, and a number."""
+        """Prepare to detect lost writes by appending to lists through `client` and reading them back.
+
+        Each list's key is `key_prefix`, which must have a hash tag, followed by a number.
+        """
         self._client = client
         self._keys = (f"{key_prefix}{number}" for number in count())
         self._values = count(1)

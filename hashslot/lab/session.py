@@ -156,7 +156,10 @@ class _PageBackend:
         self, monitor: ClusterMonitor, actions: LabActions, experiments: ExperimentRunner | None,
         connections: AsyncConnectionPool,
     ) -> None:  # fmt: skip
-        """Serve the state of `monitor`. `experiments` is None on an existing cluster. Key lookups use `connections`."""
+        """Create the backend of the lab's web page, which shows the state from `monitor` and runs the user's `actions`.
+
+        `experiments` is None if the lab did not start the cluster. Key lookups use `connections`.
+        """
         self._loop = asyncio.get_running_loop()
         self._monitor = monitor
         self._actions = actions

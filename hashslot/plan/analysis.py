@@ -150,11 +150,11 @@ def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: S
     """
 
     def sum_slots(owned: Sequence[int]) -> ShardLoad:
-        """Return the totals of the `owned` slots."""
+        """Return the number of slots in `owned`, and their total requests, bytes, keys and memory."""
         return ShardLoad(len(owned), *(round(sum_costs(owned, totals[each])) for each in METRICS))
 
     def sum_moves(moves: Iterable[Move]) -> ShardLoad:
-        """Return the totals of the slots in `moves`."""
+        """Return the number of slots in `moves`, and their total requests, bytes, keys and memory."""
         return sum_slots([slot for move in moves for slot in move.slots])
 
     moves = plan_by_load(slots, totals[metric], threshold=0).moves

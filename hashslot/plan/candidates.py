@@ -84,7 +84,10 @@ def end_tags_at_separator(rules: Iterable[str], matches_a_key: Callable[[str], b
 
 
 def tag_shared_name(patterns: Sequence[str]) -> Iterator[list[str]]:
-    """Yield tags around a name that all `patterns` have: at their start, as in `{rq}:*`, or else anywhere."""
+    """Yield candidate lists of rules that make a word shared by all key `patterns` their hash tag.
+
+    A common prefix is tried first, as in `{rq}:*`, and then words in any position.
+    """
     start = commonprefix(patterns)  # noqa: RUF071 (these are not paths)
     for end in range(len(start), 0, -1):
         following = {pattern[end : end + 1] for pattern in patterns}

@@ -156,7 +156,7 @@ def _show_progress() -> Iterator[Callable[[str, float | None], None] | None]:
         known, unknown = bar.add_task("", total=1, visible=False), bar.add_task("Reading", total=None)
 
         def update(name: str, fraction: float | None) -> None:
-            """Move the bar to `fraction` of the source `name`. Without one, or at the end, the bar only pulses."""
+            """Show that `fraction` of the input `name` has been read. If it is None or 1, show an indeterminate bar."""
             is_known = fraction is not None and fraction < 1
             bar.update(known, description=name, completed=fraction, visible=is_known)
             bar.update(unknown, description=name, visible=not is_known)

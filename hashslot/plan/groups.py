@@ -122,7 +122,7 @@ class OperationGroups:
                 first.samples = first.samples[: size - taken] + group.samples[:taken]
 
     def finish(self) -> list[OperationGroup]:
-        """Return all groups, the largest first."""
+        """Finalize the key patterns, merge the groups that then match, and return all groups, the largest first."""
         self._merge()
         self.patterns.generalize()
         self._merge()

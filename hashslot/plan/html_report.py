@@ -60,7 +60,7 @@ def _format_table(headings: Sequence[str], rows: Iterable[Sequence[str]], text_c
     """Return a table whose cells are HTML. All columns but `text_column` hold numbers."""
 
     def format_row(cells: Sequence[str], tag: str) -> str:
-        """Return one row of `cells`, which are `tag` elements."""
+        """Return an HTML table row of `cells`. `tag` is "th" for headings or "td" for data."""
         classes = [' class="text"' if index == text_column else "" for index in range(len(cells))]
         return "<tr>" + "".join(f"<{tag}{each}>{cell}</{tag}>" for cell, each in zip(cells, classes, strict=True)) + "</tr>"
 
@@ -84,7 +84,7 @@ def _format_given_tags(report: PlanReport) -> Iterator[str]:
 
 
 def _format_matches(all_matches: Sequence[TagMatches]) -> str:
-    """Return a table with each tag, one key before and after, and the number of keys."""
+    """Return an HTML table of hash tag rules, each with an example of a renamed key and the number of matching keys."""
     rows = []
     for matches in all_matches:
         option, count = _code(wording.format_tag_options([matches.tag])), escape(wording.describe_matches(matches))
@@ -201,7 +201,7 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
 
 
 def _format_layout(report: PlanReport, layout: ShardLayout, label: str) -> Iterator[str]:
-    """Yield a chart, whose axis has `label`, and tables of each shard of `layout`."""
+    """Yield an HTML bar chart and tables of each shard's load in `layout`. `label` is the title of the load axis."""
     placements = {"even slot ranges": layout.per_shard, "balanced": layout.balanced.per_shard}
     if layout.shards <= _MAX_CHARTED_SHARDS:
         bars = {name: _list_shares(shards, report.metric) for name, shards in placements.items()}

@@ -96,9 +96,9 @@ Finding = tuple[str, LoggedOperation, Sequence[bytes]]
 
 
 def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Callable[[bytes], int]) -> list[Finding]:
-    """Return the problems of `operation`, if keys are placed by `find_slot`.
+    """Return each reason why `operation` would fail or behave differently on a cluster, as (kind, command, keys).
 
-    `used` are its keys, including those that its scripts have not declared. A kind can occur for several of its parts.
+    `used` has all its keys, including those that its scripts have not declared. `find_slot` maps a key to its slot.
     """
     found: list[Finding] = []
     if kind := _find_slot_problem(operation, used, find_slot):
@@ -132,7 +132,7 @@ def find_database(operation: LoggedOperation) -> int:
 
 
 def choose_remedy(command: str, declares_keys: bool) -> str:
-    """Return what to do about an operation of `command` whose keys stay in different slots."""
+    """Return advice for the user on a cross-slot `command` that the proposed hash tags do not fix."""
     if not declares_keys:
         return "Pass the script's keys in KEYS. Without any, a client cannot choose the node."
     if command in SPLIT_BY_CLIENTS:

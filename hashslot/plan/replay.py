@@ -276,7 +276,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
             self._on_rejected(operation.request.line, kind)
 
     def _finish(self, unit: ReplayUnit) -> None:
-        """Record that `unit` is no longer pending, and its latency if it comes from the log."""
+        """Mark the requests in `unit` as finished. Record their latency, unless they only load the initial data."""
         self._pending -= 1
         if unit.count:
             self._latencies.append((time.monotonic() - unit.began_s) * 1000)

@@ -49,7 +49,7 @@ def is_server_address(name: str) -> bool:
 
 
 def expand_port(name: str | os.PathLike[str]) -> str:
-    """Return the source `name` as text, with a colon before it if it is a port: a number that names no file."""
+    """Turn a bare port such as "6379" into the address ":6379", unless a file has that name. Leave other names as is."""
     text = os.fspath(name)
     return f":{text}" if isinstance(name, str) and text.isdecimal() and not os.path.exists(text) else text
 

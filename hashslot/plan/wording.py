@@ -100,7 +100,7 @@ def list_notes(report: PlanReport) -> list[str]:
 
 
 def state_verdict(report: PlanReport) -> str:
-    """Return the answer to "Will it run on a cluster?"."""
+    """Return the sentence that states whether the workload of `report` will run on a cluster, such as "Not yet."."""
     requests = format_count(report.checked_requests, "request")
     if report.verdict == "no":
         return f"Not yet{', even with these tags' if report.tags else ''}."
@@ -183,7 +183,7 @@ def list_remedies(report: PlanReport) -> list[str]:
 
 
 def list_code_changes(report: PlanReport) -> list[str]:
-    """Return what to do about all problems, without naming any key."""
+    """Return sentences that advise how to change the application for each kind of problem in `report`."""
     remedies = []
     for kind, problems in group_by_kind(report.problems).items():
         split = [each for each in problems if kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]

@@ -28,7 +28,10 @@ class _SimulateCommand(click.Command):
     """A command whose unknown options are probably parameters of the scenario."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse `args` into `ctx`. Raises: click.UsageError, with the spelling of a parameter, for an unknown option."""
+        """Parse the command-line `args` into `ctx`.
+
+        Raises: click.UsageError for an unknown option, with a hint that scenario parameters are written as NAME=VALUE.
+        """
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:

@@ -35,7 +35,7 @@ def use_real_client_timers(freezegun: Any) -> Iterator[None]:
     """
 
     def read_monotonic() -> float:
-        """Return the real monotonic time under a freeze."""
+        """Return the real monotonic time, even while freezegun has frozen the clock."""
         shown = time.monotonic()  # With `auto_tick_seconds`, each reading moves the time that the application sees.
         return float(freezegun.real_monotonic()) if freezegun.freeze_factories else shown
 

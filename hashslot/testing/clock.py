@@ -81,7 +81,10 @@ class ClockedServers(ReportingServers):
         return self._read_clock().read(self._read_system_ms()) / 1000
 
     def adjust_clock(self, change: Callable[[ClockState, int], ClockState], description: str) -> None:
-        """Replace the clock with the result of `change`, which receives its state and the system's Unix time in ms."""
+        """Set the nodes' clock to `change(current clock state, system Unix time in ms)`.
+
+        `description` names the change in failure reports.
+        """
         before, system_ms = self._read_clock(), self._read_system_ms()
         after = change(before, system_ms)
         if self._read_followed_time() is None:
@@ -106,7 +109,10 @@ class ClockedServers(ReportingServers):
             self._execute(self._running_nodes, self._build_clock_request(is_mocked))
 
     def _build_clock_request(self, is_mocked: bool) -> Request:
-        """Return the command that gives a node the current clock. See `_set_clock`."""
+        """Return the REHEARSE SETCLOCK command that sets a node to the test's current clock.
+
+        `is_mocked` keeps the node from expiring keys and ending timeouts at once if its clock moves forward.
+        """
         return ["REHEARSE", "SETCLOCK", self._read_clock().encode(), *(["MOCKED"] if is_mocked else [])]
 
     def _restore_clock(self, state: ClockState) -> None:
@@ -162,7 +168,7 @@ class ClockedServers(ReportingServers):
 
 
 def _describe_mocked_time(mocked: MockedTime | None) -> str:
-    """Return a change of the mocked time for the report."""
+    """Describe the `mocked` time for a failure report, such as "mocked, frozen at ...". None means that mocking ended."""
     if mocked is None:
         return "no longer mocked"
     moment = (_EPOCH + timedelta(milliseconds=min(mocked.time_ms, LATEST_MS))).isoformat(" ", "milliseconds")

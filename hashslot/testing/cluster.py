@@ -223,7 +223,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
                     self._execute([node], ["FLUSHALL"], ["CLUSTER", "FLUSHSLOTS"], ["CLUSTER", "REPLICATE", primary_id])
 
     def _choose_kept_nodes(self) -> list[NodeHandle]:
-        """Return the nodes that need no restart to return to the initial state. None can stay if slots have moved."""
+        """Return the nodes that can keep running while the cluster is restored to its initial state.
+
+        The list is empty if slots have moved or are moving.
+        """
         intact = [node for node in self._reachable_nodes if node.pid == self._initial_pids[node.number]]
         layout, initial = self._fetch_layout(intact[0]) if intact else {}, self._initial_layout
         views = self._execute(intact, ["CLUSTER", "NODES"])
@@ -359,7 +362,12 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         raise TimeoutError("the replica has not been promoted")
 
     def _replace_primary(self, primary: NodeHandle, candidates: list[NodeHandle], force: bool) -> None:
-        """Let one of `candidates` serve the shard of the unreachable or fenced `primary`. See `failover`."""
+        """Promote one of `candidates` in place of `primary`, which is unreachable or may lack acknowledged writes.
+
+        If none can safely take over, `force` promotes the one with the most data.
+
+        Raises: ValueError if none can and `force` is false.
+        """
         successor = self._choose_successor(primary)
         if successor is None and not force:
             raise ValueError(f"Cannot fail over: {_explain_waiting(primary)}")

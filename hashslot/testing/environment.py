@@ -75,7 +75,7 @@ class ServerEnvironment:
             self._patch.setenv(name, self._exported[name])
 
     def close(self) -> None:
-        """Restore the variables."""
+        """Restore the environment variables to their previous values, and release the reserved port."""
         self._socket.close()
         self._patch.undo()
 

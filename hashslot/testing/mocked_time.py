@@ -130,7 +130,7 @@ def _wrap_method(owner: type, name: str, only_if: Callable[[Any], bool] = lambda
 
     @functools.wraps(original)
     def call_and_notify(instance: Any, *args: Any, **kwargs: Any) -> Any:
-        """Call the library's method, then the listeners."""
+        """Call the original freezegun or time-machine method, and notify the listeners if it changes the time."""
         changes_time = only_if(instance)
         result = original(instance, *args, **kwargs)
         for listener in list(_listeners) if changes_time else ():

@@ -399,9 +399,10 @@ class ManagedServers(ExplorableServers):
         return
 
     def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False, force: bool = False) -> None:
-        """Promote a replica in place of each primary in `nodes`, which are unreachable.
+        """Subclass hook: promote a replica in place of each primary in `nodes`, which are unreachable.
 
-        `complete` is as for `_choose_successor`. With `force`, even a synchronous shard may lose acknowledged writes.
+        With `complete`, the replica must have all its primary's writes. With `force`, even a synchronous shard may lose
+        acknowledged writes.
         """
         return
 

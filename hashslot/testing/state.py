@@ -322,7 +322,7 @@ class ResettableServers(ClockedServers):
         self._set_clock(clock, is_mocked=True)
 
     def _get_seeded_clock(self) -> ClockState:
-        """Return the clock with which a test starts, unless its time is mocked: a seed layer's, or the system's."""
+        """Return the nodes' clock for the start of a test: as last set by a wider-scoped fixture, or the system clock."""
         return next((layer.clock for layer in reversed(self._layers) if layer.clock is not None), ClockState())
 
     def _restore_volatile_state(self, node: NodeHandle) -> None:

@@ -199,7 +199,7 @@ class _Problem:
             placement = better
 
     def sum_loads(self, placement: _Placement) -> list[float]:
-        """Return each node's load from its pinned slot and the slots in `placement`."""
+        """Return each node's load from the slots that `placement` gives it, plus its one slot that never moves."""
         loads = list(self.pinned)
         for slot, node in placement.items():
             loads[node] += self.costs[slot]

@@ -56,7 +56,10 @@ class KeyInspector:
     """Prepares keys for `primaries`. Expiry times are judged by the clocks of those servers."""
 
     def __init__(self, primaries: Primaries) -> None:
-        """Read the servers' clocks. Raises: AdminError if one does not answer."""
+        """Prepare to check which keys `primaries` can restore, reading their clocks to tell which keys have expired.
+
+        Raises: AdminError if a server does not answer.
+        """
         self.primaries = primaries
         self._chooser = PayloadChooser(primaries)
         self._has_database: dict[tuple[AdminConnection, int], bool] = {}
@@ -135,7 +138,10 @@ class KeyInspector:
             raise UnsupportedKeyError(f"{owner.host} has no database {database}")
 
     def add_to_survey(self, records: Iterable[KeyRecord], survey: KeySurvey) -> None:
-        """Add to `survey` what restoring `records` would do. Raises: AdminError as `prepare` does."""
+        """Dry-run the restore of `records`: add the expired keys, refused keys and memory needed to `survey`.
+
+        Raises: AdminError if a primary fails or refuses all writes.
+        """
         prepared, expired = self.prepare(records, survey.refused)
         survey.expired += expired
         owners, needed_bytes = self.primaries.owners, survey.needed_bytes

@@ -30,7 +30,10 @@ class LargeKey:
     """
 
     def __init__(self, primaries: Primaries, first: PendingKey, *, replaces: bool) -> None:
-        """Begin the key whose first piece is `first`, and delete what an interrupted restore has left of it."""
+        """Prepare to restore a large value piece by piece under a temporary key. `first` is its first piece.
+
+        Deletes any temporary key that an interrupted restore has left behind.
+        """
         self.record, self._replaces = first.record, replaces
         self._scratch_key = build_scratch_key(self.record.key)
         key, database = self.record.key, self.record.db

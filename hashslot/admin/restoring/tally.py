@@ -22,13 +22,13 @@ class KeyExamples(Struct):
     examples: list[str] = field(default_factory=list)
 
     def add(self, key: bytes, reason: str = "") -> None:
-        """Count `key`, to which `reason` applies."""
+        """Count `key` and, if it is among the first few, keep it with its `reason` as an example for messages."""
         self.count += 1
         if len(self.examples) < _EXAMPLES_MAX:
             self.examples.append(f"{quote_key(key)}, because {reason}" if reason else quote_key(key))
 
     def format_names(self) -> str:
-        """Return the examples as one list."""
+        """Join the example keys with commas, adding "..." if more keys were counted."""
         return ", ".join(self.examples) + ", ..." * (self.count > len(self.examples))
 
 

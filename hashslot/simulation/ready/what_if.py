@@ -45,10 +45,10 @@ METRICS = {"cpu": CPU_USEC, "requests": BYTES_IN, "memory": MEMORY_BYTES, "keys"
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
-    """Choose the defaults of the parameters `shards` and `plan` in `values`, unless the user has `given` them.
+    """Set the defaults of the scenario parameters `shards` and `plan` in `values`, unless the user has `given` them.
 
-    If neither is given and no source is a cluster, the default numbers of shards are compared. Otherwise `shards` is kept
-    only if it is given. With `shards`, `plan` defaults to the plans that resize a cluster.
+    If neither is given and all sources are standalone servers, several default shard counts are compared. Whenever there
+    are shard counts, `plan` defaults to the plans that resize a cluster.
     """
     if "shards" not in given:
         del values["shards"]
@@ -111,7 +111,10 @@ def _choose_metric(loads: SlotLoads, by: str) -> str:
 
 
 def _plan_moves(plan: str, slots: SlotsByNode, costs: Sequence[float]) -> Sequence[Move]:
-    """Return the moves of `plan` among the nodes that own `slots`."""
+    """Return the slot moves for the strategy named `plan`: none, a balance by `costs`, or a balance by slot count.
+
+    `slots` maps each node to the slots that it owns now.
+    """
     if plan.endswith("even load"):
         return plan_by_load(slots, costs).moves
     return () if plan == "as it is" else plan_rebalance(slots, {}, use_empty=True)

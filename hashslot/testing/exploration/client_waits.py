@@ -63,7 +63,8 @@ class EarlyTimeout:
     def arm(self) -> bool:
         """Make the client's next connection error look like a timeout, and return whether that is possible.
 
-        It is possible if the thread is reading a reply, and no timer would be due in the block if the wait were real.
+        It is possible if the thread is waiting for a reply, and skipping the real wait would not keep any other timer from
+        firing during the `explore()` block.
         """
         reads = list(self._reads)
         self._is_armed = bool(reads) and all(map(self._may_end_early, reads))

@@ -68,7 +68,7 @@ def is_explained(causes: ErrorTypes, faults: Collection[Fault], allow: ErrorType
 
 
 def _is_injected(kind: type[Exception], fault: Fault) -> bool:
-    """Return whether `fault` makes clients raise `kind`."""
+    """Return whether the exception type `kind` is one that a client is expected to raise after the injected `fault`."""
     names = {base.__name__ for base in kind.__mro__ if base.__module__.partition(".")[0] in _CLIENT_PACKAGES}
     if names:  # An exhausted pool is a leak.
         is_refused = fault is Fault.OOM and "OutOfMemoryError" in names

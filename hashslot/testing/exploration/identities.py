@@ -64,7 +64,10 @@ class FindingId(NamedTuple):
 
 
 def classify_fault(fault: Fault, request: Request) -> Fault:
-    """Return the simplest fault that leaves the same data as `fault` at `request`."""
+    """Return the simplest fault that has the same effect on the data as injecting `fault` at `request`.
+
+    For example, a late reply to a write counts as a lost reply.
+    """
     if fault in REPLY_FAULTS and request.has_effect:
         return Fault.LOST_REPLY
     return Fault.CLOSED if fault in REPLY_FAULTS or fault is Fault.CRASH_BEFORE else fault

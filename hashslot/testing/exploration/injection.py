@@ -169,7 +169,7 @@ class TracedBlock:
     # Breakpoints ------------------------------------------------------------------------------------------------------
 
     def _build_break(self, at: Breakpoint) -> list[object]:
-        """Return the request that sets the breakpoint `at`, with a new counter."""
+        """Return the REHEARSE TRACE BREAK command that sets the breakpoint `at`, counting matching requests from zero."""
         self._breakpoint_count += 1
         counter = b"breakpoint-%d" % self._breakpoint_count
         self._target.directory.remove_matches(counter)
@@ -204,7 +204,7 @@ class TracedBlock:
     # Faults -----------------------------------------------------------------------------------------------------------
 
     def _inject_all(self) -> Iterator[None]:
-        """Inject each fault when its request has arrived."""
+        """Inject the planned faults in order, each when its request reaches the breakpoint. Yields while it waits."""
         for number, injection in enumerate(self._injections, 1):
             if (stop := (yield from self._await_stop())) is None:
                 return
@@ -289,9 +289,9 @@ class TracedBlock:
             self._repairs.callback(cluster.move_slot, key, source)
 
     def _acknowledge_write(self, stop: _Stop) -> Generator[None, None, _Stop | None]:
-        """Take a checkpoint on the node, and let the client continue from `stop` until a write has taken effect.
+        """Set up a lost write: checkpoint the node, then let the client held at `stop` run until a write takes effect.
 
-        Returns the stop at which the next request waits, or None if the block ends first.
+        Returns the breakpoint stop at which its next request is held, or None if the `explore()` block ends first.
         """
         self._send(stop.node, "REHEARSE", "CHECKPOINT")
         waiting: _Stop | None = stop

@@ -176,7 +176,7 @@ class BudgetedSuite:
             self._schedule.add(candidate)
 
     def _try_candidate(self, member: _Member, candidate: Candidate) -> None:
-        """Perform the run of `candidate` with its repeats.
+        """Run the test of `member` with the fault `candidate`, repeating the run as needed to confirm a finding.
 
         A hang would take much of the budget. So a run gets a short time limit at first, and is postponed if it exceeds that.
         """
@@ -222,7 +222,7 @@ class BudgetedSuite:
         self._abandon(member, f"The test fails without faults when it runs again, so its other runs were left out: {error}")
 
     def _abandon(self, member: _Member, reason: str) -> None:
-        """Leave out the remaining runs of `member` for `reason`."""
+        """Stop exploring the test of `member`, and record `reason` as a gap in its findings."""
         member.findings.gaps.insert(0, reason)
         self._withdraw(member)
 

@@ -93,7 +93,7 @@ class ExploredSuite:
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-        """Keep the session's fixtures after the last test, because the runs of the budget follow."""
+        """Keep shared fixtures alive after the last test, because the time-budgeted fault-injection runs still need them."""
         with pytest.MonkeyPatch.context() as patch:
             if self.budget is not None and nextitem is None and not (item.session.shouldfail or item.session.shouldstop):
                 tear_down = item.session._setupstate.teardown_exact
@@ -230,7 +230,7 @@ class ExploredSuite:
 
 
 def _selects_tests(config: pytest.Config) -> bool:
-    """Return whether the session runs less than whole directories. A test that is left out may still show a finding."""
+    """Return whether pytest runs only a selection of tests, as with `-k` or a file name, instead of whole directories."""
     if any(config.getoption(name, None) for name in ("keyword", "markexpr", "deselect", "lf", "ignore", "ignore_glob")):
         return True
     return not all(os.path.isdir(config.invocation_params.dir / path) for path in config.getoption("file_or_dir"))

@@ -24,7 +24,7 @@ class WorkerDirectory:
         self._claimed: set[LineFault] = set()
 
     def claim(self, combination: LineFault) -> bool:
-        """Reserve `combination` for this worker. Return False if another one has it."""
+        """Reserve `combination`, a fault at one source line, for this xdist worker. Return False if another has it."""
         with suppress(FileExistsError, FileNotFoundError):
             (self.path / hashlib.sha256(repr(combination).encode()).hexdigest()).touch(exist_ok=False)
             self._claimed.add(combination)

@@ -124,7 +124,7 @@ def _format_block(parts: Iterable[tuple[str, str]]) -> str:
 
 
 def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:
-    """Yield the labelled parts of the report on `effect`."""
+    """Yield the (label, text) report rows that explain `effect`, a double write or a missing TTL."""
     fired = effect.run.recording.fired[0]
     if effect.kind == "double write":
         yield "Warning", "A write took effect twice, and the caller saw one success."
@@ -157,7 +157,7 @@ def _describe_request(label: str, request: Request) -> Iterator[tuple[str, str]]
 
 
 def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:
-    """Yield the labelled parts of the report on `runs`, which have failed in the same way at the same request."""
+    """Yield the (label, text) report rows for `runs`, which have failed in the same way at the same request."""
     run, recording = runs[0], runs[0].recording
     assert run.error is not None
     if not recording.fired:

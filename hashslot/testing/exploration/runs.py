@@ -57,7 +57,7 @@ class Run:
         """The injected error of a run that `raises`. It is raised once the run's warnings have been reported."""
 
     def __enter__(self) -> None:
-        """Make this the run to which `explore` adds its blocks."""
+        """Make this the current run for `explore()` blocks, and start its time limit and SIGTERM handling."""
         RUN_GETTERS.append(lambda: self)
         self._signals.enter_context(interrupt_on_sigterm())
         if self._limit_s:

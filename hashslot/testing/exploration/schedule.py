@@ -90,7 +90,10 @@ class Schedule:
         heapq.heappush(self._queue, (self._rank(candidate), next(self._numbers), candidate))
 
     def record(self, candidate: Candidate, duration_s: float, *, has_reached: bool) -> None:
-        """Note that the run of `candidate` has taken `duration_s`, and whether it has reached its request."""
+        """Update the schedule's estimates after the fault-injection run `candidate` has taken `duration_s`.
+
+        `has_reached` says whether the test sent the request at which the fault was planned.
+        """
         self._measured_s[candidate.test, candidate.combination.fault] = duration_s
         if 0 < candidate.wait_s <= duration_s:
             self._wait_share = 1

@@ -58,7 +58,10 @@ def choose_limit_s(plan: RunPlan, first: RunResult, usual_s: float) -> float:
 
 
 def choose_short_limit_s(plan: RunPlan, first: RunResult, usual_s: float) -> float:
-    """Return the time after which a run probably hangs. The arguments are those of `choose_limit_s`."""
+    """Return a short time limit, in seconds, after which a test run with the faults of `plan` probably hangs.
+
+    `first` is the result of a fault-free run, and `usual_s` the duration of such a run.
+    """
     return _SHORT_BASE_S + _SHORT_SLOWDOWN * usual_s + compute_waits_s(plan, first)
 
 
