@@ -100,12 +100,14 @@ class NodeSample(Struct, frozen=True):
 class ClusterSample(Struct, frozen=True, dict=True):
     """The state of all nodes, keyed by ID, at `at_s` seconds after the lab started.
 
-    `moving` maps each migrating slot to the IDs of its source and target.
+    `moving` maps each migrating slot to the IDs of its source and target. `handed_over` maps each slot that its source has
+    just given up, and that no node claims yet, to the ID of its target.
     """
 
     at_s: float
     nodes: Mapping[str, NodeSample] = field(default_factory=dict)
     moving: Mapping[int, tuple[str, str]] = field(default_factory=dict)
+    handed_over: Mapping[int, str] = field(default_factory=dict)
 
     @cached_property
     def owners(self) -> list[str]:
@@ -117,6 +119,8 @@ class ClusterSample(Struct, frozen=True, dict=True):
         for entry in sorted(primaries, key=lambda node: (node.config_epoch, node.id)):
             for start, end in entry.slots:
                 owners[start : end + 1] = [entry.id] * (end - start + 1)
+        for slot, target in self.handed_over.items():
+            owners[slot] = target
         return owners
 
     @cached_property
@@ -207,12 +211,30 @@ def build_sample(
         for node, entry in sorted(entries.items(), key=lambda item: (item[1].host, item[1].port))
     }
     sample = ClusterSample(at_s, nodes, moving)
+    if "" in sample.owners and sample.owners != previous.owners:
+        sample = ClusterSample(at_s, nodes, moving, _find_handed_over(previous, sample, [view for view, _ in replies]))
     active = {
         slot: route
         for slot, route in (migrations or {}).items()
         if sample.owners[slot] == route[0] and nodes[route[0]].is_responding
     }
     return replace(sample, moving={**active, **moving}) if active else sample
+
+
+def _find_handed_over(previous: ClusterSample, sample: ClusterSample, views: Sequence[NodesReply]) -> dict[int, str]:
+    """Return the target of each slot that has no owner in `sample`, and that its `previous` owner assigns to another node.
+
+    The nodes do not answer at the same moment, so a poll can see the source after a handover and the target before it.
+    A slot that is still unclaimed in the next poll is not included again.
+    """
+    targets: dict[int, str] = {}
+    unclaimed = [slot for slot, owner in enumerate(sample.owners) if not owner and slot not in previous.handed_over]
+    for view in views:
+        given_up = {slot for slot in unclaimed if previous.owners[slot] == view.myself}
+        for entry in view.nodes.values():
+            if given_up and entry.id in sample.nodes:
+                targets |= dict.fromkeys(given_up.intersection(expand_ranges(entry.slots)), entry.id)
+    return targets
 
 
 def parse_slot_migrations(reply: Any) -> dict[int, tuple[str, str]]:
