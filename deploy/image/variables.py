@@ -85,9 +85,9 @@ class Variables:
             raise ContainerConfigError(f"{name}{_FILE_SUFFIX}: cannot read {path}: {error.strerror}") from None
 
     def take_number(self, name: str, default: int, minimum: int = 0) -> int:
-        """Remove the variable `name`, and return its value as an integer, or `default` if it is not set.
+        """Remove the variable `name`, and return its value as an integer, or `default` if it is unset or empty.
 
-        Raises: ContainerConfigError if it is none, or is below `minimum`.
+        Raises: ContainerConfigError if the value is not an unsigned integer, or is below `minimum`.
         """
         text = self.take(name, str(default)).strip()
         if not text.isdecimal() or int(text) < minimum:

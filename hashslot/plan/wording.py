@@ -45,7 +45,10 @@ def format_share(fraction: float) -> str:
 
 
 def format_request_share(report: PlanReport, requests: int) -> str:
-    """Format `requests` as a percentage of all requests in `report` that have keys."""
+    """Format `requests` as a percentage of all requests in `report` that have keys.
+
+    A slot's share is counted in the same way.
+    """
     return format_share(requests / (sum(shard.requests for shard in report.layouts[0].per_shard) or 1))
 
 

@@ -248,7 +248,10 @@ class ManagedServers(ExplorableServers):
         self._add_event(" ".join(filter(None, [action, names, note, "" if failover else "without failover"])))
 
     def _kill(self, nodes: list[NodeHandle], save: bool) -> None:
-        """Stop `nodes` from serving clients, make them write their RDB files if `save` is true, and then kill them."""
+        """Stop `nodes` from serving clients, wait until their reachable replicas have all their writes, and kill them.
+
+        With `save`, they write their RDB files before they are killed.
+        """
         for node in nodes:
             if node.number in self._paused:
                 self._send_to_launcher(LauncherCommand("continue", node.number))  # It stays partitioned, and must save.

@@ -60,7 +60,10 @@ class HandoverWaits:
         return waits is not None and (command.name != "cluster|setslot" or parse_int(args[2]) in waits)
 
     def answer_ended(self, cluster: ClusterMachine, now_ms: int) -> bool:
-        """Answer the commands whose handovers have been saved or have timed out. Return whether there were any."""
+        """Reply to each waiting CLUSTER SETSLOT NODE whose change of slot owner has been saved or has timed out.
+
+        Returns whether any command got a reply.
+        """
         awaited_bits, ended = setslot.get_awaited_bits(cluster), list[_Wait]()
         for client_id, waits in list(self._waits.items()):
             slots = [slot for slot, wait in waits.items() if not awaited_bits >> slot & 1 or 0 < wait.deadline_ms <= now_ms]

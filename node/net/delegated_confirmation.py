@@ -29,9 +29,10 @@ class DelegatedConfirmation:
     def __init__(
         self, cluster: ClusterMachine, replication: Replication, probe: StreamProbe, on_late: Callable[[], None]
     ) -> None:
-        """Prepare to let the native engine's `probe` confirm writes with the replicas, in place of the state machine.
+        """Prepare to let the native engine check that the replicas acknowledge this primary's writes in time.
 
-        `on_late` is called if the engine cannot get the latest writes acknowledged.
+        `probe` is the part of the engine that watches the writes. It calls `on_late` if it cannot get the latest ones
+        acknowledged. Until the check is delegated, the state machine `cluster` performs it.
         """
         self._cluster, self._replication, self._probe, self._on_late = cluster, replication, probe, on_late
         self._create_writes = prefer_compiled(DelegatedWrites)

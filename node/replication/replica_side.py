@@ -608,7 +608,10 @@ class ReplicaSide(ReplicaSideFields):
 
     @property
     def is_awaiting_stream(self) -> bool:
-        """Whether a full sync is running, or has just ended and the primary has not yet begun to send commands."""
+        """Whether a full sync is running, or has just ended and the primary has not yet begun to send commands.
+
+        The wait after a full sync also ends once `send_extra_ack` has sent its last ACK.
+        """
         return self.is_syncing or (self.is_connected and self._extra_acks_left > 0)
 
     def send_extra_ack(self) -> None:

@@ -233,7 +233,7 @@ class Config(
 
 
 def _find_settings(pattern: bytes) -> dict[bytes, tuple[bytes, AnySetting]]:
-    """Return the settings that a pattern of CONFIG GET selects, each with its name in the reply, by lower-case name."""
+    """Return the settings that match the CONFIG GET `pattern`, as {lower-case name: (name for the reply, setting)}."""
     if not any(special in pattern for special in b"*?["):
         setting = BY_NAME.get(to_text(pattern).lower())
         return {} if setting is None else {pattern.lower(): (pattern, setting)}
@@ -266,7 +266,7 @@ _VISIBLE: tuple[tuple[bytes, AnySetting], ...] = tuple(
 def list_ineffective_settings(config: Config) -> list[str]:
     """Return the sorted names of the settings that have a non-default value but no effect in hashslot.
 
-    `descriptions.NO_EFFECT` gives the reason for each. What was ignored of `loadmodule` lines follows them.
+    `descriptions.NO_EFFECT` gives the reason for each. The list ends with any ignored `loadmodule` lines and arguments.
     """
     return sorted(name for name in NO_EFFECT if config.get(name) != BY_NAME[name].default) + config.ignored_modules
 

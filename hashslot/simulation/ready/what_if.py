@@ -45,10 +45,10 @@ METRICS = {"cpu": CPU_USEC, "requests": BYTES_IN, "memory": MEMORY_BYTES, "keys"
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
-    """Set the defaults of the scenario parameters `shards` and `plan` in `values`, unless the user has `given` them.
+    """Choose the shard counts and plans to compare, by updating `shards` and `plan` in `values`.
 
-    If neither is given and all sources are standalone servers, several default shard counts are compared. Whenever there
-    are shard counts, `plan` defaults to the plans that resize a cluster.
+    `given` names the parameters that the user has set, which stay unchanged. If the user has set neither and all sources
+    are standalone servers, `shards` becomes `DEFAULT_SHARDS`. If there are shard counts, `plan` defaults to `RESIZE_PLANS`.
     """
     if "shards" not in given:
         del values["shards"]

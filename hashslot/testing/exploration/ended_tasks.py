@@ -34,7 +34,10 @@ def record_ended_tasks(recording: Recording) -> Iterator[None]:
         return create_task
 
     def wrap_disconnection(owner: type, original: Method) -> Method:
-        """Wrap a connection's `disconnect` method, to track the asyncio tasks that run into a connection error."""
+        """Wrap a connection's `disconnect` method, to track the asyncio tasks that call it.
+
+        A client calls it after each connection error.
+        """
 
         def disconnect(*args: Any, **kwargs: Any) -> Any:
             """Track the current asyncio task, whose creation may not have been seen, and then disconnect."""

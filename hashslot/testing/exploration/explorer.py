@@ -451,7 +451,7 @@ class BlockExplorer:
     def _run_fault(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], request: Request, fault: Fault
     ) -> Generator[RunPlan, RunResult, tuple[RunResult, bool]]:
-        """Run the test with `fault` at `request`. Return the result, and whether only some runs send that request.
+        """Run the test with `fault` at `request`. Return the result, and whether timing can make a run miss it.
 
         A key that was the same in two runs can still change, as one with the current minute does. If the run has the same
         commands without that key, it is repeated with the request identified by its command alone.

@@ -102,7 +102,7 @@ class ExploredSuite:
 
     @pytest.hookimpl(hookwrapper=True, trylast=True)
     def pytest_runtestloop(self, session: pytest.Session) -> Generator[None, Any, None]:
-        """Spend the budget after the last test, and report its result."""
+        """After the last test, rerun tests with injected faults within the time budget, if any, and report the findings."""
         outcome = yield
         if self.budget is None or self._config.getoption("collectonly"):
             return

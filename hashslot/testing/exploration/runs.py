@@ -64,7 +64,10 @@ class Run:
             self._signals.enter_context(limit_time(self._limit_s))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
-        """Record any exception from the test as this run's failure. Return True to suppress it, so that more runs follow."""
+        """Record the test's exception as this run's failure. Return whether to suppress it, so that more runs follow.
+
+        Interrupts, skips and `ExplorationError` are neither recorded nor suppressed.
+        """
         self._signals.close()
         RUN_GETTERS.pop()
         if not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):

@@ -130,7 +130,7 @@ def run_change(ctx: Context, steps: Steps[Reply]) -> Reply:
     reply: Reply = None
 
     def change() -> Steps[Reply]:
-        """Make the change, and relabel its deferred reply if this node is a replica."""
+        """Run `steps`. If this node is then a replica, let the deferred reply be sent without waiting for a commit."""
         try:
             return (yield from steps)
         finally:

@@ -76,7 +76,7 @@ class ConsumerGroup:
         return clone
 
     def get_delivery(self, entry_id: int) -> Delivery:
-        """Return the delivery of `entry_id`, which must be pending."""
+        """Return the consumer, last delivery time and delivery count of `entry_id`, which must be pending."""
         delivery = self.pending.find(entry_id)
         assert delivery is not None
         return delivery
