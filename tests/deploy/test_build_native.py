@@ -72,8 +72,8 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     assert build_native.COMPILING_NOTICE in ran.stderr
     assert f"cp3{sys.version_info.minor}-linux" in wheel.name or sys.platform != "linux"
     names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith(NATIVE)}
-    expected = "__init__.py", "boundary.py", "choice.py", "compiled_modules.py", "core.pyi", "units/__init__.py"
-    assert names == {NATIVE + name for name in (*expected, build_native.MODULE)}
+    modules = "__init__.py", "boundary.py", "choice.py", "compiled_modules.py", "shared_fields.py", "units/__init__.py"
+    assert names == {NATIVE + name for name in (*modules, "core.pyi", build_native.MODULE)}
     assert version_of(wheel, tmp_path / "installed").endswith("engine=native")
 
 
