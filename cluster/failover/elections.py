@@ -320,7 +320,8 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
 def _has_lost_manual_election(core: ClusterCore) -> bool:
     """Return whether this replica should retry its manual election at once, because it has clashed with another.
 
-    In a clash, another node has won the same epoch, or the two have split the votes.
+    In a clash, the votes are overdue, and either a replica of another shard has won the same epoch or the two have split the
+    votes.
 
     Writes are paused meanwhile, so the next attempt does not wait for the usual delay. After a split, the replicas try
     again one tick apart, in the order of their IDs.

@@ -348,7 +348,7 @@ def _abandon_failover(core: ClusterCore) -> None:
 
 
 def ping_awaited_node(core: ClusterCore, now_ms: int) -> None:
-    """Ping the node that may have been this shard's previous primary, if this new primary is unsure of its role.
+    """Ping the node that may have been this shard's previous primary, if its answer could end this new primary's wait.
 
     Called on every tick.
     """

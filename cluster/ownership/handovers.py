@@ -133,7 +133,8 @@ def _can_give_slot(core: ClusterCore, slot: int, target: Member) -> bool:
 def _rule_out_grant(core: ClusterCore, bits: int, grant_number: int, now_ms: int) -> None:
     """Prevent the atomic migration with the handover number `grant_number` from ever moving the slots in `bits`.
 
-    This node hands the slots to its own shard under the next number. Slots with a pending handover are left alone.
+    This node hands the slots to its own shard under the next number. Slots that it does not own, or that have a pending
+    handover, are left alone.
     """
     bits &= core.slotmap.bits(core.myself.id) & ~core.handovers.pending_bits
     if bits and may_hand_over(core, bits, grant_number + 1):
@@ -147,7 +148,9 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
     """Commit each pending handover that all electable replicas of this primary have acknowledged.
 
     A handover that only unreachable replicas lack is offered to the voters instead (`_may_skip`). If no other voter could
-    accept an offer, it is committed too. Nothing is committed or offered unless `_may_commit` is true.
+    accept an offer, it is committed too. Nothing is committed or offered unless `_may_commit` is true, or while the target
+    shard is in doubt (`_is_target_undecided`). A handover that another node has committed waits for neither replicas nor
+    target.
     """
     state = core.handovers
     previous_offers, state.offers = state.offers, ()

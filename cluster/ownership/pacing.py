@@ -67,7 +67,8 @@ def is_expected_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
 
     It may if it expects the key-by-key handover to `new_owner` (`_get_expected_bits`), the voters stay the same, and it has
     no atomic import. After a crash, the source's primary would send the record again. Until then, a restarted target keeps
-    its keys because of its importing mark, and the source's replica has the pending handover.
+    its keys because of its importing mark, and the source's replica has the pending handover. A replica deletes no keys by
+    itself.
     """
     if core.slotmap.imports or bits & ~_get_expected_bits(core, new_owner):
         return False

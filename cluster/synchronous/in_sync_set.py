@@ -82,7 +82,8 @@ def is_synchronous(core: ClusterCore) -> bool:
 def can_commit(core: ClusterCore, now_ms: int) -> bool:
     """Return whether writes that are waiting for a synchronous commit can still be committed on this node.
 
-    A replica needs its replication link. A primary must be serving synchronously, and not have lost its lease.
+    A replica needs its replication link. A primary must be serving synchronously, and not have lost its lease. If the result
+    is false, the writes whose replies are held have an unknown outcome.
     """
     if core.myself.is_replica:
         return core.sync.has_stream and core.replication_link.connected

@@ -84,7 +84,10 @@ def speaks_for_shard(answer: SyncStatus) -> bool:
 
 
 def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
-    """Return the highest sync epoch of `shard` that any of the nodes' `answers` reports as accepted."""
+    """Return the highest sync epoch of `shard` that any of the nodes' `answers` reports as accepted.
+
+    The answer of a primary from an earlier epoch does not count as the vote of its shard.
+    """
     return max(find_record(answer, shard).accepted for answer in answers)
 
 

@@ -567,7 +567,7 @@ def _has_led_empty_shard(core: ClusterCore) -> bool:
     """Return whether this primary can keep its sync epoch without its data files, because its shard has no keys.
 
     It must have won that epoch itself, and its shard must neither own nor be receiving slots. If it gave up the epoch and a
-    slot then arrived, no node of the shard would be allowed to serve.
+    slot arrived before it had won the next, no node of the shard would be allowed to serve.
     """
     is_winner = core.myself.is_primary and sync_state.was_taken_by(core.sync.held, core.myself.id)
     has_owner = any(owner.shard_id == core.myself.shard_id for owner in core.list_owners())

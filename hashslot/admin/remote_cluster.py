@@ -89,8 +89,8 @@ def query_node(connection: AdminConnection) -> ObservedNode:
 def _count_keys_above_database_0(connection: AdminConnection, keyspace: Any) -> int:
     """Return how many keys the node has outside database 0, given its reply to INFO `keyspace`.
 
-    If INFO was refused, DBSIZE is used. If that is refused too, the result is 0, and commands that move keys will fail
-    later.
+    If INFO was refused, DBSIZE is used. If that is refused too, the result is 0, and commands that move keys will refuse to
+    move them.
     """
     if not isinstance(keyspace, ErrorReply):
         return sum(keys for database, keys in parse_keyspace(keyspace).items() if database)

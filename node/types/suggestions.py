@@ -106,7 +106,8 @@ class Suggestions:
     def iter_similar_prefixes(self, prefix: str) -> Iterator[str]:
         """Yield the prefixes to look up for a fuzzy match: `prefix`, and its variants that are one edit away.
 
-        A letter is inserted or substituted only where some entry continues with that letter.
+        A letter is inserted or substituted only where some entry continues with that letter. The results still cover every
+        entry that has a prefix at most one insertion, deletion or substitution away.
         """
         yield prefix
         for length in range(len(prefix)):

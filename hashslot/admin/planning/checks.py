@@ -259,7 +259,7 @@ def _check_waiting_shards(observed: ObservedCluster) -> Iterator[Problem]:
 
 
 def _check_in_sync_sets(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield a warning for each synchronous primary that has no replica in sync.
+    """Yield a warning for each synchronous primary that owns slots, is not fenced and has no replica in sync.
 
     Also warns if a voter lacks synchronous replication, because acknowledged writes could then be lost.
     """

@@ -249,7 +249,7 @@ def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
 
 
 def _commit_deletion_first(ctx: Context, request: SetSlotRequest, timeout_ms: int, run: Callable[[], Reply]) -> Deferred:
-    """Delete this node's stale keys in the slot of `request`, and call `run` once the replicas have the deletion.
+    """Delete this node's stale keys in the slot of `request`, and call `run` once the in-sync set has stored that.
 
     Returns the deferred result of `run`, which is a NOREPLICAS error instead if the replicas do not confirm in
     `timeout_ms`.
@@ -340,7 +340,7 @@ def _ask_target_first(
     hints=NONDETERMINISTIC,
 )
 def handovers(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER HANDOVERS: reply with the committed slot handovers that this node knows, then the pending ones."""
+    """Handle CLUSTER HANDOVERS: reply with all known committed slot handovers, then this shard's pending ones."""
     state = require_cluster(ctx).handovers
     if len(args) > 3:
         raise subcommand_arity_error(args)

@@ -30,6 +30,8 @@ _NO_ACCESS = "NOPERM User does not have the required permissions to query the in
 def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
     """Fetch the newest index definitions from the other primaries, if this node's may be outdated or `asks_all` is set.
 
+    Afterwards this node has every change that its cluster has acknowledged. A primary with slots normally has them already.
+
     Raises: CommandError if a shard is unavailable.
     """
     if node.cluster is not None and (asks_all or _may_lack_changes(node)):

@@ -235,7 +235,7 @@ class TimeSeries:
         self.labels = labels
 
     def adopt_key(self, key: bytes) -> None:
-        """Record that this series is stored at `key`. If the key differs, as after COPY, drop its compaction rules."""
+        """Record that this series is stored at `key`. If the key differs, as after COPY, drop its rules and its source."""
         if key != self.key:
             self.key, self.rules, self.source = key, (), None
 
