@@ -114,7 +114,7 @@ class AppendOnlyFile:
     def record_instead(self, group: CommandGroup) -> None:
         """Append the commands of `group` to the AOF as a transaction, where the replicas were sent other commands.
 
-        The two differ when a script has used `redis.set_repl`.
+        `group` replaces the stream's unrecorded bytes. The two differ when a script has used `redis.set_repl`.
         """
         if not self._can_record():
             return

@@ -258,7 +258,8 @@ class AofWriter(AofWriterFields):
     def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
         """Let the native engine append to the AOF itself until `until_ms`, if this writer is idle and has no error.
 
-        This sets `direct`. Anything that makes the writer busy clears it again.
+        This sets `direct`, if its invariant holds: with `appendfsync always`, fsyncs must also be quick. Anything that
+        makes the writer busy clears it again.
         """
         file, must_sync = self._file, self.policy == "always"
         is_busy = self._queue or self._write_job or self._sync_job or self._sync_is_late or self._is_flushing_blocking

@@ -145,8 +145,8 @@ class RdbCursor:
     def read_table_elements(self, tag: int, table: object, count: int) -> None:
         """Let the native engine read up to `count` elements of a value of the RDB type `tag` into `table`.
 
-        The engine stops at the first element that it cannot handle, and reads nothing if `table` is not native. The caller
-        must read the rest.
+        The engine stops at the first element that it cannot handle, and reads nothing if `table` is not native. What it
+        reads is committed: `mark` moves past it. The caller must read the rest.
         """
         if _load_rdb_elements is not None and self.max_string >= _NATIVE_STRING_MAX:
             self.pos = self.mark = _load_rdb_elements(table, tag, self.data, self.pos, self.end, count)

@@ -87,7 +87,7 @@ class PoolSampler:
         self._policy = 0
 
     def begin_round(self) -> None:
-        """Do nothing: this sampler needs no reset before a new search for a key to evict."""
+        """Do nothing: this sampler needs no reset, because each of its searches for a key to evict is complete."""
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
         """Return the score and name of the best key among the pool and a new sample, or None if there is none."""

@@ -77,8 +77,9 @@ class WorkingMemory(AccountGroup):
     def close_when_sent(self, account: MemoryAccount, client: Client, *, is_written: bool) -> None:
         """Close a query's memory `account` once its reply no longer takes memory. A small account is closed at once.
 
-        With `is_written`, the reply is in the output buffer of `client`, and the account stays open until that is sent.
-        Otherwise the reply has yet to be encoded, and the account is closed in the next iteration of the event loop.
+        The reply counts as working memory until `client` has received it. With `is_written`, the reply is in the output
+        buffer of `client`, and the account stays open until that is sent. Otherwise the reply has yet to be encoded, and
+        the account is closed in the next iteration of the event loop.
         """
         self._replied_ms[client] = self._io.monotonic_ms()
         if IS_ESTIMATED or account.size <= SMALL_QUERY_BYTES:

@@ -166,8 +166,9 @@ class CustodyTracker:
     def _find_committed_bits(self) -> int:
         """Return the bitmask of the slots whose handover to another shard has been committed since the last `update`.
 
-        Two kinds of slots are left out, because any keys in them must be saved before deletion: slots that this primary
-        handed over as empty (without a grant), and slots that are unassigned because their target has left the cluster.
+        Only handovers that were pending at that `update` count. Two kinds of slots are left out, because any keys in them
+        must be saved before deletion: slots that this primary handed over as empty (without a grant), and slots that are
+        unassigned because their target has left the cluster.
         """
         cluster, bits = self._cluster, 0
         for record in self._pending:

@@ -118,7 +118,7 @@ class SlotCleaner:
         return bool(self._saver) or (self._custody is not None and self._custody.has_orphaned_data)
 
     def discard_slots(self, slots: Iterable[int], cause: DiscardCause) -> None:
-        """Hide and delete the keys of `slots`. Keys that no other shard has received are first saved to a file.
+        """Hide and delete the keys of `slots`. Keys that this shard has not handed over are first saved to a file.
 
         If another node has claimed the slots, and this primary may have been replaced by a failover, saving waits until
         that is known. The new primary may have migrated those keys.

@@ -46,8 +46,8 @@ class StreamClaims:
     def propagate_gains(self, *, ignores_pause: bool = False) -> None:
         """Notify the replicas, through the replication stream, of the slots that this primary has newly gained.
 
-        While nothing may be added to the stream, this is left to a later call. With `ignores_pause`, it is done even during
-        a failover's write pause.
+        While nothing may be added to the stream, this is left to a later call. There are no writes meanwhile either. A
+        caller that is about to add to the stream despite a failover's pause passes `ignores_pause`.
         """
         cluster, replication = self._core.cluster, self._replication
         if cluster is None:
@@ -95,7 +95,7 @@ class StreamClaims:
             replication.flush()
 
     def apply_claim(self, args: Args) -> None:
-        """On a replica, record that its primary has gained slots, as announced in the replication stream.
+        """On a replica, record and save that its primary has gained slots, as announced in the replication stream.
 
         `args` are the last three arguments of `REPLCONF GETACK * CLAIM node-id config-epoch records`. Malformed ones are
         ignored.

@@ -63,7 +63,10 @@ class PeerPool:
     def send(
         self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None], timeout_s: float = 0
     ) -> Callable[[], None]:
-        """Send the request `args` to the node `node_id`, and pass its reply to `done`. Return a function that cancels it."""
+        """Send the request `args` to the node `node_id`, and pass its reply to `done`. Return a function that cancels it.
+
+        Implements `NodeIO.send_to_peer`, so the reply must be a string.
+        """
 
         def finish(replies: PeerReplies) -> None:
             """Pass on the only reply, which must be a string."""

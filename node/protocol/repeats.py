@@ -20,7 +20,10 @@ T = TypeVar("T", bound=Hashable)
 
 
 def check_repeated_bytes(size: int) -> None:
-    """Raise CommandError if `size`, the bytes that a request repeats by naming values many times, exceeds the limit."""
+    """Raise CommandError if `size`, the bytes that a request repeats by naming values many times, exceeds the limit.
+
+    `size` must leave out the first `FREE_USES` uses of each value.
+    """
     if size > REPEATED_BYTES_MAX:
         raise CommandError(TOO_REPETITIVE)
 

@@ -138,8 +138,8 @@ def _run_task(
 ) -> Steps[ShardAnswer[T]]:
     """Run the query `task` on this node's keys in the bitmask `slots`, and return the answer.
 
-    The answer reports the slots as interrupted if, meanwhile, the node stops serving one of them, or a migration or flush
-    changes which keys it holds.
+    The answer reports the slots as interrupted if, meanwhile, the node stops serving one of them, or keys leave one that is
+    migrating. The same holds after a flush, or if keys are imported while the task runs on all local keys.
     """
     assert shard.core.cluster is not None
     slotmap, database = shard.core.cluster.slotmap, shard.core.databases[0]

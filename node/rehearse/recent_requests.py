@@ -95,7 +95,7 @@ class RecentRequests:
                 yield time_ns + offset, format_request(redacted), reply
 
     def _returns_data(self, args: Args) -> bool:
-        """Return whether the request `args` has keys or is EXEC. Its reply is then data, and safe to show in a report.
+        """Return whether the request `args` has keys or is EXEC. The elements of its reply then count as data.
 
         The replies to other commands may contain passwords.
         """

@@ -76,7 +76,10 @@ class RequestKeys:
         return KeyState(self._database.index, key, self._find(key, now_ms) is not None, key in self._database.expires)
 
     def _measure(self, now_ms: int) -> dict[Quantity, float]:
-        """Return the current existence, size and numeric values of each key that the request may change."""
+        """Return the current existence, size and numeric values of each watched key.
+
+        At most `_KEYS_MAX` declared keys are watched. A script's undeclared keys are watched only in a small database.
+        """
         if self._digest_value is None:
             return {}
         appended = {args[1] for part, args in self._parts if part.name == "append"}

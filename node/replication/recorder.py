@@ -31,7 +31,7 @@ class StreamRecorder(Protocol):
     def record_instead(self, group: CommandGroup) -> None:
         """Append the commands of `group` to the AOF as a transaction, where the replicas were sent other commands.
 
-        The two differ when a script has used `redis.set_repl`.
+        `group` replaces the stream's unrecorded bytes. The two differ when a script has used `redis.set_repl`.
         """
 
     def request_fsync(self) -> int:

@@ -539,7 +539,8 @@ class ReplicaSide(ReplicaSideFields):
     def _apply_commands(self) -> bool:
         """Execute a bounded batch of the commands buffered from the primary. Return True if more may remain.
 
-        Disconnects if the stream is malformed, or uses a database that this node lacks.
+        The executed commands are forwarded to the backlog, sub-replicas and the AOF. Disconnects if the stream is
+        malformed, or uses a database that this node lacks.
         """
         client = self.client
         if client is None:

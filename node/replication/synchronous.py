@@ -118,7 +118,7 @@ class SynchronousReplication(SynchronousFields):
     def accept_sync(self, *, is_full: bool) -> bool:
         """Return whether this replica may take the sync that its primary offers. If so, report it to the state machine.
 
-        Also returns False if nodes.conf cannot be saved.
+        What the sync invalidates is saved before this returns. Also returns False if nodes.conf cannot be saved.
         """
         if not in_sync_set.may_sync_from_primary(self._cluster):
             return False

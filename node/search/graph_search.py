@@ -93,7 +93,7 @@ def _list_ranges(clause: syntax.Clause) -> list[syntax.VectorClause]:
 def find_ranges(index: SearchIndex, tree: syntax.Clause, scan_cost: int, pause: Pause) -> Steps[dict[int, plan.Operator]]:
     """Evaluate the vector range clauses of the query `tree` on the HNSW graph, where that is cheaper than a scan.
 
-    Returns an operator with the results of each such clause, keyed by `id(clause)`.
+    `tree` must be valid. Returns an operator with the results of each such clause, keyed by `id(clause)`.
 
     `scan_cost` is the cost of the query without the graph, which is low if it has a selective filter.
     """

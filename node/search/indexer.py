@@ -269,7 +269,10 @@ class Indexer:
             self.rebuild()
 
     def relieve_backlog(self) -> None:
-        """Index some changed keys right now if at least `BACKLOG_MAX` are waiting, so that the backlog stays bounded."""
+        """Index some changed keys right now if at least `BACKLOG_MAX` are waiting, so that the backlog stays bounded.
+
+        It indexes as many as a batch of requests has added, and the rest if that is quick.
+        """
         if (surplus := len(self.changed_keys) - BACKLOG_MAX + 1) >= BACKLOG_MAX:
             self.index_changed(4 * BACKLOG_MAX)
         elif surplus > 0:  # Few keys in a batch may be large documents.

@@ -92,7 +92,10 @@ class Matches:
         return _collect(pair for pair in self.by_number.items() if pair[1] <= score_max)
 
     def unite(self, others: list[Matches], takes_highest: bool) -> Matches:
-        """Return the union with `others`. A document gets the sum of its scores, or the highest if `takes_highest`."""
+        """Return the union with `others`. A document gets the sum of its scores, or the highest if `takes_highest`.
+
+        The scores are added in the order of the operands.
+        """
         united = dict(self.by_number)
         for other in others:
             for number, score in other.by_number.items():

@@ -159,7 +159,7 @@ class Pauses:
 def _can_be_paused(client: Client, flags: int) -> bool:
     """Return whether a pause may hold a command with `flags` from `client`.
 
-    Replication connections are never held. Only the writes of the launcher are, because it must be able to inspect and
+    Replication connections are never held. The launcher is held only when it writes, because it must be able to inspect and
     unpause a node.
     """
     return not (client.is_primary or client.is_replica) and (not client.is_controller or bool(flags & _WRITES))

@@ -316,7 +316,7 @@ class Selection:
     def split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
         """Split the document numbers into ranges that are each small enough to evaluate without a pause.
 
-        `total_cost` is the estimated cost of the whole query, and `cost` the highest cost of one document.
+        `total_cost` is the estimated cost of all the work, and `cost` the highest cost of one document.
         """
         end = self.index.documents.end
         width = end
