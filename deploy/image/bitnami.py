@@ -94,7 +94,8 @@ def read_bitnami_server(
 ) -> list[str]:
     """Convert the environment `variables` of bitnami/redis into arguments for a redis-server with its data in `directory`.
 
-    `is_file` returns whether a configuration file is mounted at a path. `uses_aof` is the default of REDIS_AOF_ENABLED.
+    `is_file` returns whether a configuration file is mounted at a path. `uses_aof` is the default of REDIS_AOF_ENABLED. The
+    variables that apply are consumed.
 
     Raises: ContainerConfigError if a value is invalid, or if `needs_password` and neither one nor its absence is declared.
     """
@@ -161,7 +162,10 @@ def _take_settings(variables: Variables, settings: Mapping[str, str]) -> dict[st
 
 
 def _take_server_settings(variables: Variables, uses_tls: bool, uses_aof: bool) -> dict[str, str]:
-    """Consume Bitnami's variables for binding, persistence, ACLs, TLS and disabled commands, and return their settings."""
+    """Consume Bitnami's variables for binding, persistence, ACLs, TLS and disabled commands, and return their settings.
+
+    These are the variables that a mounted redis.conf would replace.
+    """
     settings = {
         "bind": "* -::*" if variables.take_flag("REDIS_ALLOW_REMOTE_CONNECTIONS", True) else "127.0.0.1 -::1",
         "protected-mode": "no",

@@ -35,6 +35,7 @@ def build_server_arguments(
     """Return the arguments for a redis-server in `directory`, applying the Bitnami, Redis Stack and Valkey `variables`.
 
     `program` is the first token of the container's command, or "". `arguments` are the command's arguments for the server.
+    The variables that apply are consumed.
 
     Raises: ContainerConfigError if a variable is invalid.
     """

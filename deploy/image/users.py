@@ -50,7 +50,7 @@ def choose_default_user(directory: Path | None, environ: Mapping[str, str]) -> S
 
 
 def get_owner(path: Path) -> SystemUser:
-    """Return the owner of `path`. If `path` passes through a symbolic link of a non-root user, return the link's owner.
+    """Return the owner of `path`. If `path` passes through symbolic links of non-root users, return the first one's owner.
 
     Raises: OSError if it does not exist.
     """

@@ -176,7 +176,7 @@ class LostWriteCounter:
     async def _run_writer(self, writer: CheckedWriter, is_enabled: Callable[[], bool]) -> None:
         """Make `writer` append values and periodically read them back while `is_enabled()` is true, until cancelled.
 
-        After a failure it appends nothing until a read succeeds, so that failed writes do not displace unchecked ones.
+        After a failure it appends nothing until a read succeeds, so that an outage does not displace earlier writes.
         """
         has_failed = False
         try:

@@ -189,7 +189,10 @@ class _PageBackend:
         return self._monitor.build_full_frame() | {"whole": True, "actions": names, "history": list(self.history.points)}
 
     async def _answer(self, request: dict[str, str]) -> dict[str, Any]:
-        """Look up the key or perform the action that the page's POST `request` names, and return the JSON response."""
+        """Look up the key or perform the action that the page's POST `request` names, and return the JSON response.
+
+        Must run on the event loop.
+        """
         if "key" in request:
             return dict(await explain_key(request["key"], self._monitor, self._connections))
         action = request.pop("action", "")

@@ -98,7 +98,8 @@ Finding = tuple[str, LoggedOperation, Sequence[bytes]]
 def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Callable[[bytes], int]) -> list[Finding]:
     """Return each reason why `operation` would fail or behave differently on a cluster, as (kind, command, keys).
 
-    `used` has all its keys, including those that its scripts have not declared. `find_slot` maps a key to its slot.
+    `used` has all its keys, including those that its scripts have not declared. `find_slot` maps a key to its slot. A kind
+    can occur more than once, for different commands of a transaction or script.
     """
     found: list[Finding] = []
     if kind := _find_slot_problem(operation, used, find_slot):

@@ -120,7 +120,7 @@ class TagSearch:
         return all(map(self._compile(*rules), self._list_key_sets(groups, limit)))
 
     def _list_key_sets(self, groups: Iterable[OperationGroup], limit: int | None) -> list[KeySet]:
-        """Return the keys of each sampled operation in `groups`, taking at most `limit` operations per group."""
+        """Return the distinct key sets that were sampled in each of `groups`, taking at most `limit` per group."""
         return [keys for group in groups for keys in islice(self._key_sets[group], limit)]
 
     def _tag_families(self, failing: list[OperationGroup]) -> list[str]:

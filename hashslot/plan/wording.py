@@ -64,7 +64,10 @@ def group_by_kind(problems: Iterable[ClusterProblem]) -> dict[str, list[ClusterP
 
 
 def merge_databases(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
-    """Return `problems`, most frequent first, with all uses of the same nonzero database merged into one entry."""
+    """Return `problems`, most frequent first, with all uses of the same nonzero database merged into one entry.
+
+    Those requests all fail for the same reason.
+    """
     merged: dict[tuple[int, int], ClusterProblem] = {}
     for index, problem in enumerate(problems):
         if problem.database:
@@ -186,7 +189,10 @@ def list_remedies(report: PlanReport) -> list[str]:
 
 
 def list_code_changes(report: PlanReport) -> list[str]:
-    """Return sentences that advise how to change the application for each kind of problem in `report`."""
+    """Return sentences that advise how to change the application for each kind of problem in `report`.
+
+    They name no keys.
+    """
     remedies = []
     for kind, problems in group_by_kind(report.problems).items():
         split = [each for each in problems if kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]

@@ -98,7 +98,7 @@ def convert_plan_errors() -> Iterator[None]:
 def wrap_key_source(keys: Any) -> Any:
     """Return a `KeySource` if the scenario parameter `keys` names a file or a server, and otherwise `keys` unchanged.
 
-    Ambiguous lines of a file are read as key names, which the source's description mentions.
+    Ambiguous lines of a file are read as key names, as `placement` has always done. The source's description says so.
     """
     is_source = isinstance(keys, str) and keys not in GENERATED_KEY_SETS and ".py:" not in keys
     return _open_key_source(keys, assumes_keys=True) if is_source else keys

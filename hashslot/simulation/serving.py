@@ -85,7 +85,7 @@ class ServingNode(SimNode, ABC):
     def _refresh_commit(self) -> None:
         """Send the withheld replies whose writes are now committed.
 
-        If this node cannot commit, drop all withheld replies.
+        If this node is synchronous and cannot commit, drop all withheld replies, as a real node does.
         """
         cluster = self.cluster
         is_synchronous = in_sync_set.is_synchronous(cluster)

@@ -274,7 +274,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
     # Failure injection ------------------------------------------------------------------------------------------------
 
     def _announce_unreachable(self) -> None:
-        """Make the reachable nodes mark the unreachable ones as failed now, without waiting for the node timeout."""
+        """Make the reachable nodes mark exactly the unreachable ones as failed now, without waiting for the node timeout."""
         reachable = self._reachable_nodes
         self._execute(reachable, ["REHEARSE", "FAILED", *(member.id for member in self.nodes if member not in reachable)])
 
@@ -414,7 +414,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         self._execute(stayed, ["REHEARSE", "TELL"])
 
         def are_claims_accepted() -> bool:
-            """Return whether each isolated node that still claims slots is a slot owner in all other nodes' views."""
+            """Return whether each isolated node that still claims slots owns some in the view of every node in `stayed`.
+
+            A restarted node's view may be the outdated one at first.
+            """
             claimants = list(filter(self._owns_slots, isolated))
             return not claimants or all(view[node.id].slots for view in map(self._fetch_view, stayed) for node in claimants)
 

@@ -98,7 +98,7 @@ class ClusterClientFactory:
         return client
 
     def _exchange_tables(self, key: str, parser: Any) -> None:
-        """Fill redis-py's command `parser` from the command tables that are cached under `key`.
+        """Fill redis-py's command `parser` with copies of the command tables that are cached under `key`.
 
         If nothing is cached under `key` yet, the parser's own tables are copied into the cache instead.
         """

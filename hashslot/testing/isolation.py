@@ -54,7 +54,10 @@ class SessionServers:
                 self._reset_once(servers)
 
     def prepare_for_client(self, servers: Any) -> None:
-        """Reset `servers` before a client fixture connects to them, unless they were already reset for this test."""
+        """Reset `servers` before a client fixture connects to them, unless they were already reset for this test.
+
+        Any fixture may have supplied `servers`.
+        """
         self._reset_once(servers)
         self._requested.append(servers)
 

@@ -250,7 +250,7 @@ class ManagedServers(ExplorableServers):
     def _kill(self, nodes: list[NodeHandle], save: bool) -> None:
         """Stop `nodes` from serving clients, wait until their reachable replicas have all their writes, and kill them.
 
-        With `save`, they write their RDB files before they are killed.
+        Replicas with injected lag are not awaited. With `save`, the nodes write their RDB files before they are killed.
         """
         for node in nodes:
             if node.number in self._paused:
@@ -357,7 +357,7 @@ class ManagedServers(ExplorableServers):
     def _build_cut(self, node: NodeHandle, *, clients: bool) -> Request:
         """Return the REHEARSE CUT request that applies the current partitions to `node`.
 
-        With `clients`, the request also stops `node` from serving clients.
+        With `clients`, the request also stops `node` from serving clients. A standalone server has no bus to partition.
         """
         return self._network.build_cut(node.id, [member.id for member in self.nodes if self._clustered], clients=clients)
 

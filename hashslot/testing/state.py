@@ -167,7 +167,10 @@ class ResettableServers(ClockedServers):
         self._finish_renewal(self.nodes)
 
     def _finish_renewal(self, restarted: list[NodeHandle]) -> None:
-        """Restore the initial clock and data on all nodes, after the `restarted` nodes have loaded their data files."""
+        """Restore the initial clock and data on all nodes, after the `restarted` nodes have loaded their data files.
+
+        They must have loaded the data of the last `load`, with their clock set to `_kept_clock`.
+        """
         for layer, node in itertools.product(self._layers, restarted):
             layer.nodes[node.number].client_ids = []
         self._execute([node for node in self.nodes if node not in restarted], ["REHEARSE", "UNPIN"])
@@ -301,7 +304,7 @@ class ResettableServers(ClockedServers):
     def _apply_layers(self) -> None:
         """Reapply the changes that wider-scoped fixtures have made, and make later resets restore the resulting state.
 
-        Does nothing if resets already restore these changes.
+        The nodes must just have been reset. Does nothing if resets already restore these changes.
         """
         if not self._are_layers_pinned and any(layer.changes_state for layer in self._layers):
             for layer in self._layers:
@@ -322,7 +325,10 @@ class ResettableServers(ClockedServers):
         self._set_clock(clock, is_mocked=True)
 
     def _get_seeded_clock(self) -> ClockState:
-        """Return the nodes' clock for the start of a test: as last set by a wider-scoped fixture, or the system clock."""
+        """Return the nodes' clock for the start of a test: as last set by a wider-scoped fixture, or the system clock.
+
+        A mocked time takes precedence over this clock.
+        """
         return next((layer.clock for layer in reversed(self._layers) if layer.clock is not None), ClockState())
 
     def _restore_volatile_state(self, node: NodeHandle) -> None:

@@ -47,8 +47,9 @@ METRICS = {"cpu": CPU_USEC, "requests": BYTES_IN, "memory": MEMORY_BYTES, "keys"
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
     """Choose the shard counts and plans to compare, by updating `shards` and `plan` in `values`.
 
-    `given` names the parameters that the user has set, which stay unchanged. If the user has set neither and all sources
-    are standalone servers, `shards` becomes `DEFAULT_SHARDS`. If there are shard counts, `plan` defaults to `RESIZE_PLANS`.
+    `given` names the parameters that the user has set, which stay unchanged. If the user has set neither and no source
+    names the slots' owners, `shards` becomes `DEFAULT_SHARDS`. Otherwise `shards` is removed unless the user has set it. If
+    there are shard counts, `plan` defaults to `RESIZE_PLANS`.
     """
     if "shards" not in given:
         del values["shards"]

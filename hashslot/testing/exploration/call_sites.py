@@ -79,7 +79,10 @@ class CallLog:
             """Wrap `original`, the `execute_command` of the client class `owner`, so that each call is logged."""
 
             def log_and_call(client: object, /, *args: Any, **kwargs: Any) -> Any:
-                """Log the command while `observe` is active, and call the client's original `execute_command`."""
+                """Log the command while `observe` is active, and call the client's original `execute_command`.
+
+                An object may keep this wrapper after the context has ended.
+                """
                 if is_active:
                     self._on_command(owner, client, args, kwargs)
                 return original(client, *args, **kwargs)

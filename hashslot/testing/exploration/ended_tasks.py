@@ -40,7 +40,7 @@ def record_ended_tasks(recording: Recording) -> Iterator[None]:
         """
 
         def disconnect(*args: Any, **kwargs: Any) -> Any:
-            """Track the current asyncio task, whose creation may not have been seen, and then disconnect."""
+            """Track the current asyncio task, which may have been created before the block, and then disconnect."""
             with suppress(RuntimeError):  # No loop is running.
                 if task := asyncio.current_task():
                     tasks[task] = None

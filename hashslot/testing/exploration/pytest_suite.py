@@ -218,7 +218,8 @@ class ExploredSuite:
     def _is_obsolete(self, entry: FindingId) -> bool:
         """Return whether the accepted finding `entry`, which this session has not shown, can be removed from the file.
 
-        It can if its statement is no longer in the source, or if all tests that reach the statement were fully explored.
+        It can if its statement is no longer in the source, or if all tests that reach the statement were fully explored,
+        with options that could show the finding.
         """
         if self.known.sources.is_removed(entry.statement):
             return True
@@ -230,7 +231,10 @@ class ExploredSuite:
 
 
 def _selects_tests(config: pytest.Config) -> bool:
-    """Return whether pytest runs only a selection of tests, as with `-k` or a file name, instead of whole directories."""
+    """Return whether pytest runs only a selection of tests, as with `-k` or a file name, instead of whole directories.
+
+    A test that is left out may still show a finding.
+    """
     if any(config.getoption(name, None) for name in ("keyword", "markexpr", "deselect", "lf", "ignore", "ignore_glob")):
         return True
     return not all(os.path.isdir(config.invocation_params.dir / path) for path in config.getoption("file_or_dir"))

@@ -130,8 +130,8 @@ class RunResult:
     def has_raised_injected_error(self) -> bool:
         """Whether the run ended only with the client error that its injected fault causes, which is not a test failure.
 
-        Such an error is tolerated if the option `counts_errors` is set, if the fault was downtime, or if the test has
-        itself reported the error as the client's.
+        Such an error is tolerated if the option `counts_errors` is set, if the fault was downtime (which no client can
+        hide), or if the test has itself reported the error as the client's.
         """
         options, faults = self.recording.options, [fired.fault for fired in self.recording.fired]
         if self.error is not None and self.error.is_from_client:
@@ -175,7 +175,7 @@ class TraceReader:
                     self._scripts[sha] = len(self._requests), event.body
 
     def list_unused_scripts(self, before: Request, failed: Container[Request]) -> list[bytes]:
-        """Return the source of each script that the block has loaded, but not yet called before the request `before`.
+        """Return the source of each script that has not been called between its last load in the block and `before`.
 
         The calls in `failed` do not count, because their clients are still retrying them.
         """

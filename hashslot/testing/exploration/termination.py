@@ -23,7 +23,7 @@ class _Interrupter:
         self.last_ns: int | None = None
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
-        """Handle SIGTERM by raising KeyboardInterrupt, unless the previous signal came only moments ago."""
+        """Handle SIGTERM by raising KeyboardInterrupt, unless this handler has raised it only moments ago."""
         __tracebackhide__ = True
         if self.last_ns is None or ticks_ns() - self.last_ns > _REPEAT_NS:
             self.last_ns = ticks_ns()

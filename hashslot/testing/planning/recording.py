@@ -45,7 +45,10 @@ class SuiteRecorder:
     """
 
     def __init__(self, *, records_clusters: bool) -> None:
-        """Create an empty recorder of the commands that tests send. Clusters are recorded only if `records_clusters`."""
+        """Create an empty recorder of the commands that tests send. Clusters are recorded only if `records_clusters`.
+
+        Only a suite with a target needs that.
+        """
         self.recordings: list[Recording] = []
         self._records_clusters = records_clusters
         self.is_incomplete = False

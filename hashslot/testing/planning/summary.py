@@ -141,7 +141,8 @@ def _identify_cause(kind: str, culprit: LoggedOperation, site: str) -> tuple[str
 def _format_fixes(report: PlanReport, *, is_verbose: bool) -> Iterator[str]:
     """Yield the report lines that suggest fixes: code changes first, and then hash tags for the keys.
 
-    Tags that seem to fit only the tests' own keys are shown only if `is_verbose`.
+    Tags come last because tests often choose their own keys. Tags that seem to fit only the tests' own keys are shown only
+    if `is_verbose`.
     """
     yield from (f"  {change}" for change in wording.list_code_changes(report))
     proposals = [each for each in report.proposals if is_verbose or not _fits_only_tests(each)]
