@@ -23,7 +23,11 @@ class DelegatedWrites:
     """Decides when a REPLCONF GETACK is due, and tracks the oldest write that a replica may lack. A time of 0 is none."""
 
     def __init__(self, replicas: Sequence[AcknowledgingReplica], terms: ProbeTerms, oldest_ms: int, getack_ms: int) -> None:
-        """Watch `replicas`. The write at `oldest_ms` is unacknowledged, and the GETACK at `getack_ms` has been answered."""
+        """Start tracking the acknowledgements of `replicas`, with the time limits in `terms`.
+
+        `oldest_ms` is the time of the oldest unacknowledged write. `getack_ms` is the time of the last GETACK, which the
+        replicas have already answered.
+        """
         self._replicas, self._oldest_ms, self._getack_ms = replicas, oldest_ms, getack_ms
         self._required_offset = 0
         """The offset before the last GETACK, or 0 once it is known to be acknowledged."""
@@ -39,7 +43,11 @@ class DelegatedWrites:
         self._patience_ms, self._until_ms = terms.patience_ms, terms.until_ms
 
     def renew(self, replicas: Sequence[AcknowledgingReplica], terms: ProbeTerms, now_ms: int) -> bool:
-        """Continue under new `terms`. Return False if `replicas` are other ones or late, or the writes have paused."""
+        """Apply the time limits in `terms`, and return whether the delegation may continue.
+
+        The delegation must end if there has been no write since the last call, if `replicas` are not the tracked replicas,
+        or if `is_in_time` is false.
+        """
         has_writes, self._has_writes = self._has_writes, False
         self._set_terms(terms)
         return has_writes and replicas == self._replicas and self.is_in_time(now_ms)
@@ -58,7 +66,10 @@ class DelegatedWrites:
             self._oldest_ms, self._newer_ms, self._required_offset = self._newer_ms, 0, 0
 
     def is_in_time(self, now_ms: int) -> bool:
-        """Return whether writes may be answered at `now_ms` without being reported to the state machine."""
+        """Return whether the delegation has not expired at `now_ms`, and no replica is late in acknowledging a write.
+
+        While this is true, writes may be answered without being reported to the state machine.
+        """
         self._forget_acknowledged()
         return now_ms < self._until_ms and (not self._oldest_ms or now_ms - self._oldest_ms < self._patience_ms)
 
@@ -67,18 +78,19 @@ class DelegatedWrites:
         return not self._required_offset and now_ms - self._getack_ms >= self._interval_ms
 
     def can_send_postponed_getack(self, now_ms: int) -> bool:
-        """Return whether a GETACK at `now_ms` is in time for the writes that none has followed."""
+        """Return whether a postponed GETACK may be sent now: the last GETACK is answered, and `is_in_time` is true."""
         return self.is_in_time(now_ms) and not self._required_offset
 
     def get_postponed_getack_ms(self) -> int:
-        """Return when the writes that no GETACK follows need one, or 0 if there are none."""
+        """Return when to send a GETACK for the writes made since the last GETACK, or 0 if there are no such writes."""
         first_ms = self._newer_ms if self._required_offset else self._oldest_ms
         return self._getack_ms + self._delay_ms if first_ms else 0
 
     def get_covered_until_ms(self) -> int:
-        """Return the time before which further writes are in time, need no GETACK, and would not change this record.
+        """Return the time until which the caller may answer further writes without consulting this object, or 0.
 
-        The result holds until the next call of `renew` or `record_sent`.
+        Until then, no GETACK becomes due and no replica becomes late. The result holds until the next call of `renew` or
+        `record_sent`.
         """
         if self._required_offset or not (self._has_writes and self._oldest_ms):
             return 0
