@@ -182,7 +182,7 @@ class AppendOnlyFile:
         return self.writer.appended
 
     def is_awaiting_fsync(self, position: int) -> bool:
-        """Return whether the AOF is enabled, but might not load up to `position` after a power loss."""
+        """Return whether the AOF is enabled, and a power loss could still lose data that was appended before `position`."""
         return self.is_enabled and (not self._is_complete or bool(self.writer.error) or self.writer.synced < position)
 
     @property

@@ -208,7 +208,7 @@ class AofDirectory:
             get_failure_marker(path).unlink(missing_ok=True)
 
     def _is_marked(self, entry: ManifestEntry) -> bool:
-        """Return whether the file that `entry` names has a failure marker."""
+        """Return whether a marker file shows that an fsync or close of the AOF file `entry` has failed."""
         return os.path.exists(get_failure_marker(self.file_path(entry)))
 
     def has_failure_marker(self) -> bool:

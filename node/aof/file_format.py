@@ -74,7 +74,10 @@ def find_first_position(start: bytes) -> tuple[ReplicationPosition, int] | None:
 
 
 def read_base_position(start: bytes) -> ReplicationPosition | None:
-    """Return the position in the RDB header at `start`, the first bytes of an AOF file, or None if there is none."""
+    """Return the replication ID, offset and shard from the RDB header of an AOF base file, or None if they are missing.
+
+    `start` is the first bytes of the file.
+    """
     try:
         fields = {record.name: record.value for record in RdbReader().feed(start) if type(record) is AuxField}
     except RdbError:

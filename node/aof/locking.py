@@ -14,7 +14,7 @@ from hashslot.node.base.files import LockHeldError, acquire_lock
 
 
 def _list_lock_files(aof_directory: Path, name: str) -> list[tuple[Path, bool]]:
-    """Return the lock files of the AOF `name` in `aof_directory`, each with whether its lock is shared."""
+    """Return (path, whether the lock is shared) for each lock file that protects the AOF `name` in `aof_directory`."""
     parent = aof_directory.parent
     return [(parent / f"{name}.lock", True), (parent / f"{aof_directory.name}.{name}.lock", False)]
 

@@ -158,9 +158,11 @@ class AofRewrite:
         core.io.scheduler.start(self._snapshot_slice)
 
     def _snapshot_slice(self) -> int | None:
-        """Encode the next batch of keys for the new AOF base file. A `Job`.
+        """Encode the next batch of keys for the new AOF base file.
 
         After every 32 batches, and after the last one, a thread first writes the buffered batches to the file.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         if self._aborted:
             return None

@@ -288,7 +288,7 @@ class AofWriter(AofWriterFields):
         self.record_failed_fsync(error)
 
     def on_slow_direct_append(self, write_ms: int, fsync_ms: int) -> None:
-        """Record how long the engine's write and fsync took."""
+        """Record the latency of a slow AOF write and fsync by the native engine, and hand appending back to Python."""
         self.direct, self._last_fsync_ms = None, fsync_ms
         self._record_latency("aof-write", write_ms)
         self._record_latency("aof-fsync-always", fsync_ms)
@@ -625,7 +625,10 @@ class AofWriter(AofWriterFields):
         self._on_change()
 
     def record_failed_fsync(self, error: OSError) -> None:
-        """Require a rewrite, because the kernel may have dropped data that a later fsync would not report."""
+        """Mark the AOF as failed and in need of a rewrite, because an fsync has failed with `error`.
+
+        Another fsync is not enough: the kernel may have dropped data, and a later fsync would not report that.
+        """
         self.needs_new_base = self.has_fsync_failed = True
         self._record_error(error, "synced")
 

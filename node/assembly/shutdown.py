@@ -182,21 +182,27 @@ class ShutdownController:
         )
 
     def _on_failover_reply(self, reply: PeerReply) -> None:
-        """Ask the next replica, unless this one has accepted CLUSTER FAILOVER."""
+        """Handle a replica's `reply` to CLUSTER FAILOVER during shutdown. Unless it is OK, ask the next replica."""
         if reply != b"OK":
             reason = reply.text if isinstance(reply, CommandError) else "the replica is unreachable"
             log.warning("The replica could not start the failover: %s", reason)
             self._ask_next_replica()
 
     def _end_failover_attempt(self) -> None:
-        """Stop waiting for acknowledgements, and for the reply of the replica that was asked last."""
+        """Cancel the current attempt to fail over before shutdown.
+
+        This ends the waits for the replicas' acknowledgements, and for the reply to the last CLUSTER FAILOVER.
+        """
         self._replication.waits.cancel(self)
         if self._cancel_failover_request is not None:
             self._cancel_failover_request()
             self._cancel_failover_request = None
 
     def _wait_for_replicas(self) -> None:
-        """Stop waiting for a failover. Unless the node can exit at once, pause writes until the replicas have them all."""
+        """Begin the phase of the shutdown that waits for lagging replicas, and give up any wait for a failover.
+
+        Unless the node can exit at once, writes are paused until the replicas have acknowledged them all.
+        """
         core, self._successors = self._core, None
         self._replication.flush()
         self._offset = self._replication.offset

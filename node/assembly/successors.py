@@ -26,7 +26,7 @@ class Successors:
         self._asked: set[NodeId] = set()
 
     def list_candidates(self) -> list[Member]:
-        """Return the connected replicas that have not failed, and have not been asked."""
+        """Return the replicas that could still take over before shutdown: connected, not failed, and not yet asked."""
         connected = [replica for replica in self._cluster.myself.replicas if replica.link is not None]
         return [replica for replica in connected if not replica.is_failed and replica.id not in self._asked]
 
@@ -41,7 +41,7 @@ class Successors:
         return any(self._has_caught_up(each) and sync_queries.is_in_sync(self._cluster, each) for each in candidates)
 
     def take_best(self) -> Member | None:
-        """Return the candidate to ask next, or None if there is none. It is then no longer a candidate."""
+        """Return the best replica to take over that has not been asked yet, and mark it as asked. None if none is left."""
         best = max(self.list_candidates(), key=self._rank, default=None)
         if best is not None:
             self._asked.add(best.id)

@@ -30,7 +30,10 @@ _PYC_HEADER = struct.Struct("<4sIII")
 
 @cache
 def pin_installation() -> None:
-    """Load everything that a node in this process, or in a fork of it, may later need from the installation."""
+    """Read hashslot's modules and Lua files into memory, and import its libraries, so that an upgrade cannot affect them.
+
+    This covers all that a node in this process, or in a fork of it, may later need from the installed files.
+    """
     if not os.path.isdir(_LUA_DIRECTORY):  # A zip archive or a frozen program, which has its own importer.
         return
     finder = PinnedModules()
@@ -56,7 +59,7 @@ class PinnedModules:
     """A finder for `sys.meta_path`, which supplies modules as they were when they were added."""
 
     def __init__(self) -> None:
-        """Start without modules."""
+        """Create an import finder that serves modules from memory. It has none until `add_package` is called."""
         self._specs: dict[str, ModuleSpec] = {}
 
     def add_package(self, package: str, directory: str, imported: ModuleType | None = None) -> None:
@@ -93,7 +96,10 @@ class _PinnedLoader(SourceFileLoader):
     """Holds the code of one module until it has been imported."""
 
     def __init__(self, name: str, path: str, pyc_path: str) -> None:
-        """Read the module `name` from `pyc_path`. Unless that is up to date, let Python load or compile `path`."""
+        """Create an import loader that reads the code of the module `name` now, and keeps it in memory.
+
+        The code comes from `pyc_path` if that is up to date. Otherwise Python loads or compiles the source `path`.
+        """
         super().__init__(name, path)
         self._code = _read_bytecode(path, pyc_path) or super().get_code(name)
 
@@ -106,7 +112,7 @@ class _PinnedLoader(SourceFileLoader):
         return self._code or super().get_code(fullname)
 
     def exec_module(self, module: ModuleType) -> None:
-        """Run the code in `module`, and release it unless that fails."""
+        """Execute the preloaded code to initialize `module`, and free that code if it succeeds."""
         super().exec_module(module)
         self._code = None
 

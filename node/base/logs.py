@@ -83,7 +83,7 @@ class _LossyHandler(logging.Handler):
     """Drops a line that cannot be written, as Redis does. `logging` would print a traceback for each."""
 
     def handleError(self, record: logging.LogRecord) -> None:
-        """Report the exception that `record` has caused, unless it is one of the system, such as a closed pipe."""
+        """Report an exception raised while logging `record`, but ignore an OSError, such as that of a closed pipe."""
         if not isinstance(sys.exception(), OSError):
             super().handleError(record)
 

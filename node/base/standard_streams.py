@@ -54,7 +54,7 @@ def get_standard_input() -> io.BufferedReader:
 
 @lru_cache(maxsize=1)
 def _wrap_input(source: io.BufferedIOBase) -> io.BufferedReader:
-    """Return the reader of `source`. A second one would miss the data that the first has buffered."""
+    """Return the one buffered reader for `source`. A second reader would miss the data that the first has buffered."""
     return io.BufferedReader(_WaitingInput(source))
 
 

@@ -92,7 +92,7 @@ def choose_version(redis_release: str, valkey_release: str) -> Version | None:
 
 
 def only_in_valkey(release: str) -> Releases:
-    """Return the `since` of a feature that Valkey has from `release` on, and that Redis lacks."""
+    """Return the version requirement (`since`) for a feature that Valkey added in `release`, and that Redis lacks."""
     return Releases(NOT_IN_REDIS, release)
 
 

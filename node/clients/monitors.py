@@ -19,13 +19,13 @@ class Monitors:
     def __init__(
         self, commands: CommandTable, config: Config, context: Context, flags: NodeFlags, redact: Callable[[Args], Args]
     ) -> None:
-        """Start with no monitoring client. `redact` removes the passwords from a request."""
+        """Create the empty registry of the clients in MONITOR mode. `redact` removes the passwords from a request."""
         self._commands, self._config, self._context, self._flags, self._redact = commands, config, context, flags, redact
         self.clients: dict[int, Client] = {}
         self._observer: Callable[[Client, Args, bool], None] | None = None
 
     def set_observer(self, observer: Callable[[Client, Args, bool], None]) -> None:
-        """Pass the arguments of `feed` to `observer` from now on, with passwords redacted."""
+        """Call `observer(client, args, from_script)` for each monitored command from now on, with passwords redacted."""
         self._observer = observer
         self._flags.set(SlowPathFlags.MONITORED, True)
 

@@ -32,7 +32,10 @@ class PubSub:
     def __init__(
         self, clustered: bool, flags: NodeFlags, held_replies: HeldReplies, count_traffic: Callable[[int, int], None]
     ) -> None:
-        """Start with no subscriptions. `count_traffic(slot, size)` gets the bytes that shard channels deliver."""
+        """Create the node's empty registry of channel, pattern and shard channel subscriptions.
+
+        `count_traffic(slot, size)` is called with the number of bytes that a shard channel delivers.
+        """
         self._clustered, self._flags, self._held_replies = clustered, flags, held_replies
         self._count_traffic = count_traffic
         self.channels: dict[bytes, Subscribers] = {}
@@ -183,7 +186,9 @@ class PubSub:
         return self.matchers[pattern]
 
     def send(self, clients: Iterable[Client], message: Push, reveals: Reveals = Reveals.NOTHING) -> int:
-        """Send `message`, with the label `reveals`, to each client in its protocol version, and return their number.
+        """Push `message` to each of `clients` in its RESP version, and return the number of clients.
+
+        `reveals` says whether the message exposes a read or a write, so that synchronous mode can hold it back.
 
         For the client whose request is running, the message is buffered until after the reply.
         """

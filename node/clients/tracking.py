@@ -65,7 +65,10 @@ class ClientTracking:
         self._config.on_change("tracking-table-max-keys", self.enforce_key_limit)
 
     def attach_native(self, native: TrackingFilter) -> None:
-        """Keep the native engine's filter up to date from now on. No client may be tracking yet."""
+        """Keep the native engine informed of the keys and prefixes that clients cache, so that it reports their changes.
+
+        Call this before any client has enabled CLIENT TRACKING.
+        """
         self.keys, self.prefixes = TrackingTable(self._databases[0].clustered, native), PrefixTable(native)
 
     # Client requests --------------------------------------------------------------------------------------------------

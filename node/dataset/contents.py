@@ -71,7 +71,7 @@ class RecordLoader:
     """Stores the keys of RDB data as they are read, and keeps its other records until the caller installs them."""
 
     def __init__(self, dataset: Dataset, databases: Sequence[Database] | None = None) -> None:
-        """Load keys into `databases`, which are those of `dataset` by default."""
+        """Create a loader that stores parsed RDB keys in `databases`, which are those of `dataset` by default."""
         self._dataset, self.databases = dataset, databases or dataset.core.databases
         self.aux_fields: dict[bytes, bytes] = {}
         self.imports: list[SlotImport] = []

@@ -178,9 +178,11 @@ class RdbSaver:
             save.file.abort()
 
     def _run_slice(self, save: _BackgroundSave) -> int | None:
-        """Write the next batch of keys for the background `save`, and record its success or failure. A `Job`.
+        """Write the next batch of keys for the background `save`, and record its success or failure.
 
         Does nothing if `save` has been aborted.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         if save is not self._save:
             return None

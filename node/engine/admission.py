@@ -109,11 +109,14 @@ class Admission:
     """The executor's checks of a command against the state of the node."""
 
     def __init__(self, node: Node) -> None:
-        """Create the checks for `node`."""
+        """Create the object that decides whether a request may run on `node`, given its ACLs and states such as loading."""
         self._node = node
 
     def _find_forbidding_states(self, command: Command | None, flags: int, states: int) -> int:
-        """Return those of the `states`, a mask of `SlowPathFlags`, that forbid a command with these `flags`."""
+        """Return the bits of `states` (loading, out of memory and so on) that forbid running a command with `flags`.
+
+        `states` and the result are masks of `SlowPathFlags`.
+        """
         forbidding = 0
         if flags & _WRITE:
             forbidding = _UNWRITABLE | _REDIRECTED
@@ -309,7 +312,7 @@ class Admission:
 
 
 def _get_first_state(states: int, order: Sequence[int]) -> int:
-    """Return the first state in `order` that is among `states`."""
+    """Return the first flag in `order` that is set in the bitmask `states`."""
     return next(state for state in order if state & states)
 
 

@@ -93,7 +93,7 @@ def _add_reply_conversion(handler: Handler, changes: list[NewReply]) -> Handler:
 
 
 def _list_later_changes(command: Command, version: Version) -> list[Change]:
-    """Return the changes of `command` that `version` does not have."""
+    """Return the changes to `command`, such as new options, that are newer than the emulated server `version`."""
     return [change for change in command.changes if is_later(change.since, version)]
 
 
@@ -112,7 +112,7 @@ def _list_markers(changes: Iterable[Change]) -> list[bytes]:
 
 
 def _format_error(template: str, args: Args, option: bytes = b"") -> CommandError:
-    """Return the error `template` with the names of the request `args`, and the rejected `option`, filled in."""
+    """Return a CommandError from `template`, filling in the command and subcommand of `args` and the rejected `option`."""
     names = {"command": args[0].upper(), "subcommand": b"".join(args[1:2]), "option": option}
     return CommandError(template.format(**{name: format_c_string(text, 128) for name, text in names.items()}))
 
@@ -168,7 +168,10 @@ def _add_subcommand_error(handler: Handler) -> Handler:
 
 @cache
 def _adapt_command(command: Command, version: Version) -> Command:
-    """Return the command that runs in place of `command` under `version`. It is `command` itself if nothing differs."""
+    """Return a variant of `command` that rejects the arguments which the emulated server `version` does not know.
+
+    Returns `command` itself if nothing differs.
+    """
     subcommands = {name: _adapt_command(subcommand, version) for name, subcommand in command.subcommands.items()}
     changes = [change for change in _list_later_changes(command, version) if isinstance(change, (NewOptions, NewUsage))]
     handler, flags = _add_argument_check(command, changes) if changes else command.handler, command.flags
@@ -221,7 +224,7 @@ class EmulatedCommandTable(CommandTable):
     version: Version
 
     def __init__(self, groups: Iterable[CommandGroup], version: Version) -> None:
-        """Index the commands of all `groups`, each adapted to `version`."""
+        """Create a table of the commands in `groups` that behaves like the Redis or Valkey release `version`."""
         self.version = version
         adapted = CommandGroup("all")
         adapted.commands.extend(_adapt_command(command, version) for group in groups for command in group.commands)
@@ -260,11 +263,11 @@ class EmulatedCommandTable(CommandTable):
         return described if described and described.arity != command.arity and not described.allows(args) else command
 
     def _accepts(self, command: Command) -> bool:
-        """Return whether clients may send `command`."""
+        """Return whether the emulated server version has `command`, or `command` is accepted in every version."""
         return command.is_always_accepted or self.describe(command) is not None
 
     def _has_valid_arity(self, command: Command, args: Args) -> bool:
-        """Return whether `command` takes as many arguments in the version as the request `args` has."""
+        """Return whether the request `args` has a valid number of arguments for `command` in the emulated server version."""
         return (self.describe(command) or command).allows(args)
 
     def _needs_resolving(self, command: Command) -> bool:
@@ -273,7 +276,7 @@ class EmulatedCommandTable(CommandTable):
         return bool(command.subcommands) or described is None or described.arity != command.arity
 
     def make_unknown_command_error(self, args: Args) -> CommandError:
-        """Return the version's "unknown command" error."""
+        """Return the "unknown command" error for the request `args`, worded as in the emulated server version."""
         name = format_c_string(args[0], 128)
         if self.version.redis >= (8, 6) and len(args) == 1:
             return CommandError(f"ERR unknown command '{name}'")

@@ -329,7 +329,10 @@ class Executor:
         return encode_error(text)
 
     def _find_redirect(self, client: Client, command: Command, args: Args) -> str:
-        """Return the text of the error that `bind_context` would raise for a request, or ""."""
+        """Return the routing error for the request `args`, such as MOVED or CROSSSLOT, or "" if this node may serve it.
+
+        This is the text of the error that `bind_context` would raise.
+        """
         if not (self._clustered and command.key_index):
             return ""
         try:
@@ -628,7 +631,10 @@ class Executor:
             node.blocking.serve_ready_keys()
 
     def propagate_direct_call(self, args: Args) -> int:
-        """Finish a write whose handler the native engine has called. Return how many bytes it has added to the stream."""
+        """Propagate the write command `args`, whose Python handler the native engine has called directly.
+
+        Returns the number of bytes that this has added to the replication stream.
+        """
         offset = self._replication.offset
         self.finish_write(args)
         return self._replication.offset - offset
@@ -757,6 +763,6 @@ def get_transaction_label(queued: Sequence[tuple[Command, Args]]) -> Reveals:
 
 
 def _end_asking(client: Client) -> None:
-    """End the effect of ASKING after a request, unless that has opened a transaction or is part of one."""
+    """Clear the client's ASKING flag after a request, unless the client is now inside MULTI."""
     if client.slow_path_flags & (_ASKING | _QUEUEING) == _ASKING:
         client.set_slow_path_flag(SlowPathFlags.ASKING, False)

@@ -28,7 +28,7 @@ class SuspendedRequest:
         reply_so_far: bytes,
         rest: Iterable[tuple[Command, Args]],
     ) -> None:
-        """Take over a request of `client`.
+        """Store what is needed to finish a request of `client` later, because its Lua script has been suspended.
 
         Args:
             atomic: Closing it propagates all writes of the request as one transaction.

@@ -64,7 +64,11 @@ def _is_handshake(args: Args) -> bool:
 
 
 def close_if_replica_write(config: Config, client: Client, error: CommandError) -> bool:
-    """Mark `client` for closing if `close-on-replica-write` applies to its `error`, and return whether it does."""
+    """Mark `client` for closing if its write to a replica got a READONLY `error`, and return whether it was marked.
+
+    This applies only with `close-on-replica-write`, while a managed service is imitated for `client`, and not to errors
+    that a test has injected.
+    """
     is_replica_write = error.text == errors.READ_ONLY and not isinstance(error, errors.InjectedError)
     if is_replica_write and config.close_on_replica_write and get_client_target(config, client):
         client.closing = True

@@ -233,7 +233,7 @@ class Database:
             return 0
 
         def has_ttls(check: Check) -> bool:
-            """Return whether `check` is the current one of a hash that still has a field with a TTL."""
+            """Return whether the queued (time, key) entry `check` is still valid, and its hash has a field with a TTL."""
             key = check[1]
             return self._is_current(check) and bool(self.data.get_object(self.get_slot(key), key).expiries.by_field)
 

@@ -159,7 +159,7 @@ class DictKeyspace:
 
     @property
     def next_expiry_ms(self) -> int:
-        """A Unix time before which no key expires. This keyspace only knows whether any has an expiry time."""
+        """A lower bound for the next key's expiry time: 0 if any key has a TTL, and otherwise `LLONG_MAX`."""
         return 0 if self.expiry_times else LLONG_MAX
 
     def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:

@@ -22,7 +22,7 @@ class FieldExpiryQueue:
     __slots__ = ("_reviewed", "_unreviewed")
 
     def __init__(self) -> None:
-        """Create an empty queue."""
+        """Create an empty priority queue of the times at which hashes must be checked for expired fields."""
         self._reviewed: list[Check] = []
         self._unreviewed: list[Check] = []
 
@@ -30,7 +30,10 @@ class FieldExpiryQueue:
         return len(self._reviewed) + len(self._unreviewed)
 
     def push(self, check: Check, is_current: Callable[[Check], bool]) -> None:
-        """Add `check`. `is_current` says whether an earlier check is still needed."""
+        """Queue `check`, a (Unix time in ms, key) pair that says when to look for expired fields in a hash.
+
+        A few older entries are also tested with `is_current`, and dropped if they are no longer needed.
+        """
         if not self._unreviewed:
             self._reviewed, self._unreviewed = [], self._reviewed
         for _ in range(min(_REVIEWS_PER_PUSH, len(self._unreviewed))):
@@ -39,21 +42,21 @@ class FieldExpiryQueue:
         heappush(self._reviewed, check)
 
     def estimate_current(self, is_current: Callable[[Check], bool]) -> int:
-        """Return how many checks are still needed. In a long queue, that is estimated from a sample."""
+        """Return how many queued (time, key) entries satisfy `is_current`. For a long queue, estimate that from a sample."""
         step = len(self) // _SAMPLES + 1
         return min(len(self), step * sum(map(is_current, {*self._reviewed[::step], *self._unreviewed[::step]})))
 
     def _get_earliest_heap(self) -> list[Check]:
-        """Return the heap that has the earliest check. It is empty only if the queue is."""
+        """Return whichever of the queue's two heaps has the earliest entry. It is empty only if both are."""
         one, other = self._reviewed, self._unreviewed
         return one if not other or (one and one[0] < other[0]) else other
 
     @property
     def next_ms(self) -> int | None:
-        """The time of the earliest check, or None if the queue is empty."""
+        """The earliest Unix time in ms at which a hash must be checked for expired fields; None if nothing is queued."""
         return self._get_earliest_heap()[0][0] if self._reviewed or self._unreviewed else None
 
     def pop_due(self, now_ms: int) -> Check | None:
-        """Remove and return the earliest check if it is due by `now_ms`, otherwise return None."""
+        """Remove and return the earliest (time, hash key) entry if it is due by `now_ms`, and otherwise return None."""
         heap = self._get_earliest_heap()
         return heappop(heap) if heap and heap[0][0] <= now_ms else None

@@ -26,17 +26,17 @@ class MemoryAccount:
     __slots__ = ("_memory", "_outer", "is_limited", "is_open", "size")
 
     def __init__(self, memory: AccountGroup) -> None:
-        """Open an empty account, which adds to the total of `memory`."""
+        """Create a counter, initially 0, of one operation's memory. It adds to the total of the group `memory`."""
         self._memory, self.size, self.is_open = memory, 0, True
         self.is_limited = True
         """Whether its owner fails above the limit of its group."""
 
     def __enter__(self) -> None:
-        """Become the active account."""
+        """Charge the memory allocated in the `with` block to this account."""
         self._outer = self._memory.activate(self)
 
     def __exit__(self, *_: object) -> None:
-        """Make the previous account the active one again."""
+        """Stop charging allocations to this account, and charge them to the one that was active before the `with` block."""
         self._memory.activate(self._outer)
         self._outer = None
         self._memory.on_change()
@@ -49,12 +49,12 @@ class MemoryAccount:
             self.size = size
 
     def estimate(self, owner: object) -> None:
-        """On the Python engine, set the size to about that of the objects that `owner` refers to."""
+        """Set this account's size to the estimated bytes reachable from `owner`. Does nothing on the native engine."""
         if IS_ESTIMATED:
             self.resize(estimate_reachable_bytes(owner))
 
     def close(self) -> None:
-        """Release the account. Whatever is still allocated counts toward `maxmemory` from now on."""
+        """Stop charging memory to this account. Any that is still allocated counts toward `maxmemory` from now on."""
         self.resize(0)
         self.is_open = False
         self._memory.on_change()
@@ -64,13 +64,19 @@ class AccountGroup:
     """Accounts of one kind. `held_bytes` is their total, and `active` the one that is being charged, if any."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        """Start without accounts. `on_change` is called after `held_bytes` has changed, before another request runs."""
+        """Create an empty group of memory accounts, whose total size is kept in `held_bytes`.
+
+        `on_change` is called after that total has changed, before another request runs.
+        """
         self.on_change = on_change
         self.held_bytes = self._allocated = 0
         self.active: MemoryAccount | None = None
 
     def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
-        """Charge later allocations to `account`. Return the previous account, after updating it."""
+        """Charge memory allocated from now on to `account`, and return the account that was active before.
+
+        That account is first charged for the allocations made while it was active.
+        """
         previous, allocated = self.active, count_allocated()
         if previous is not None and previous.is_open:  # `resize`, inlined
             change = max(allocated - self._allocated, -previous.size)
@@ -96,7 +102,7 @@ class AccountGroup:
                 yield awaited
 
     def split_active(self) -> MemoryAccount:
-        """Move all that the active account holds to a new account, and return that."""
+        """Return a new memory account that takes over all bytes charged to the active account, which drops to 0."""
         source, account = self.activate(self.active), MemoryAccount(self)
         assert source is not None
         account.resize(source.size)

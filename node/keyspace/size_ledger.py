@@ -30,7 +30,7 @@ class SizeLedger:
     __slots__ = ("_by_slot", "_expiry_times", "_open_documents", "_recorded", "_total", "changed")
 
     def __init__(self, by_slot: Sequence[dict[bytes, Any]], expiry_times: dict[bytes, int]) -> None:
-        """Create the ledger for the empty mappings of a keyspace."""
+        """Create a running total of the memory that a keyspace's keys and values use. The keyspace must be empty."""
         self._by_slot, self._expiry_times = by_slot, expiry_times
         self._total = 0
         self.changed: dict[bytes, int] = {}
@@ -40,7 +40,7 @@ class SizeLedger:
         """The slot of each JSON document that was measured while open. It shrinks unannounced when it is closed."""
 
     def subtract(self, slot: int, key: bytes) -> None:
-        """Take `key` out of the total until the next `settle`, because it is about to change."""
+        """Subtract the size of `key`, which is about to change, from the memory total. `settle` adds its new size."""
         if key not in self.changed:
             self.changed[key] = slot
             value = self._by_slot[slot].get(key)
@@ -72,7 +72,7 @@ class SizeLedger:
         self._total += KEY_OVERHEAD_BYTES + len(key) + size
 
     def recheck_documents(self) -> None:
-        """Mark the JSON documents that have been closed since they were measured as changed."""
+        """Have the next `settle` measure again the JSON documents that were parsed when measured, but are now text."""
         for key, slot in list(self._open_documents.items()):
             value = self._by_slot[slot].get(key)
             if type(value) is not Json or not value.may_close:

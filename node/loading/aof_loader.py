@@ -233,9 +233,11 @@ class AofLoader:
     # Time slices ------------------------------------------------------------------------------------------------------
 
     def _load_slice(self) -> int | None:
-        """Load the AOF for one turn of the scheduler. A `Job`.
+        """Load the AOF for one turn of the scheduler.
 
         At the end of the AOF, or on an error, the result is reported to the `on_done` callback.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         started_ns = self._core.io.ticks_ns()
         try:
@@ -295,7 +297,7 @@ class AofLoader:
 
     @property
     def aux_fields(self) -> dict[bytes, bytes]:
-        """The fields in the header of the base file."""
+        """The aux fields, by name, from the RDB header of the AOF's base file."""
         return self._records.aux_fields
 
     def _read_chunk(self, size: int) -> bytes:

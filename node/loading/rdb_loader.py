@@ -180,9 +180,11 @@ class RdbLoader:
         return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self.aux_fields)
 
     def _load_slice(self) -> int | None:
-        """Load keys from the RDB file for one turn of the scheduler. A `Job`.
+        """Load keys from the RDB file for one turn of the scheduler.
 
         At the end of the file or on an error, finish loading and call `on_done` instead.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         if self._file is None:
             return None

@@ -86,10 +86,10 @@ class LedgerAccounting:
         on_change: Callable[[], None],
         count_index_bytes: Callable[[], int],
     ) -> None:
-        """Count the keys of `databases`, and the buffers of `clients`, `replication` and `aof`.
+        """Create the Python engine's memory counter, for the keys of `databases` and the client, replica and AOF buffers.
 
-        `on_change` is called when a key changes while no change is unmeasured. `count_index_bytes` returns the size of the
-        search indexes.
+        `on_change` is called for the first change of a key since the last measurement. `count_index_bytes` returns the size
+        of the search indexes.
         """
         self._databases, self._clients, self._io, self._measure_stream = databases, clients, io, measure_stream
         self._on_change, self._unsettled, self._count_index_bytes = on_change, 0, count_index_bytes
@@ -97,7 +97,7 @@ class LedgerAccounting:
             database.walkers.append(self)
 
     def _list_ledgers(self) -> list[SizeLedger]:
-        """Return the ledger of each database."""
+        """Return each database's `SizeLedger`, the running total of the sizes of its keys and values."""
         return [database.data.ledger for database in self._databases]
 
     def count_data(self) -> int:
@@ -117,7 +117,10 @@ class LedgerAccounting:
             ledger.recheck_documents()
 
     def has_too_many_documents(self, limit: int) -> bool:
-        """Return whether more than one JSON document is open for each `_BYTES_PER_OPEN_DOCUMENT` of `limit`."""
+        """Return whether too many JSON documents are held parsed, rather than as text, for a `maxmemory` of `limit`.
+
+        One is allowed for every `_BYTES_PER_OPEN_DOCUMENT` bytes of `limit`.
+        """
         return len(OPEN_DOCUMENTS) > limit // _BYTES_PER_OPEN_DOCUMENT
 
     def count_idle(self) -> int:
@@ -125,7 +128,7 @@ class LedgerAccounting:
         return 0
 
     def is_exhausted(self) -> bool:
-        """Return False, because a refused allocation fails only its own command."""
+        """Return False: on the Python engine, an allocation that the OS refuses fails only the command that made it."""
         return False
 
     def release_step(self) -> bool:
@@ -133,7 +136,7 @@ class LedgerAccounting:
         return False
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Have `key` measured again after the running command."""
+        """Subtract the size of `key`, which is about to change, and have it measured again after the running command."""
         database.data.ledger.subtract(slot, key)
         self._unsettled += 1
         if self._unsettled == 1:

@@ -20,7 +20,7 @@ class CollectorPolicy:
     """A callback of the garbage collector that freezes the survivors of each slow collection."""
 
     def __init__(self) -> None:
-        """Create the policy. It takes effect with `install`."""
+        """Create a garbage collector callback that calls `gc.freeze` after slow collections. `install` activates it."""
         self._began_ns = 0
 
     def install(self) -> None:
@@ -30,7 +30,7 @@ class CollectorPolicy:
         gc.callbacks.append(self._on_collection)
 
     def _on_collection(self, phase: str, info: dict[str, int]) -> None:
-        """Time a collection. `phase` is "start" or "stop"."""
+        """Time a garbage collection, and call `gc.freeze` after a slow one. `phase` is "start" or "stop"."""
         if phase == "start":
             self._began_ns = thread_time_ns()
         elif thread_time_ns() - self._began_ns > _FREEZE_AFTER_NS:

@@ -70,7 +70,7 @@ class EvictionSampler(Protocol):
         """Whether the current search for a key to evict should go on: it has found none, but has not covered a database."""
 
     def begin_round(self) -> None:
-        """Begin a search of all databases for one key."""
+        """Reset the sampler before all databases are searched for the next key to evict."""
 
 
 class PoolSampler:
@@ -90,7 +90,10 @@ class PoolSampler:
         """Do nothing: this sampler needs no reset, because each of its searches for a key to evict is complete."""
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
-        """Return the score and name of the best key among the pool and a new sample, or None if there is none."""
+        """Sample `database`, and return (score, key) for the best key to evict under `policy`, or None if there is none.
+
+        The best candidates of earlier samples are kept in a pool, and are considered too.
+        """
         samples = self._config.maxmemory_samples
         if policy.native_code != self._policy:
             self._pools.clear()

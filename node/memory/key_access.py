@@ -62,10 +62,10 @@ class AccessStore(Protocol):
         """
 
     def forget(self, database: Database, key: bytes) -> None:
-        """Drop the record of the evicted `key`."""
+        """Drop the last-use time and LFU counter recorded for `key`, which has been evicted."""
 
     def swap(self, one: Database, other: Database) -> None:
-        """Exchange the records of two databases (SWAPDB)."""
+        """Exchange the last-use times and LFU counters recorded for the keys of two databases (SWAPDB)."""
 
 
 class DictAccessStore:
@@ -98,7 +98,7 @@ class DictAccessStore:
         """Do nothing: this store keeps no clock, because `put` is given the time of each access."""
 
     def forget(self, database: Database, key: bytes) -> None:
-        """Drop the record of `key`."""
+        """Drop the last-use time and LFU counter recorded for `key`."""
         self._by_database.get(database.index, {}).pop(key, None)
 
     def swap(self, one: Database, other: Database) -> None:
@@ -127,7 +127,10 @@ class KeyAccessTracker:
         observers: KeyspaceObservers,
         random: RandomSource,
     ) -> None:
-        """Keep the records in `store`. Recording starts at once only if `maxmemory-policy` needs it."""
+        """Create the tracker of each key's last-use time and LFU counter, which it keeps in `store`.
+
+        Recording starts at once only if `maxmemory-policy` needs it.
+        """
         self._store, self._config, self._context, self._databases = store, config, context, databases
         self._flags, self._observers, self._random = flags, observers, random
         self.started_ms = 0
@@ -256,7 +259,7 @@ class KeyAccessTracker:
             self._store.put(database, key, self._context.now_ms - idle_ms, INITIAL_FREQUENCY)
 
     def forget(self, database: Database, key: bytes) -> None:
-        """Drop what is recorded for `key`, which was evicted."""
+        """Drop the last-use time and LFU counter recorded for `key`, which has been evicted."""
         self._store.forget(database, key)
 
     def swap(self, one: Database, other: Database) -> None:

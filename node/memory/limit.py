@@ -133,7 +133,7 @@ class MemoryLimiter:
         core.config.on_change("maxmemory-clients", lambda _: self.schedule_next_check())
 
     def start(self) -> None:
-        """Take the first measurement, once the node has created all its subsystems."""
+        """Measure memory use for the first time, and schedule the next check. Call this once all subsystems exist."""
         self.measure()
         self.schedule_next_check()
 
@@ -169,7 +169,10 @@ class MemoryLimiter:
         return self._peak
 
     def measure(self, *, with_buffers: bool = True) -> None:
-        """Update the peak and, if `with_buffers`, recount the buffers, which takes time for each client."""
+        """Measure the node's memory use, and update its recorded peak.
+
+        Client, replica and AOF buffers are counted only if `with_buffers` is true, because that takes time for each client.
+        """
         core = self._core
         self._buffer_bytes = self._exempt_buffer_bytes = 0
         if with_buffers:
@@ -200,7 +203,7 @@ class MemoryLimiter:
             self._overhead_bytes = self._count_all_but_backlog()
 
     def on_data_changed(self) -> None:
-        """On the Python engine, make the next request check the limit, if there is one."""
+        """Make the next request check `maxmemory`, if it applies, because a key has changed. Used by the Python engine."""
         if self.limit != NO_LIMIT:
             self._core.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
 
@@ -441,9 +444,10 @@ class MemoryLimiter:
         return bool(policy.native_code) and (not policy.volatile_only or any(database.expires for database in databases))
 
     def _release_without_evicting(self, documents_kept: int) -> bool:
-        """Free part of a deleted value, or close a JSON document if more than `documents_kept` are open.
+        """Free a little memory without evicting a key, and return False if there was nothing to free.
 
-        Return False if there is neither.
+        This frees part of a deleted value, or else converts a parsed JSON document to text if more than `documents_kept`
+        are parsed, or else asks the search indexes to release memory.
         """
         if self.accounting.counts_garbage and self.lazy_free:
             self.free_pending(self.lazy_free, _FREE_STEP_ELEMENTS)

@@ -29,7 +29,7 @@ class AllocatorAccounting:
     allocator_name, counts_garbage = "hashslot", True
 
     def __init__(self, clients: Mapping[int, Client]) -> None:
-        """Start counting Python's allocations."""
+        """Create the native engine's counter of `used_memory`, and start counting Python's allocations too."""
         self._clients = clients
         core.count_python_allocations(_tracemalloc.is_tracing())
         self.baseline = LLONG_MAX  # The first count lowers it.
@@ -47,7 +47,7 @@ class AllocatorAccounting:
         return sum([client.output_bytes + min(client.query_bytes, _INPUT_MAX) for client in busy]) if busy else 0
 
     def count_idle(self) -> int:
-        """Return the bytes that are free between the entries of the native heap."""
+        """Return the bytes lost to fragmentation: those that the native heap holds but does not use."""
         live, held = core.heap_usage()
         return held - live
 
@@ -124,17 +124,17 @@ class NativeAccessStore:
             keyspace.touch_on_lookup = not is_recording
 
     def forget(self, database: Database, key: bytes) -> None:
-        """Do nothing, because the record is part of the key."""
+        """Do nothing: the native engine stores the LRU and LFU data in the key's entry, so both are deleted together."""
 
     def swap(self, one: Database, other: Database) -> None:
-        """Do nothing, because the records move with their keys."""
+        """Do nothing for SWAPDB: the native engine stores the LRU and LFU data with each key, so it moves with the keys."""
 
 
 class NativeSampler:
     """Samples keys in C (`store/eviction.h`), in only a part of a large database per call. Implements `EvictionSampler`."""
 
     def __init__(self, config: Config) -> None:
-        """Create a sampler that follows `maxmemory-samples`."""
+        """Create the native engine's picker of keys to evict, whose sample size is `maxmemory-samples`."""
         self._config = config
         self._misses: dict[int, int] = {}
         """For each database, how many searches in a row have found no key."""

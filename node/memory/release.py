@@ -18,14 +18,17 @@ class MemoryReleaser:
     """Releases memory in slices of about a millisecond."""
 
     def __init__(self, accounting: Accounting, io: NodeIO) -> None:
-        """Release the memory that `accounting` counts, on the scheduler of `io`."""
+        """Create the object that returns the node's unused memory to the operating system in background steps."""
         self._accounting, self._io = accounting, io
         self._ticks = 0
         self._least_slack: int | None = None
         """The least by which the process has exceeded `used_memory` since the C library's heap was last trimmed."""
 
     def tick(self, used: int) -> None:
-        """Start whatever work is due. `used` is `used_memory`. Called ten times per second."""
+        """Convert idle JSON documents to text and return free memory to the system, when that is due.
+
+        `used` is `used_memory`. Called ten times per second.
+        """
         OPEN_DOCUMENTS.begin_round()
         if delay_ms := self._run_slice():
             self._io.scheduler.start(self._run_slice, delay_ms)

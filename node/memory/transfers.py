@@ -68,7 +68,7 @@ class TransferMemory(AccountGroup):
         self._freed.append(size)
 
     def count_bytes(self) -> int:
-        """Return the bytes that transfers hold now."""
+        """Return the bytes now held by the buffers of snapshots and migrations, which are exempt from `maxmemory`."""
         while self._freed:
             self.held_bytes -= self._freed.popleft()
         return self.held_bytes
@@ -78,7 +78,10 @@ class ExemptSnapshot(IncrementalSnapshot):
     """A snapshot whose buffers, copies and output do not count toward `maxmemory`."""
 
     def __init__(self, memory: TransferMemory, *args: Any, **options: Any) -> None:
-        """Start a snapshot with an account in `memory`. The other arguments are those of `IncrementalSnapshot`."""
+        """Start an incremental RDB snapshot whose buffers are charged to `memory`, and so are exempt from `maxmemory`.
+
+        The other arguments are those of `IncrementalSnapshot`.
+        """
         self._memory, self._account = memory, MemoryAccount(memory)
         super().__init__(*args, **options)
 

@@ -46,12 +46,12 @@ class WorkingMemory(AccountGroup):
 
     @property
     def used(self) -> int:
-        """The bytes of all queries, cursors and their unsent replies."""
+        """The bytes of memory that search queries, their cursors and their unsent replies hold."""
         copies = sum([account.size for _, account in self._replies])
         return self.held_bytes + max(0, self.count_output() - copies)
 
     def check_limit(self) -> None:
-        """Raise CommandError if queries and cursors hold more than the limit."""
+        """Raise CommandError if search queries and their cursors use more memory than `maxmemory-queries` allows."""
         if self.used > self.limit:
             raise CommandError(
                 f"ERR Queries and cursors need more than {self.limit} bytes on one node. Narrow the query, "
@@ -91,7 +91,7 @@ class WorkingMemory(AccountGroup):
         self.on_change()
 
     def count_output(self) -> int:
-        """Return the size of the output buffers that have replies to queries."""
+        """Return the total bytes in the output buffers of the clients that are still being sent a query's reply."""
         if not self._replied_ms:
             return 0
         return sum([client.output_bytes for client in self._replied_ms if self._is_sending(client)])
@@ -101,7 +101,7 @@ class WorkingMemory(AccountGroup):
         return client.output_bytes > 0 and client.id in self._clients
 
     def forget_sent_replies(self) -> None:
-        """Stop counting the replies that have been sent."""
+        """Stop counting query replies against `maxmemory-queries` once their clients have no unsent output."""
         for client, account in self._replies:
             if not self._is_sending(client):
                 account.close()

@@ -122,7 +122,10 @@ class CustodyTracker:
         self._save_config()
 
     def _set_disposable(self, bits: int) -> None:
-        """Record `bits` as the slots whose keys may be deleted unsaved, leaving out those that the shard owns or imports."""
+        """Set the bitmask of the slots whose keys may be deleted without first being saved to a file to `bits`.
+
+        Slots that this node's shard owns or imports are left out.
+        """
         self._cluster.custody = KeyCustody(bits & ~self._held_bits, self._cluster.custody.orphaned_shard)
 
     def _find_held_bits(self) -> int:

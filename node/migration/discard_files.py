@@ -51,7 +51,7 @@ class DiscardDirectory:
         self.sets: dict[str, DiscardedSet] = {}
 
     def load(self) -> None:
-        """Read the records at startup, and delete the files of saves that were interrupted."""
+        """Read the metadata of the saved files of discarded keys at startup, and delete the files of interrupted saves."""
         try:
             paths = sorted(self.path.iterdir())
         except OSError:
@@ -74,7 +74,7 @@ class DiscardDirectory:
         self.sets[record.name] = record
 
     def get_file(self, name: str) -> Path:
-        """Return the path of the RDB file of the set `name`."""
+        """Return the path of the RDB file that holds the set of discarded keys called `name`."""
         return self.path / f"{name}.rdb"
 
     def measure_room(self, size_max: int) -> tuple[int, str]:
@@ -88,13 +88,16 @@ class DiscardDirectory:
         return room, "cluster-discarded-max-size is reached"
 
     def read(self, name: str, offset: int, count: int) -> bytes:
-        """Return up to `count` bytes of the file of the set `name`, from `offset` on. Raises: OSError."""
+        """Return up to `count` bytes, from `offset` on, of the saved file of discarded keys `name`. Raises: OSError."""
         with self.get_file(name).open("rb") as file:
             file.seek(offset)
             return file.read(count)
 
     def delete(self, name: str) -> None:
-        """Delete the set `name` and its files. Raises: OSError, and keeps the set listed, if a file cannot be deleted."""
+        """Delete the saved set of discarded keys `name`: its RDB file, its metadata file and its entry in `sets`.
+
+        Raises: OSError if a file cannot be deleted. The set then stays listed.
+        """
         for path in (self.get_file(name), self.path / f"{name}.json"):
             if os.path.lexists(path):
                 path.unlink()
@@ -105,7 +108,10 @@ class DiscardWriter:
     """Writes the files of one set. The event loop queues the work, and any thread may do it by calling `flush`."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        """Prepare to write the set `name` in `directory`, which is created when it is needed."""
+        """Prepare to write the RDB and metadata files for the set of discarded keys `name`.
+
+        They go in `directory`, which is created when it is needed.
+        """
         self.error = ""
         """Why the files could not be written. What had been written has been deleted."""
         self.is_done = False
@@ -132,7 +138,10 @@ class DiscardWriter:
         self._queue.append(record)
 
     def flush(self) -> None:
-        """Write all that is queued, blocking until that is done."""
+        """Write the queued RDB data and metadata of the discarded keys to disk, blocking until done.
+
+        An OSError is not raised: the RDB data is deleted, and `error` is set.
+        """
         with self._lock:
             try:
                 while self._queue and not self.is_done:
@@ -144,7 +153,7 @@ class DiscardWriter:
                 self.error, self.is_done = f"{self._directory} cannot be written ({error.strerror or error})", True
 
     def _get_path(self, suffix: str) -> Path:
-        """Return the path of the set's file that has `suffix`."""
+        """Return the path of the file with `suffix`, such as ".rdb", for the discarded keys being saved."""
         return self._directory / (self._name + suffix)
 
     def _append(self, data: bytes) -> None:
@@ -161,7 +170,12 @@ class DiscardWriter:
             self._synced_bytes = self.written_bytes
 
     def _commit(self, record: DiscardedSet) -> None:
-        """Make the RDB file and then `record` durable, with the directories that lead to them. Raises: OSError."""
+        """Fsync and rename the RDB file of the discarded keys, and then durably write their metadata `record`.
+
+        The directories that lead to the files are fsynced too.
+
+        Raises: OSError if the disk fails.
+        """
         if record.size and self._descriptor is not None:
             sync_file(self._descriptor)
             descriptor, self._descriptor = self._descriptor, None
@@ -176,7 +190,7 @@ class DiscardWriter:
         self.is_done = True
 
     def _remove_data(self) -> None:
-        """Close and delete the set's RDB data, as far as that is possible."""
+        """Close and delete the temporary and the final RDB file of the discarded keys, ignoring errors."""
         descriptor, self._descriptor = self._descriptor, None
         if descriptor is not None:
             with suppress(OSError):

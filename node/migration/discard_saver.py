@@ -49,7 +49,10 @@ class DiscardSaver:
     """Saves one set at a time. `directory` lists them."""
 
     def __init__(self, core: NodeCore, replication: Replication, memory: TransferMemory) -> None:
-        """Create an idle saver, without reading the disk. Its output is exempt from `maxmemory` through `memory`."""
+        """Create the object that saves keys to files before the node drops them. Nothing is read from disk yet.
+
+        Its output is exempt from `maxmemory` through `memory`.
+        """
         self._core, self._replication, self._memory = core, replication, memory
         self.directory = DiscardDirectory(core.config)
         self._saves: deque[_Save] = deque()
@@ -59,7 +62,7 @@ class DiscardSaver:
         return bool(self._saves)
 
     def save(self, slots: Sequence[int], cause: DiscardCause, shard: str, on_done: Callable[[], None]) -> None:
-        """Log and save the keys of `slots`, which belonged to `shard`.
+        """Log that the keys of `slots`, which belonged to `shard`, will be dropped, and start saving them to a file.
 
         `on_done` is called once they are durable or cannot be saved, which may be before this returns.
         """
@@ -94,7 +97,7 @@ class DiscardSaver:
         core.io.scheduler.start(self._save_slice)
 
     def finish(self) -> None:
-        """Complete all saves now, blocking until they are durable."""
+        """Finish saving the keys that this node is about to drop, blocking until their files are durable."""
         while self._saves:
             save = self._saves[0]
             self._encode(save, _COST_PER_BLOCKING_STEP)
@@ -108,14 +111,17 @@ class DiscardSaver:
             self.directory.delete(name)
 
     def _choose_name(self, node_id: str) -> str:
-        """Return an unused name for a set: the start of `node_id`, and about the current Unix time in ms."""
+        """Return an unused file name for discarded keys: the start of `node_id`, and about the current Unix time in ms."""
         time_ms = self._core.now_ms
         while (name := f"{node_id[:8]}-{time_ms}") in self.directory.sets:
             time_ms += 1
         return name
 
     def _save_slice(self) -> int | None:
-        """Encode more keys for the oldest unfinished save of discarded keys, and have a thread write them. A `Job`."""
+        """Encode more keys for the oldest unfinished save of discarded keys, and have a thread write them.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
+        """
         if not self._saves:
             return None
         save = self._saves[0]
@@ -166,7 +172,10 @@ class DiscardSaver:
             self._queue_outcome(save, snapshot.keys_written, save.limit if snapshot.is_truncated else "")
 
     def _queue_outcome(self, save: _Save, saved_count: int, error: str) -> None:
-        """Queue the final record of `save`: `saved_count` keys were saved, and `error` says why any others were not."""
+        """Queue the metadata record that completes `save`, a save of discarded keys, for writing.
+
+        `saved_count` keys were saved, and `error` says why any others were not.
+        """
         if not error and saved_count < save.record.key_count:
             error = "the keys were deleted before their turn"
         state = DiscardState.UNSAVED if not saved_count else DiscardState.PARTIAL if error else DiscardState.SAVED

@@ -61,7 +61,10 @@ class DiscardSnapshot:
     # Keyspace callbacks -----------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Keep the current value of `key`, if it is one of the snapshot's and has not been written yet."""
+        """Queue the current value of `key` for the snapshot, because the key is about to change.
+
+        Does nothing if the key is not part of the snapshot, or has already been written.
+        """
         cursor = self._cursor
         if slot not in self._slots or not self._has_database_keys:
             return
@@ -87,7 +90,7 @@ class DiscardSnapshot:
     # Producing output -------------------------------------------------------------------------------------------------
 
     def lower_size_max(self, size_max: int) -> None:
-        """Stop before the data exceeds `size_max` bytes, or at once if it already does."""
+        """Lower the snapshot's size limit to `size_max` bytes. If it is already larger, no more keys are written."""
         self.size_max = size_max
 
     def step(self, cost_max: int) -> bytes:

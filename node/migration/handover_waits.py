@@ -36,7 +36,7 @@ class HandoverWaits:
         self._waits: dict[int, dict[int, _Wait]] = {}
 
     def __bool__(self) -> bool:
-        """Return whether any command is waiting."""
+        """Return whether any CLUSTER SETSLOT NODE command is waiting for its slot's change of owner."""
         return bool(self._waits)
 
     def add(self, client_id: int, request: SetSlotRequest, deadline_ms: int) -> Deferred:

@@ -429,7 +429,10 @@ class SlotMigrations:
             self.step(job, migration.JobFailure("The target may lack acknowledged writes, and accepts no data"))
 
     def on_confirmed(self) -> None:
-        """Advance and propagate the migrations, now that this primary knows that no replica has more data than it has."""
+        """Resume slot migrations, now that this primary knows that no replica has more data than it has.
+
+        This rechecks who owns each job's slots, and notifies the replicas of the imports in progress.
+        """
         self.check_ownership()
         if self._replication.primary_side.replicas:
             self.propagate_active_imports()

@@ -26,14 +26,17 @@ class SendQueue:
         count_unsent: Callable[[], int],
         close: Callable[[], None],
     ) -> None:
-        """Start with an empty queue."""
+        """Create an empty queue for the bytes that a slot migration sends. Its memory `account` is exempt from `maxmemory`.
+
+        `write`, `count_unsent` and `close` act on the connection to the target node.
+        """
         self._io, self._account = io, account
         self._write, self._count_unsent, self._close = write, count_unsent, close
         self._pieces: deque[bytearray] = deque()
         self._size = 0
 
     def count_unsent(self) -> int:
-        """Return the bytes in the queue and in the connection."""
+        """Return how many bytes have yet to be sent to the migration's target, in this queue or the connection's buffer."""
         return self._size + self._count_unsent()
 
     def write(self, data: bytes) -> None:
@@ -49,7 +52,10 @@ class SendQueue:
             self._io.scheduler.start(self._send_pieces, _RETRY_MS)
 
     def _send_pieces(self) -> int | None:
-        """Write queued data to the connection until its write buffer is no longer empty. A `Job`."""
+        """Write queued data to the connection until its write buffer is no longer empty.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
+        """
         while self._pieces and not self._count_unsent():
             piece = bytes(self._pieces[0])
             with self._account:

@@ -123,9 +123,11 @@ class ExportSender:
         self._io.scheduler.start(self._send_slice)
 
     def _send_slice(self) -> int | None:
-        """Send the target the next keys of the migrating slots (about a millisecond's work). A `Job`.
+        """Send the target the next keys of the migrating slots (about a millisecond's work).
 
         Waits while the connection is congested. After the last key, the migration job gets a `SnapshotSent` event.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         snapshot = self._snapshot
         if snapshot is None or self._closed:

@@ -278,13 +278,19 @@ class SlotCleaner:
             self.discard_slots(self._find_stray_slots(), DiscardCause.PROMOTION)
 
     def tick(self) -> None:
-        """Start saving the keys of a dissolved shard, if that had to wait until the data was loaded."""
+        """If this node has left a shard that lost all its slots, start saving that shard's keys to a file.
+
+        This periodic check starts a save that had to wait until the data was loaded.
+        """
         self._save_orphaned_data()
 
     # Saving -----------------------------------------------------------------------------------------------------------
 
     def _save_slots(self, slots: list[int], cause: DiscardCause) -> None:
-        """Save the keys of `slots`, which are in `_unsaved`, and then delete them."""
+        """Save the keys of `slots` to a file of discarded keys, and then delete them in the background.
+
+        The slots must already be in `_unsaved`. `cause` is why the node is dropping them.
+        """
 
         def on_saved() -> None:
             """Start deleting the keys of the slots in the background, now that saving them to a file has ended."""
@@ -347,9 +353,11 @@ class SlotCleaner:
             abandoned.clear()
 
     def _delete_slice(self) -> int | None:
-        """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied. A `Job`.
+        """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied.
 
         If this node has become a replica, abandon the deletion instead, because its primary will delete the keys.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         if self._core.flags.mask & _REPLICA:
             self._leave_to_primary()

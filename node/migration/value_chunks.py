@@ -93,7 +93,7 @@ class PartialValues:
         return value
 
     def discard(self, key: bytes) -> None:
-        """Forget what has been decoded for `key`, if anything."""
+        """Drop the value of `key` that has been partly received with RESTORE-CHUNK, if there is one."""
         if key in self._decoders:
             self._free([self._decoders.pop(key)])
             self._exempt(-self._payload_sizes.pop(key))

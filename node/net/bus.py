@@ -130,7 +130,10 @@ class ClusterBus:
         node.config.after_change(WATCHED_SETTINGS, self._apply_settings)
 
     def attach_native(self, native: NativeBus, probe: StreamProbe) -> None:
-        """Let the native engine deliver the pub/sub messages that arrive on new links, and confirm writes with `probe`."""
+        """Let the native engine deliver the pub/sub messages that arrive on bus connections opened from now on.
+
+        Also let it check, through `probe`, that the replicas acknowledge this primary's writes (write confirmation).
+        """
         self.native = native
         self.delegation = DelegatedConfirmation(self._cluster, self._node.replication, probe, self.report_writes)
 
@@ -176,7 +179,9 @@ class ClusterBus:
         return replication.replica_side.is_connected != cluster.replication_link.connected or not cluster.offset
 
     def get_idle_ms(self, now_ms: int) -> int:
-        """Return for how long no tick will be due, unless `on_tick_needed` is called or the link to the primary is lost.
+        """Return the ms until the cluster bus next needs its periodic `tick`.
+
+        The result no longer holds once `on_tick_needed` is called or the link to the primary is lost.
 
         Call this only after any tick that was due has run.
         """
@@ -363,9 +368,10 @@ class ClusterBus:
         return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
     def deliver_light_messages(self, link: int, data: bytes) -> bytes:
-        """Deliver the pub/sub messages at the start of `data`, which has arrived on `link`, and return the rest.
+        """Deliver the pub/sub messages at the start of `data`, received on the bus `link`, and return the remaining bytes.
 
-        This skips the state machine, whose step costs many times as much as a delivery. Any unusual message is left.
+        This bypasses the cluster state machine, whose step costs many times as much as a delivery. Any unusual message
+        stays in the returned bytes.
         """
         messages, sharded, size = decode_light_messages(data)
         node, gossip = self._node, self._cluster.gossip
@@ -397,9 +403,9 @@ class ClusterBus:
         self.step(events.MessageReceived(link.id, message))
 
     def on_heartbeat(self, link: BusConnection, ping: Ping, size: int) -> None:
-        """Handle a `ping` that repeats an earlier one, without a step of the state machine if the cluster is idle.
+        """Handle a bus `ping` that repeats an earlier one, bypassing the full state machine if the cluster is idle.
 
-        `cluster/routine.py` decides that. Otherwise the ping goes to `on_message`.
+        `cluster/routine.py` decides whether that shortcut applies. If it does not, the ping goes to `on_message`.
         """
         node, cluster, effects = self._node, self._cluster, None
         has_fault = self._failed is not None or self.faults.unreachable or node.debug.drop_packet_filter >= 0
@@ -536,9 +542,10 @@ class ClusterBus:
             self._loop.call_later(_SILENT_LINK_GRACE_S, replica_side.disconnect_if_silent, effect.since_ms)
 
     def _on_state_changed(self, effect: events.StateChanged) -> None:
-        """Unblock the clients that this node can no longer serve. Other clients are routed by `served`.
+        """After the cluster's state has changed, unblock the blocked clients that this node can no longer serve.
 
-        An injected partition from the clients takes the cluster down without a node timeout, so this waits for its end.
+        Other clients are routed by `served`. Does nothing during an injected partition from the clients, because that takes
+        the cluster down without a node timeout; the check waits for the partition's end.
         """
         if not self._node.pause.admitted_client_id:
             self._node.blocking.recheck_routing()

@@ -245,7 +245,7 @@ class Connection(asyncio.Protocol):
             self.client.recheck_fast_path()
 
     def _release_delayed_input(self) -> None:
-        """Handle all input that a latency has held back."""
+        """Immediately process all of this client's input that a test's injected latency is still delaying."""
         if self._delayed_input:
             self._on_delayed_input(self._delayed_input.take())
 
@@ -256,7 +256,7 @@ class Connection(asyncio.Protocol):
             self._close_orphan_if_done()
 
     def _reconnect_if_healed(self) -> None:
-        """Deliver the output that a partition has held back, if it has ended."""
+        """If the simulated partition from this client has ended, restore its real transport and send the held output."""
         partition = self._partition
         if partition is not None and not self._node.fault_injection.is_partitioned_from_client(self.client):
             self.transport, self._partition = partition.inner, None
@@ -271,12 +271,15 @@ class Connection(asyncio.Protocol):
         self._close_orphan_if_done()
 
     def _remove_orphan(self) -> None:
-        """Remove the client that has outlived its socket."""
+        """Remove the disconnected client that was kept only to run the requests that an injected fault had delayed."""
         self._node.fault_injection.remove_orphan(self.client)
         self._remove_client()
 
     def _close_orphan_if_done(self) -> None:
-        """Remove a client that has outlived its socket if its requests have run, or one of them has blocked."""
+        """Remove a disconnected client that was kept only to run the requests that an injected fault has delayed.
+
+        Does nothing until those requests have run, or one of them has blocked.
+        """
         if isinstance(self.transport, OrphanedTransport):
             blocking = self._node.blocking
             if blocking.is_blocked(self.client) or not (self._delayed_input or self._pending_requests):

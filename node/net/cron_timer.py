@@ -21,7 +21,10 @@ class CronTimer:
     """Calls a function on every tick that it needs."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, run: Callable[[], int]) -> None:
-        """Create a timer for `run`, which returns for how many ms it need not be called again."""
+        """Create a timer that calls `run`, the node's periodic work, up to ten times a second.
+
+        `run` returns for how many ms it need not be called again.
+        """
         self._loop, self._run = loop, run
         self._ticked_s = self._due_s = 0.0
         self._sleep: asyncio.TimerHandle | None = None
@@ -34,7 +37,7 @@ class CronTimer:
         self._loop.call_later(_TICK_S, self._on_timer)
 
     def wake(self) -> None:
-        """Skip no further ticks, because there may be new work."""
+        """Make the periodic work run at the next tick, even if the timer was sleeping longer: there may be new work."""
         self.was_woken = True
         if self._sleep is not None:
             ticks = int((clock.awake_s() - self._ticked_s) / _TICK_S) + 1
@@ -44,12 +47,12 @@ class CronTimer:
             self._sleep = None
 
     def _schedule(self, ticks: int) -> asyncio.TimerHandle:
-        """Set the timer to the given number of `ticks` after the last one."""
+        """Schedule the periodic work to run `ticks` tenths of a second after the last tick, and return the timer."""
         self._due_s = self._ticked_s + ticks * _TICK_S
         return self._loop.call_later(max(0.0, self._due_s - clock.awake_s()), self._on_timer)
 
     def _on_timer(self) -> None:
-        """Tick, after pending socket input has been read if the timer is late.
+        """Run the periodic work now or, if the timer has fired late, after the pending socket input has been read.
 
         On a busy machine the timer can fire late, with peers' replies unread in the sockets. Ticking first would count
         those peers as unresponsive.

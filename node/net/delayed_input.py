@@ -12,14 +12,17 @@ class DelayedInput:
     """The bytes that have reached a socket, but that count as still on their way. It is true while there are any."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, deliver: Callable[[bytes], None]) -> None:
-        """Start empty. `deliver` receives each chunk when its delay has passed."""
+        """Create an empty queue that delays a connection's input, to simulate a slow network in tests.
+
+        `deliver` is called with each chunk when its delay has passed.
+        """
         self._loop, self._deliver = loop, deliver
         self._chunks: deque[tuple[float, bytes]] = deque()
         """The loop's time at which each chunk is due, and the chunk."""
         self._timer: asyncio.Handle | None = None
 
     def __bool__(self) -> bool:
-        """Return whether any input is held."""
+        """Return whether any delayed input is still waiting to be delivered."""
         return bool(self._chunks)
 
     def add(self, data: bytes, delay_ms: float) -> None:
@@ -34,13 +37,13 @@ class DelayedInput:
         self._schedule()
 
     def take(self) -> bytes:
-        """Return all held input instead of delivering it."""
+        """Remove and return all input that is still being delayed, without passing it to the `deliver` callback."""
         chunks, self._chunks = self._chunks, deque()
         self._schedule()
         return b"".join(data for _, data in chunks)
 
     def _schedule(self) -> None:
-        """Set the timer for the first chunk, if it is ever due."""
+        """Set the timer that delivers the oldest chunk of delayed input, unless there is none or its delay is infinite."""
         if self._timer is not None:
             self._timer.cancel()
         if self._chunks and (due_s := self._chunks[0][0]) < math.inf:
@@ -48,7 +51,7 @@ class DelayedInput:
             self._timer = self._loop.call_later(due_s - self._loop.time() + 0.001, self._deliver_first)
 
     def _deliver_first(self) -> None:
-        """Deliver the first chunk, and schedule the next."""
+        """Pass the oldest chunk of delayed input to the `deliver` callback, and set the timer for the next chunk."""
         _, data = self._chunks.popleft()
         self._schedule()
         self._deliver(data)

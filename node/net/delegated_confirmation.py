@@ -88,7 +88,10 @@ class DelegatedConfirmation:
         return True
 
     def can_answer_writes(self) -> bool:
-        """Return whether the replies to the writes that have just been sent can leave at once, and no replica is late."""
+        """Return whether clients can be answered at once for the writes that have just been sent to the replicas.
+
+        That requires that no reply must be held back, and that no replica's acknowledgement is overdue.
+        """
         return self._replication.held_replies.tracker.offset >= self._replication.offset and self._is_in_time()
 
     def _is_in_time(self) -> bool:

@@ -23,7 +23,7 @@ class HostnameResolver:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the last round of lookups and the pause after it have ended."""
+        """Whether new DNS lookups may start: the previous ones, and the pause that follows them, have ended."""
         return self._task is None or self._task.done()
 
     def start_round(self, hostnames: Sequence[str]) -> None:
@@ -32,7 +32,7 @@ class HostnameResolver:
             self._task = self._loop.create_task(self._resolve_all(hostnames))
 
     def close(self) -> None:
-        """Cancel the current round."""
+        """Cancel the DNS lookups in progress, if any."""
         if self._task is not None:
             self._task.cancel()
 

@@ -190,7 +190,10 @@ class Housekeeping:
         )
 
     def _has_work_in_progress(self) -> bool:
-        """Return whether anything is in progress, so that the node needs every tick without any request."""
+        """Return whether work such as a save, a sync or a migration is in progress.
+
+        The node must then run its periodic tasks in every tick, even if no request arrives.
+        """
         node, replication = self._node, self._node.replication
         is_saving = node.rdb_saver.in_progress or node.aof.current_rewrite is not None or node.aof.writer.queued
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
@@ -201,7 +204,10 @@ class Housekeeping:
         return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating)
 
     def check_connections(self, now_ms: int) -> None:
-        """Check the replicas' connections, and the next share of the others: all of them if there are few."""
+        """Run the periodic `Connection.tick` for all replicas, and for the next batch of the other clients.
+
+        The other clients take turns over several calls. If there are few, all are checked.
+        """
         connections, unchecked = self._connections, self._unchecked
         is_quiet = self._ticked_ms >= self._busy_until_ms or self._ticked_ms < self._brief_until_ms
         if not unchecked:

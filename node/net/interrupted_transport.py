@@ -15,7 +15,7 @@ class PartitionedTransport:
     """Holds back all output, and the closing of the connection, until `reconnect`. Anything else goes to `inner`."""
 
     def __init__(self, inner: asyncio.Transport) -> None:
-        """Wrap the client's transport `inner`."""
+        """Wrap a client's transport `inner`, to hold back its output during a simulated network partition."""
         self.inner = inner
         self._output: list[bytes] = []
         self._output_bytes = 0
@@ -43,13 +43,13 @@ class PartitionedTransport:
         return self._is_closing or self.inner.is_closing()
 
     def close(self) -> None:
-        """Stop reading, and close the connection after the partition."""
+        """Stop reading from the client, and close the connection once the simulated partition ends."""
         if not self.is_closing():
             self.inner.pause_reading()
         self._is_closing = True
 
     def abort(self) -> None:
-        """Drop the output, and close the connection after the partition."""
+        """Drop the output held for the client, and close the connection once the simulated partition ends."""
         self._output, self._output_bytes = [], 0
         self.close()
 
@@ -66,19 +66,22 @@ class OrphanedTransport(asyncio.Transport):
     """Discards the replies to a client that has disconnected before its requests could run."""
 
     def __init__(self, on_closed: Callable[[], object]) -> None:
-        """Call `on_closed` once, when the node closes the connection too."""
+        """Create a stand-in transport for a client that has disconnected while an injected fault delays its requests.
+
+        `on_closed` is called once, when the node closes the connection too.
+        """
         super().__init__()
         self._on_closed: Callable[[], object] | None = on_closed
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
-        """Discard `data`."""
+        """Discard `data`, because the client has already disconnected."""
 
     def get_write_buffer_size(self) -> int:
-        """Return 0, because nothing is kept."""
+        """Return 0: the client has disconnected, so its output is discarded instead of buffered."""
         return 0
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Ignore the limits."""
+        """Ignore the limits: the client has disconnected, so no output is buffered."""
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         """Ignore `protocol`, because there will be no more input."""
@@ -93,7 +96,7 @@ class OrphanedTransport(asyncio.Transport):
         return self._on_closed is None
 
     def close(self) -> None:
-        """End the connection."""
+        """Close this stand-in for a disconnected client's transport, by calling `on_closed` unless that has been done."""
         on_closed, self._on_closed = self._on_closed, None
         if on_closed is not None:
             on_closed()

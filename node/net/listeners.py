@@ -63,7 +63,9 @@ class _TcpPort:
         """The listening sockets while a test makes this host vanish."""
 
     def open(self, early_sockets: ClientSockets) -> None:
-        """Listen on the configured addresses, unless `early_sockets` do, and rebind whenever CONFIG SET changes them.
+        """Listen on the configured addresses, and rebind whenever CONFIG SET changes them.
+
+        If `early_sockets`, which were opened earlier in startup, include this port, those sockets are used.
 
         Raises: ListenError if an address cannot be bound.
         """
@@ -228,7 +230,7 @@ class ClientListeners:
 
 
 def _fill_backlog(listener: socket.socket) -> list[socket.socket]:
-    """Shorten the backlog of `listener`, and return the connections that fill it."""
+    """Fill the accept backlog of `listener` with dummy connections, after shortening it, and return their sockets."""
     listener.listen(1)
     ip, port = listener.getsockname()[:2]
     fillers = [socket.socket(listener.family) for _ in range(_BACKLOG_FILLERS)]

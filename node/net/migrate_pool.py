@@ -86,7 +86,7 @@ class _MigrateConnection(NodeConnection):
         self._timer: asyncio.TimerHandle | None = None
 
     def on_open(self) -> None:
-        """Send the first batch."""
+        """Start sending the keys of the MIGRATE command for which this connection was opened."""
         assert self._batch is not None
         self.transport.set_write_buffer_limits(high=_WRITE_BYTES)
         self.send_batch(self._batch)
@@ -114,7 +114,10 @@ class _MigrateConnection(NodeConnection):
         self._pool.io.scheduler.start_now(self._write_chunks)
 
     def _write_chunks(self) -> int | None:
-        """Write the next part of the current MIGRATE's requests: about 256 KiB or 2 ms of work. A `Job`."""
+        """Write the next part of the current MIGRATE's requests: about 256 KiB or 2 ms of work.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
+        """
         batch, transport = self._batch, self.transport
         if batch is None or self._congested:
             return None

@@ -75,7 +75,7 @@ class MigrationLinks:
         self._native: NativeImport | None = None
 
     def attach_native(self, native: NativeImport) -> None:
-        """Let the native engine apply the commands of imports."""
+        """Let the native engine execute the commands that arrive from the source of an incoming slot migration."""
         self._native = native
 
     # Exports ------------------------------------------------------------------------------------------------------
@@ -121,7 +121,7 @@ class MigrationLinks:
         request = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", *range_args, b"NODE", cluster.myself.id.encode()]
 
         def report(reply: PeerReply) -> None:
-            """Pass the source's answer to `done`."""
+            """Call `done` with "" if the source node has agreed to migrate the slots, or else with an error message."""
             if isinstance(reply, PeerFailure):
                 done(f"the source is unreachable: {reply.value}")
             else:
@@ -163,7 +163,10 @@ class _ImportLink(asyncio.Protocol):
         self._scheduler.start_now(self._apply_slice)
 
     def _apply_slice(self) -> int | None:
-        """Run some of the received commands, or resume reading if none are left. A `Job`."""
+        """Run some of the received commands, or resume reading if none are left.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
+        """
         transport = self._connection.transport
         if transport.is_closing():
             return None
@@ -236,7 +239,7 @@ class _ExportLink(NodeConnection):
         self._closed = False
 
     def on_connect_failed(self, error: Exception) -> None:
-        """Fail the migration."""
+        """Fail the outgoing slot migration, because connecting to its target node has failed with `error`."""
         self._core.io.clock_ms()
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error) or "timeout"
         self._step(migration.JobFailure(f"Unable to connect to target node: {reason}"))

@@ -56,7 +56,7 @@ class NativeClients:
             node.config.on_change("tcp-keepalive", self._apply_keepalive)
 
     def _embed_loop(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Let the engine wait for events in place of `loop` while clients are active, if that is a uvloop."""
+        """If `loop` is a uvloop, let the native engine poll for that loop's events itself while clients are active."""
         if type(loop).__module__ == "uvloop":
             module = import_module("uvloop.loop")
             self._poller.embed_loop(os.fsencode(module.__file__ or ""), module.libuv_get_loop_t_ptr(loop))

@@ -54,7 +54,7 @@ class PeerPool:
     """The connections to other nodes. There are as many to a node as there were recently concurrent requests to it."""
 
     def __init__(self, core: NodeCore, memory: WorkingMemory, transports: TransportFactory) -> None:
-        """Create an empty pool."""
+        """Create an empty pool of connections to other nodes' client ports, for queries and control requests."""
         self._core, self._memory, self._transports = core, memory, transports
         self._idle: dict[_Destination, dict[_PeerConnection, float]] = {}
         """The idle connections, with the loop's time at which each became idle. The most recent one is last."""
@@ -69,7 +69,10 @@ class PeerPool:
         """
 
         def finish(replies: PeerReplies) -> None:
-            """Pass on the only reply, which must be a string."""
+            """Call `done` with the other node's reply to the single request, or with the failure.
+
+            Any other result than a string, an error or a failure is replaced by an error.
+            """
             reply = replies[0] if isinstance(replies, list) else replies
             done(reply if isinstance(reply, PeerReply) else CommandError("ERR unexpected reply"))
 
@@ -78,7 +81,10 @@ class PeerPool:
     def send_pipeline(
         self, node_id: NodeId, requests: list[list[bytes]], done: Callable[[PeerReplies], None], timeout_s: float
     ) -> Callable[[], None]:
-        """Like `send`, for several requests on one connection, with replies of any type."""
+        """Send `requests` to the node `node_id` on one connection, and return a function that cancels them.
+
+        `done` is called with the list of replies, which may be of any type, or with the failure.
+        """
         config, loop = self._core.config, self._transports.loop
         if (address := find_peer_address(self._core, node_id)) is None:
             return loop.call_soon(done, PeerFailure.NOT_SENT).cancel
@@ -93,7 +99,7 @@ class PeerPool:
         return connection.send(requests, done, self._memory.active, timer)
 
     def on_idle(self, connection: _PeerConnection) -> None:
-        """Keep `connection` for the next request."""
+        """Return `connection` to the pool, so that the next request to the same node can reuse it."""
         loop = self._transports.loop
         self._idle.setdefault(connection.destination, {})[connection] = loop.time()
         if self._sweep is None:
@@ -114,7 +120,7 @@ class PeerPool:
 
 
 def _skip_first_reply(done: Callable[[PeerReplies], None], replies: PeerReplies) -> None:
-    """Call `done` with all `replies` but the first, or with their failure."""
+    """Call `done` with the list `replies` minus its first item. If `replies` is a failure, pass it on unchanged."""
     done(replies[1:] if isinstance(replies, list) else replies)
 
 
@@ -127,7 +133,7 @@ class _PeerConnection(NodeConnection):
     """One connection to another node."""
 
     def __init__(self, pool: PeerPool, destination: _Destination) -> None:
-        """Prepare a connection to `destination`."""
+        """Create the protocol for one connection of `pool` to another node's client port, `destination`."""
         self._pool, self.destination = pool, destination
         self._parser = _create_parser()
         self._account: MemoryAccount | None = None
@@ -146,7 +152,10 @@ class _PeerConnection(NodeConnection):
         account: MemoryAccount | None,
         timer: asyncio.TimerHandle | None,
     ) -> Callable[[], None]:
-        """Send `requests` when possible. Their replies go to `done`, and stop `timer`. Return a function that cancels."""
+        """Send `requests` to the other node once the connection is ready, and return a function that cancels them.
+
+        When the replies have arrived, the timeout `timer` is stopped and `done` is called with them.
+        """
         self._done, self._account, self._timer, self._expected_replies = done, account, timer, len(requests)
         self._use_count = number = self._use_count + 1
         self._unsent = b"".join(map(encode_request, requests))
@@ -155,19 +164,22 @@ class _PeerConnection(NodeConnection):
         return lambda: self.close() if self._done is not None and self._use_count == number else None
 
     def on_open(self) -> None:
-        """Send AUTH, or the first requests."""
+        """Authenticate the newly opened connection to another node or, if no AUTH is needed, send the waiting requests."""
         if auth := self.destination[3]:
             self.write(encode_request(auth))
         else:
             self._send_unsent()
 
     def _send_unsent(self) -> None:
-        """Send the requests that are waiting."""
+        """Write the queued requests to the other node, now that the connection is open and authenticated."""
         requests, self._unsent = self._unsent, b""
         self.write(requests)
 
     def data_received(self, data: bytes) -> None:
-        """Handle the reply to AUTH, or the replies to the requests once they are complete."""
+        """Parse the other node's replies in `data`, and pass them to the caller's callback once all have arrived.
+
+        After the reply to AUTH, the waiting requests are sent instead.
+        """
         replies = self._replies
         with self._account or nullcontext():
             self._parser.feed(data)
@@ -193,7 +205,7 @@ class _PeerConnection(NodeConnection):
             done(replies)
 
     def on_lost(self, error: Exception | None) -> None:
-        """Fail the requests in progress, if there are any."""
+        """Fail any requests that still await a reply, because the connection to the other node has been lost."""
         self._fail(PeerFailure.NOT_SENT if self._unsent else PeerFailure.NO_REPLY)
 
     def _fail(self, failure: PeerFailure | CommandError) -> None:
@@ -210,7 +222,7 @@ class _PeerConnection(NodeConnection):
             self._timer.cancel()
 
     def close(self) -> None:
-        """Close the connection without reporting the requests in progress."""
+        """Close the connection and remove it from the pool, without calling the callback of any pending requests."""
         self._forget_requests()
         self._parser = _create_parser()
         self._pool.on_closed(self)

@@ -301,12 +301,15 @@ class _PrimaryConnection(NodeConnection):
             self._stream.client = link.replica_side.client
 
     def leave_fast_path(self) -> None:
-        """Make the native engine pass its next input to `data_received`."""
+        """Make the native engine pass the primary's next input to `data_received`, instead of applying it natively."""
         if self._stream is not None:
             self._stream.client = None
 
     def on_read_failed(self, error: OSError | None) -> None:
-        """End the connection, because the native reader has had an `error` of the socket or of TLS, or else EOF."""
+        """Close the connection to the primary, because the native engine could not read from it.
+
+        `error` is the socket or TLS error, or None at EOF.
+        """
         self.abandon()
         self.on_lost(error)
 

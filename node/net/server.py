@@ -370,7 +370,10 @@ class NodeServer:
         evict_clients(self.node.core)
 
     def _free_next_slice(self) -> int | None:
-        """Free a bounded part of the values passed to `free_later`. A `Job`."""
+        """Free a bounded part of the values passed to `free_later`.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
+        """
         self.node.memory.free_pending(self._lazy_free, _FREE_SLICE)
         if self._lazy_free:
             return 1
@@ -571,7 +574,10 @@ class NodeServer:
             aof.tick(self.clock_ms(), monotonic_ms())
 
     def _prepare_sleep(self, now_ms: int) -> int:
-        """Return for how many ms no periodic task will be due. If a write could change that, make it wake the timer."""
+        """Return for how many ms the periodic timer may sleep, because no task will be due.
+
+        If a write could make a task due sooner, also arrange for the native engine's next write to wake the timer.
+        """
         idle_ms, aof = self._housekeeping.get_idle_ms(now_ms), self.node.aof
         if aof.is_enabled:
             idle_ms = min(idle_ms, aof.writer.get_idle_ms(now_ms))
@@ -586,7 +592,7 @@ class NodeServer:
         self.node.replication.tick(monotonic_ms())
 
     def _run_resting_tasks(self) -> None:
-        """Run the part of the periodic work that a node needs even if no client has used it since the last round."""
+        """Run the periodic tasks that even an idle node needs, such as replication timers, save points and statistics."""
         node, now_ms = self.node, self.clock_ms()
         node.replication.tick(monotonic_ms())
         node.key_access.tick()
@@ -677,7 +683,10 @@ class NodeServer:
         return self.node.replication.held_replies.tracker.is_limited_by(ReplyPolicy.SENT, self.node.replication.offset)
 
     def _run_expire_cycle(self) -> int | None:
-        """Run one time slice of active expiry. A `Job`, which continues while many keys are expiring."""
+        """Run one time slice of active expiry, as a background job that continues while many keys are expiring.
+
+        Returns the ms until the scheduler should call this again, or None to end the job.
+        """
         stats, began_ns, pause_ms = self.node.stats, clock.work_ns(), None
         while not pause_ms and self.node.expiry.expire_keys(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
             if clock.work_ns() - began_ns > BUDGET_NS:

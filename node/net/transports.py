@@ -47,7 +47,7 @@ class NodeConnection(asyncio.Protocol):
     the transport without calling `connection_lost`, and without making `is_closing` true."""
 
     def on_open(self) -> None:
-        """Start using the connection."""
+        """Handle the newly established connection. Does nothing unless a subclass overrides it."""
 
     def on_lost(self, error: Exception | None) -> None:
         """Handle the end of the connection."""
@@ -66,7 +66,10 @@ class NodeConnection(asyncio.Protocol):
             self.abort(TimeoutError())
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Report the open connection, unless it is no longer wanted or crosses a partition."""
+        """Store the new `transport` and call `on_open`.
+
+        The transport is aborted instead if the connection has been given up, or crosses a simulated partition.
+        """
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         if self._factory is not None and not self._has_ended:
             self._factory.on_connected(self)
@@ -86,7 +89,7 @@ class NodeConnection(asyncio.Protocol):
         self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Report the lost connection."""
+        """Call `on_lost` because asyncio has lost the connection, unless the connection had already ended."""
         if self._end():
             self.on_lost(exc)
 
@@ -249,7 +252,7 @@ class TransportFactory:
         """Open `connection` to another server in the background, with TLS if `encrypted`."""
 
         async def attempt() -> None:
-            """Connect, or report why that failed."""
+            """Open the outbound `connection` to `host` and `port` within `timeout_s`, or abort it with the error."""
             timer = self.loop.call_later(timeout_s, connection.on_connect_timeout)
             try:
                 if not self._abort_if_partitioned(connection):

@@ -30,7 +30,7 @@ class UnreadInput:
 
     @property
     def descriptor(self) -> int | None:
-        """The duplicate's descriptor, or None if there is none."""
+        """The file descriptor of the duplicate socket that is kept for reading leftover input, or None if there is none."""
         return None if self._socket is None else self._socket.fileno()
 
     def read(self) -> bytes:
@@ -53,7 +53,7 @@ class UnreadInput:
             return False
 
     def close(self) -> None:
-        """Close the duplicate socket."""
+        """Close the duplicate of the connection's socket, which was kept for reading leftover input."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None

@@ -17,7 +17,7 @@ if sys.platform == "win32":
         """A socket transport that gives its protocol `bytes`."""
 
         def _data_received(self, data: bytearray | None, length: int) -> None:
-            """Pass on the `length` bytes in `data`, which is None at the end of the input."""
+            """Forward the `length` received bytes to asyncio as `bytes` instead of a bytearray. `data` is None at EOF."""
             super()._data_received(bytes(data or b""), length)
 
     class BytesEventLoop(asyncio.ProactorEventLoop):

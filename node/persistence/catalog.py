@@ -12,5 +12,5 @@ CATALOG_AUX_FIELD = b"hashslot-catalog"
 
 
 def build_catalog_fields(catalog: Catalog) -> list[tuple[bytes, bytes | int]]:
-    """Return the aux fields that store `catalog`. There are none if no index has ever been defined."""
+    """Return the RDB aux fields that store the search index definitions `catalog`; [] if none was ever defined."""
     return [(CATALOG_AUX_FIELD, b"%d %b" % (catalog.version, catalog.data))] if catalog != Catalog() else []

@@ -19,12 +19,12 @@ class LoadState:
     """The load that is in progress. Until it ends, most commands get a LOADING error."""
 
     def __init__(self, flags: NodeFlags) -> None:
-        """Start with no load in progress."""
+        """Create the state that records whether the node is loading its dataset. Initially it is not."""
         self._flags = flags
         self.progress: LoadProgress | None = None
 
     def begin(self, progress: LoadProgress) -> None:
-        """Refuse commands that use the data, and report `progress` in INFO."""
+        """Enter the loading state, in which commands that use the data are refused and INFO reports `progress`."""
         self.progress = progress
         self._flags.set(SlowPathFlags.LOADING, True)
 

@@ -200,7 +200,10 @@ class PayloadDecoder:
         return self._size
 
     def feed(self, piece: bytes | bytearray) -> None:
-        """Decode the next `piece`. Raises PayloadError if it is invalid, after which the decoder must be discarded."""
+        """Decode `piece`, the next bytes of a DUMP payload.
+
+        Raises: PayloadError if the payload is invalid. The decoder must then be discarded.
+        """
         self._size += len(piece)
         self._unread += piece
         if self._value is None and len(self._unread) >= self._needed_bytes:
@@ -219,7 +222,10 @@ class PayloadDecoder:
             raise PayloadError(BAD_DATA)
 
     def _read_value(self, cursor: RdbCursor) -> None:
-        """Start or resume reading the value. Raises RdbError or NeedMoreData."""
+        """Decode the DUMP payload's value from `cursor` and store it, resuming where an earlier call ran out of input.
+
+        Raises: RdbError if the value is invalid, or NeedMoreData if the input runs out.
+        """
         if self._loader is None:
             self._loader = LOADERS[cursor.read_byte()]
             if self._loader is None:
@@ -229,7 +235,10 @@ class PayloadDecoder:
         cursor.commit()
 
     def finish(self) -> object:
-        """Return the value. Raises PayloadError if the payload is incomplete, or has a wrong version or checksum."""
+        """Check the footer of the DUMP payload that has been fed, and return the decoded value.
+
+        Raises: PayloadError if the payload is incomplete, or has a wrong version or checksum.
+        """
         footer = bytes(self._unread)
         if self._value is None or len(footer) != _FOOTER_BYTES:
             raise PayloadError(BAD_DATA)

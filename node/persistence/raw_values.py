@@ -98,7 +98,7 @@ class _SkippingCursor(RdbCursor):
         self.read_exactly(size if size < _FIRST_SPECIAL_SCORE else 0)
 
     def skip_array_value(self) -> None:
-        """Move past the value of an array's element: a string in the forms 0 and 3, and otherwise a number."""
+        """Move past the value of an array's element: a type byte, then a string (types 0 and 3) or an 8-byte number."""
         if self.read_byte() in (0, 3):
             self.skip_string()
         else:
@@ -125,7 +125,7 @@ _STREAM_ID: _Field = partial(RdbCursor.read_exactly, count=_STREAM_ID_BYTES)
 
 
 def _make_packed_loader(tag: int, header_bytes: int = 0) -> _RawLoader:
-    """Return the loader of the type `tag`, which is `header_bytes` bytes and one string."""
+    """Return a function that reads a value of RDB type `tag` as raw bytes: a header of `header_bytes`, then one string."""
     prefix = bytes((tag,))
 
     def load(cursor: _SkippingCursor) -> RawValue:
@@ -158,7 +158,7 @@ class _PartialSequence:
         self.remaining -= count
 
     def take(self) -> RawValue:
-        """Remove the items so far, and return them as a value."""
+        """Remove the items read so far, and return them encoded as a valid RDB value: one piece of the whole value."""
         encoded = b"".join([self._head, encode_length(self._count), *self._parts])
         elements = 0 if encoded[0] == strings.TAG_STRING else self._count
         value = RawValue(encoded, self.size, elements, self._is_first, not self.remaining)
@@ -167,7 +167,10 @@ class _PartialSequence:
 
 
 def _make_collection_loader(tag: int, *fields: _Field, header_bytes: int = 0) -> _RawLoader:
-    """Return the loader of the type `tag`: `header_bytes` bytes, a count, and that many elements of these `fields`."""
+    """Return a function that reads a collection of RDB type `tag` as raw bytes, without decoding it.
+
+    The layout is `header_bytes` bytes, a count, and that many elements. Each of `fields` skips one part of an element.
+    """
 
     def load(cursor: _SkippingCursor) -> RawValue:
         sequence = cursor.partial_value
@@ -195,7 +198,7 @@ _load_short_string = _make_packed_loader(strings.TAG_STRING)
 
 
 def _load_string(cursor: _SkippingCursor) -> RawValue:
-    """Read a string. A long one can be split unless it is compressed."""
+    """Read a string value from `cursor` as raw RDB bytes. A long uncompressed one can be handed out in pieces."""
     start, data = cursor.pos, cursor.data
     sequence = cursor.partial_value
     if sequence is None and start < cursor.end and data[start] < 64 and (stop := start + 1 + data[start]) <= cursor.end:
@@ -220,7 +223,10 @@ _Reading = Generator[NeedMoreData, None, T]
 
 
 def _read(cursor: _SkippingCursor, field: Callable[[_SkippingCursor], T]) -> _Reading[T]:
-    """Read and commit one `field`."""
+    """Read one item with `field(cursor)`, mark its bytes as consumed, and return it.
+
+    This is a generator: whenever the input runs out, it yields the NeedMoreData and then tries again.
+    """
     while True:
         try:
             result = field(cursor)
@@ -232,13 +238,13 @@ def _read(cursor: _SkippingCursor, field: Callable[[_SkippingCursor], T]) -> _Re
 
 
 def _skip_fields(cursor: _SkippingCursor, *fields: _Field) -> _Reading[None]:
-    """Skip each of `fields` once."""
+    """Move `cursor` past a sequence of RDB items, by calling each of the reader functions `fields` in order."""
     for field in fields:
         yield from _read(cursor, field)
 
 
 def _skip_list(cursor: _SkippingCursor, *fields: _Field) -> _Reading[None]:
-    """Skip a count, and that many items of these `fields`."""
+    """Read a count from `cursor`, and skip that many items. Each function in `fields` skips one part of an item."""
     for _ in range((yield from _read(cursor, _NUMBER))):
         yield from _skip_fields(cursor, *fields)
 
@@ -297,7 +303,7 @@ class _PartialStructure(Struct):
 
 
 def _make_structure_loader(tag: int, skip: Callable[[_SkippingCursor], _Reading[None]]) -> _RawLoader:
-    """Return the loader of the type `tag`, which keeps the bytes that `skip` moves past."""
+    """Return a function that reads a value of RDB type `tag` as raw bytes, using `skip` to find where the value ends."""
 
     def load(cursor: _SkippingCursor) -> RawValue:
         structure = cursor.partial_value
@@ -325,7 +331,7 @@ _load_any_module_value = _make_structure_loader(TAG_MODULE_2, _skip_module_value
 
 
 def _load_module_value(cursor: _SkippingCursor) -> RawValue:
-    """Read a module value."""
+    """Read a module value from `cursor`, and return it as RDB bytes that can be passed on with RESTORE."""
     if cursor.partial_value is None:
         type_id = cursor.read_length()
         cursor.pos = cursor.mark
@@ -377,7 +383,12 @@ class RawRdbReader(RdbReader):
         self.skipped_modules: set[str] = set()
 
     def feed(self, chunk: bytes) -> list[RdbRecord]:
-        """Parse the next `chunk`, and return the records and pieces that are now complete. Raises: RdbError."""
+        """Parse the next `chunk` of RDB input, and return the records that are now complete.
+
+        A large value comes as several key records, each with a piece of it.
+
+        Raises: RdbError if the data is invalid.
+        """
         records = super().feed(chunk)
         sequence = self._cursor.partial_value
         if isinstance(sequence, _PartialSequence) and sequence.size >= PIECE_BYTES:
@@ -399,7 +410,10 @@ class RawRdbReader(RdbReader):
         cursor.commit()
 
     def _choose_loaders(self) -> list[ValueLoader | None]:
-        """Return a loader of raw values for each type that `RdbReader` knows."""
+        """Return a list, indexed by RDB type, of the functions that read a value as encoded bytes.
+
+        The entry is None for a type that `RdbReader` does not know.
+        """
         loaders: list[ValueLoader | None] = [
             load and _RAW_LOADERS.get(tag, partial(_encode_again, load))
             for tag, load in enumerate(super()._choose_loaders())

@@ -289,7 +289,7 @@ class RdbReader:
         return RdbHeader(magic.decode(), version)
 
     def _choose_loaders(self) -> list[ValueLoader | None]:
-        """Return the loader of each type tag, once the header has been read."""
+        """Return the functions that decode values, indexed by RDB type: Valkey's or Redis's, as the parsed header says."""
         return VALKEY_LOADERS if self._is_valkey else LOADERS
 
     def _read_opcode(self, code: int, cursor: RdbCursor, records: list[RdbRecord]) -> bool:

@@ -43,7 +43,7 @@ class BaselineData(Struct, frozen=True):
     account: MemoryAccount | None = None
 
     def get_base_ms(self, now_ms: int) -> int:
-        """Return the time from which the TTLs count if this data is restored at `now_ms`."""
+        """Return the time from which the TTLs of this saved test data count: a fixed time if it has one, else `now_ms`."""
         return now_ms if self.fixed_base_ms is None else self.fixed_base_ms
 
     @property
@@ -104,6 +104,6 @@ class Baselines(Struct):
             account.close()
 
     def drop_checkpoint(self) -> None:
-        """Free the checkpoint, and end its exemption from `maxmemory`."""
+        """Free the copy of the data that REHEARSE ROLLBACK would restore, and end its exemption from `maxmemory`."""
         self.checkpoint = None
         self.close_unused_accounts()

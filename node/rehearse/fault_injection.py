@@ -168,7 +168,7 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def set_used(self, is_used: bool = True) -> None:
-        """Tell the controlling program whether its next reset must include this node."""
+        """Record in the test cluster's shared directory whether this node has been used, and so needs the next reset."""
         if self.directory is not None and is_used != self._is_used:
             self._is_used = is_used
             with suppress(OSError):  # The directory is being removed.
@@ -180,7 +180,7 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def set_clock_state(self, state: ClockState) -> None:
-        """Shift, freeze or restore the clock, without acting on the time that has passed."""
+        """Set the node's test clock to the offset or frozen time in `state`, without expiring keys or ending timeouts."""
         self.clock.set_state(state)
         self._update_slow_path_flag()
 
@@ -207,7 +207,10 @@ class FaultInjector:
         self._core.pause.shift_timeout(delta_ms)
 
     def count_down_timeouts(self) -> None:
-        """Let timeouts pass in real time for as long as the clock is frozen with `ClockState.real_timeouts`."""
+        """Start counting down timeouts in real time although a test has frozen the clock, unless already doing so.
+
+        This continues for as long as the clock has `ClockState.real_timeouts` set.
+        """
         if not self._is_counting_down:
             self._count_down(self._core.io.monotonic_ms())
 
@@ -323,7 +326,7 @@ class FaultInjector:
         client.close()
 
     def _is_used_up(self, fault: InjectedFault) -> bool:
-        """Return whether other nodes have used up `fault`."""
+        """Return whether `fault` is shared by all nodes, and has already matched as many requests as it should affect."""
         return fault.is_shared and self.directory is not None and self.directory.count_matches(fault.name) >= fault.times
 
     def _consume_fault(self, fault: InjectedFault) -> bool:
@@ -392,18 +395,18 @@ class FaultInjector:
         self._core.io.apply_network_faults()
 
     def set_lagging(self, is_lagging: bool) -> None:
-        """Hold back everything that this node's primary sends, or deliver it."""
+        """Start or end simulated replication lag. While `is_lagging`, all input from this node's primary is held back."""
         self.is_lagging = is_lagging
         self._core.io.apply_network_faults()
 
     def get_input_delay_ms(self, client: Client) -> int:
-        """Return how long the input of `client` is delayed."""
+        """Return the ms of injected latency that apply to the input from `client`, or 0 if it is not affected."""
         is_affected = client.is_replica or (self._delays_clients and not client.is_controller)
         return self.latency_ms if is_affected else 0
 
     @property
     def stream_delay_ms(self) -> float:
-        """How long the input from this node's primary is delayed; infinite while it lags."""
+        """The ms by which injected faults delay the input from this node's primary; infinite during the `lag` fault."""
         return math.inf if self.is_lagging else self.latency_ms
 
     def set_partition(self, members: frozenset[NodeId], admitted: Client | None, *, vanishes: bool = False) -> None:

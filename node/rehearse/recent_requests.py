@@ -38,9 +38,10 @@ class RecentRequests:
     reply_bytes_kept = _REPLY_BYTES_MAX
 
     def __init__(self, commands: CommandTable, redact: Callable[[Args], Args], on_first: Callable[[], None]) -> None:
-        """Start disabled. `redact` removes the passwords from a request.
+        """Create the history of recent requests that a failed test's report shows. It is disabled until `restart`.
 
-        `on_first` is called for the first request after each `restart`, before its reply is sent.
+        `redact` removes the passwords from a request. `on_first` is called for the first request after each `restart`,
+        before its reply is sent.
         """
         self._commands, self._redact, self._on_first = commands, redact, on_first
         self.is_enabled = False
@@ -48,7 +49,7 @@ class RecentRequests:
         """The client's ID, the time, the requests and their replies."""
 
     def restart(self) -> None:
-        """Forget all requests, and record from now on."""
+        """Clear the history of recent requests that a failed test's report shows, and turn recording on."""
         self.is_enabled = True
         self._batches.clear()
 
@@ -65,7 +66,10 @@ class RecentRequests:
             )
 
     def add_shortened(self, client: Client, time_ns: int, requests: Sequence[Args], replies: bytes) -> None:
-        """Record `requests` and their concatenated `replies`, which the caller has cut to the limits."""
+        """Add `requests` and their concatenated `replies` to the history that a failed test's report shows.
+
+        The caller must already have truncated both to the size limits. Only an application's clients are recorded.
+        """
         if client.is_application:
             if not self._batches:
                 self._on_first()
@@ -171,7 +175,10 @@ def summarize_reply(data: bytes, position: int, *, shows_elements: bool = False)
 
 
 def _list_elements(data: bytes, start: int) -> bytes:
-    """Describe the first elements of the aggregate at `start` in `data`, which may be cut off after its header."""
+    """Format the first elements of the RESP array, map or set at index `start` of `data`, as in `[a, b, 3 more]`.
+
+    `data` may be truncated anywhere after the aggregate's header.
+    """
     end = data.index(b"\r\n", start)
     count = int(data[start + 1 : end]) * (2 if data.startswith(b"%", start) else 1)
     shown: list[bytes] = []

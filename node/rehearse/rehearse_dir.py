@@ -41,18 +41,21 @@ class RehearseDirectory:
     """Reads and writes the shared files."""
 
     def __init__(self, path: str | Path) -> None:
-        """Use the existing directory at `path`."""
+        """Represent the existing directory `path`, which a test cluster's nodes share with the program that runs them."""
         self._path = Path(path)
 
     def read_clock(self) -> ClockState:
-        """Return the clock that a starting node must adopt. It is the system's if none has been written."""
+        """Return the shifted or frozen test clock that `write_clock` has saved, or else the unmodified system clock.
+
+        A node must adopt this clock when it starts.
+        """
         try:
             return ClockState.decode((self._path / "clock").read_bytes())
         except (OSError, ValueError):
             return ClockState()
 
     def write_clock(self, state: ClockState) -> None:
-        """Record the clock for the nodes that start from now on."""
+        """Write the shifted or frozen test clock `state` to a file, so that nodes which start later adopt it."""
         (self._path / "clock").write_bytes(state.encode())
 
     def start_clock(self, state: ClockState, system_ms: int) -> ClockState:
@@ -77,15 +80,15 @@ class RehearseDirectory:
 
     @property
     def is_temporary(self) -> bool:
-        """Whether the cluster's files are deleted at its end."""
+        """Whether this test cluster's files will be deleted when it stops, so that they need no fsync."""
         return (self._path / "temporary").exists()
 
     def mark_temporary(self) -> None:
-        """Record that the cluster's files are deleted at its end."""
+        """Create the marker file which says that this test cluster's files will be deleted, and so need no fsync."""
         (self._path / "temporary").touch()
 
     def set_used(self, port: int, is_used: bool) -> None:
-        """Record whether the node on `port` needs a reset."""
+        """Record in a marker file whether clients have used the test node on `port`, so that it needs a reset."""
         path = f"{self._path}/used-{port}"  # This runs in every test, and pathlib would take longer than the system calls.
         if is_used:
             os.close(open_descriptor(path, os.O_WRONLY | os.O_CREAT, 0o600))
@@ -94,7 +97,7 @@ class RehearseDirectory:
                 os.unlink(path)
 
     def list_used_ports(self) -> set[int]:
-        """Return the ports of the nodes that need a reset."""
+        """Return the ports of the test nodes that have had a client's request since their last reset."""
         return {int(name.removeprefix("used-")) for name in os.listdir(self._path) if name.startswith("used-")}
 
     def read_control_address(self) -> str:
@@ -123,12 +126,12 @@ class RehearseDirectory:
         return 0
 
     def remove_matches(self, name: bytes) -> None:
-        """Delete the count of the fault `name`."""
+        """Delete the file in which the nodes count the requests that have matched the injected fault `name`."""
         self._get_fault_path(name).unlink(missing_ok=True)
 
     @property
     def trace_path(self) -> Path:
-        """The file of the current trace. The controlling program creates it."""
+        """The path of the file to which nodes append traced requests. The program that runs the nodes creates it."""
         return self._path / "trace"
 
     def append_to_trace(self, line: bytes) -> None:
@@ -140,11 +143,11 @@ class RehearseDirectory:
 
     @property
     def commands_path(self) -> Path:
-        """The file of the traced commands. The controlling program creates it."""
+        """The path of the file in which nodes log applications' commands. The program that runs the nodes creates it."""
         return self._path / "commands"
 
     def append_to_commands(self, line: bytes) -> None:
-        """Append `line` to the traced commands, atomically.
+        """Atomically append `line` to the file in which all nodes log the commands of applications.
 
         Raises: OSError if the file cannot be written.
         """

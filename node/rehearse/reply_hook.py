@@ -14,9 +14,10 @@ ReplyHook = Callable[[Deferred], None]
 
 
 def run_with_reply_hook(client: Client, run: Callable[[], Reply], hook: ReplyHook) -> Reply:
-    """Return the reply of `run`, which executes a request of `client`, and pass it to `hook` before it is sent.
+    """Execute a request of `client` by calling `run`, and return its reply. `hook` may withhold that reply.
 
-    Behind a withheld reply, the rest of a pipeline still runs, as it does if the network loses that reply.
+    `hook` is called before the reply is sent. The rest of a pipeline still runs after a withheld reply, as it does if the
+    network loses that reply.
 
     Raises: The CommandError of `run`, unless `hook` withholds it.
     """
@@ -38,5 +39,5 @@ def run_with_reply_hook(client: Client, run: Callable[[], Reply], hook: ReplyHoo
 
 
 def asks_for_retry(reply: Reply) -> bool:
-    """Return whether `reply` says that its request has not run, and must be sent with its script or to another node."""
+    """Return whether `reply` is NOSCRIPT or a routing error such as MOVED, which mean that the request has not run."""
     return isinstance(reply, CommandError) and (reply.code == "NOSCRIPT" or reply.code in ROUTING_CODES)

@@ -43,7 +43,10 @@ class RequestKeys:
         self._quantities_before = self._measure(now_ms)
 
     def describe(self, now_ms: int) -> tuple[KeyState, ...]:
-        """Return the current state of each named key, and of each other key whose state a script has changed."""
+        """Return, for each key of the traced request, whether it now exists and has a TTL.
+
+        Undeclared keys are included if a script has changed their state.
+        """
         states = [self._describe_key(key, now_ms) for key in self._keys]
         for key in dict.fromkeys((*self._undeclared_before, *self._list_undeclared())):
             if (state := self._describe_key(key, now_ms)) != self._undeclared_before.get(key):
@@ -67,12 +70,15 @@ class RequestKeys:
         return Digests(_digest(arguments), self._before, self._digest_values(self._digest_value, now_ms))
 
     def _list_undeclared(self) -> list[bytes]:
-        """Return the watched keys that the request does not name."""
+        """Return keys of the database that the traced request does not name, but that its script might change.
+
+        The list is empty unless the whole database is being watched.
+        """
         keys = islice(self._database.keys(), 2 * _KEYS_MAX) if self._watches_all else ()
         return [key for key in keys if key not in self._keys]
 
     def _describe_key(self, key: bytes, now_ms: int) -> KeyState:
-        """Return the current state of `key`."""
+        """Return a `KeyState` for the trace, which says whether `key` exists at `now_ms` and whether it has a TTL."""
         return KeyState(self._database.index, key, self._find(key, now_ms) is not None, key in self._database.expires)
 
     def _measure(self, now_ms: int) -> dict[Quantity, float]:
@@ -94,7 +100,7 @@ class RequestKeys:
         return None if self._database.is_expired(key, now_ms) else self._database.get_mapping(key).get(key)
 
     def _digest_values(self, digest_value: ValueDigester, now_ms: int) -> bytes:
-        """Return one digest for the current values of all keys."""
+        """Return one digest of the current values of the traced request's keys. A large collection adds only its length."""
         digests = []
         for value in (self._find(key, now_ms) for key in self._keys):
             if isinstance(value, Sized) and not isinstance(value, bytes | bytearray) and len(value) > _ELEMENTS_MAX:

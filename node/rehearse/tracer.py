@@ -110,7 +110,10 @@ class RequestTracer:
         count_changes: Callable[[], int],
         digest_value: ValueDigester,
     ) -> None:
-        """Append to the trace in `directory`. `count_changes` returns a number that grows when a key changes."""
+        """Create a tracer that appends an application's requests to the trace file in `directory` (REHEARSE TRACE).
+
+        `count_changes` returns a number that grows when a key changes.
+        """
         self._core, self._directory, self._redact = core, directory, redact
         self._has_script, self._count_changes = has_script, count_changes
         self._digest_value = digest_value
@@ -127,7 +130,7 @@ class RequestTracer:
         self._has_ended = False
 
     def adopt(self, blocked: Iterable[BlockedRequest]) -> None:
-        """Trace the replies of requests that were blocked before the trace began."""
+        """Add the `blocked` requests, such as a BLPOP sent before tracing began, and later their replies, to the trace."""
         for waiter in blocked:
             if request := self._describe(waiter.client, waiter.command, waiter.args):
                 self._report(request)
@@ -135,29 +138,32 @@ class RequestTracer:
                 waiter.deferred.before_sending(partial(self._on_reply, waiter.client, waiter.command, request, keys, None))
 
     def set_breakpoint(self, breakpoint: Breakpoint, counter: bytes) -> None:
-        """Replace the breakpoint. Its matches are counted from now on, under the new name `counter`."""
+        """Set the `breakpoint` at which a request is stopped, replacing any earlier one.
+
+        From now on, all nodes count the matching requests under the new name `counter`.
+        """
         self._breakpoint, self._counter = breakpoint, counter
 
     def refuse(self, count: int) -> None:
-        """Close the connections of the next `count` requests of any kind instead of running them."""
+        """Make each of the next `count` requests, whatever its command, close its client's connection instead of running."""
         self._refusals_left = count
 
     def resume(self, client: Client) -> None:
-        """Run the stopped request of `client`, or send its stopped reply."""
+        """Let `client` continue from the breakpoint: run its held request, or send its held reply."""
         if reply := self._stopped.pop(client, None):
             reply.release()
         self._core.io.resume_clients()
 
     def end(self) -> None:
-        """Resume all clients, and report nothing more."""
+        """Stop tracing requests, and resume the clients that are stopped at a breakpoint."""
         self._has_ended = True
         for client in list(self._stopped):
             self.resume(client)
 
     def run(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
-        """Report the request `args`, and return the reply of `run`, which executes it.
+        """Add the request `args` to the trace, execute it by calling `run`, and return its reply.
 
-        Raises: Postponed if it stops at the breakpoint; the CommandError of `run`, or of a refusal.
+        Raises: Postponed if the request stops at the breakpoint; CommandError from `run`, or if `refuse` is in effect.
         """
         if self._refusals_left > 0:
             self._refusals_left -= 1

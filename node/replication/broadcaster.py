@@ -12,7 +12,7 @@ class Broadcaster:
     """Forwards the messages of PUBLISH and SPUBLISH over the cluster bus."""
 
     def __init__(self, cluster: ClusterMachine | None, io: NodeIO, replication: Replication) -> None:
-        """Create the broadcaster. `cluster` is None on a standalone server."""
+        """Create the object that forwards pub/sub messages to the other nodes. `cluster` is None on a standalone server."""
         self._cluster, self._io, self._replication = cluster, io, replication
         self.held_count = 0
         """The number of messages that wait for a commit."""
@@ -29,7 +29,10 @@ class Broadcaster:
             return
 
         def release(is_committed: bool) -> None:
-            """Send the held message, unless it may announce a write that is lost."""
+            """Broadcast a pub/sub message that was held back until the writes before it were committed.
+
+            A message from a transaction or script is dropped unless `is_committed`, because it may announce a lost write.
+            """
             self.held_count -= 1
             if is_committed or not is_atomic:
                 self._io.apply_effects(cluster.publish([(channel, message)], sharded))

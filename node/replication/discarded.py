@@ -44,7 +44,12 @@ def set_files_aside(config: Config, offset: int) -> None:
 
 
 def _replace_copy(copy: Path, unfinished: Path) -> None:
-    """Replace the files in the directory `copy` by those in `unfinished`, and remove that. Raises: OSError."""
+    """Replace the contents of the directory `copy` with those of `unfinished`, and remove `unfinished`.
+
+    Subdirectories of `copy` whose names end in `SETS_SUFFIX` are kept.
+
+    Raises: OSError if a file cannot be moved or deleted.
+    """
     copy.mkdir(exist_ok=True)
     for path in list(copy.iterdir()):
         if not path.is_dir():

@@ -90,10 +90,12 @@ class DiskLoad:
             self._core.flags.set(SlowPathFlags.LOADING, False)
 
     def _load_slice(self) -> int | None:
-        """Load the next 32 KiB of the RDB's temporary file into the node. A `Job`.
+        """Load the next 32 KiB of the RDB's temporary file into the node.
 
         At the end of the file or on an error, call the `on_done` callback given to `start_loading` instead. An error
         also drops the partly loaded data.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         spool, on_done = self._spool, self._on_done
         if spool is None or on_done is None:

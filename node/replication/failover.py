@@ -86,7 +86,10 @@ class StandaloneFailover:
             self.abort("Replica never caught up before timeout")
 
     def _find_synced_replica(self) -> ConnectedReplica | None:
-        """Return the target, or without one any replica, if it has acknowledged the whole stream."""
+        """Return a replica that has acknowledged the whole replication stream, or None if there is none.
+
+        If FAILOVER has named a target, only that replica is considered.
+        """
         replication = self._replication
         replication.flush()
         synced = [each for each in replication.primary_side.online_replicas if each.acked_offset == replication.offset]

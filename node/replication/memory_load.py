@@ -24,7 +24,7 @@ class MemoryLoad:
     """One full sync payload that is loaded as it arrives."""
 
     def __init__(self, core: NodeCore, replication: Replication) -> None:
-        """Create an empty temporary database for each of the node's databases."""
+        """Prepare to load a full sync into memory beside the current data, by creating empty temporary databases."""
         self._core = core
         self._replication = replication
         self.started_ms = core.now_ms

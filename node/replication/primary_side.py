@@ -378,9 +378,11 @@ class PrimarySide(PrimarySideFields):
         )
 
     def _step_full_syncs(self) -> int | None:
-        """Send the next part of the RDB for each running full sync. A `Job`.
+        """Send the next part of the RDB for each running full sync.
 
         If a sync fails, its replicas are disconnected.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         congested = False
         for sync in list(self._syncs):
@@ -419,9 +421,11 @@ class PrimarySide(PrimarySideFields):
             self._core.io.scheduler.start_now(lambda: self._send_buffered(replica))
 
     def _send_buffered(self, replica: ConnectedReplica) -> int | None:
-        """Send `replica` the next part of the commands buffered during its full sync. A `Job`.
+        """Send `replica` the next part of the commands buffered during its full sync.
 
         They are sent in parts because there may be a minute's worth.
+
+        Returns the ms until the scheduler should call this again, or None to stop.
         """
         replica.waits_for_ack = False
         if replica.client.id not in self.replicas:

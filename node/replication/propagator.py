@@ -37,7 +37,7 @@ class Propagator:
         return self._group is not None
 
     def set_forwarder(self, forward_write: Callable[[int, Args], None] | None) -> None:
-        """Also pass each write, with its slot, to `forward_write` while slots are migrated away. None ends that."""
+        """Register `forward_write(slot, args)` to receive each write while slots are being exported. None removes it."""
         self._forward_write = forward_write
 
     def propagate(self, database: Database, args: Args) -> None:
@@ -94,6 +94,9 @@ class Propagator:
                 self._replication.feed_atomic(group)
 
     def add_to_group(self, database_index: int, commands: Iterable[Args]) -> None:
-        """Add the `commands` that the native engine has run to the writes that `group_writes` is collecting."""
+        """Add the `commands` that the native engine has run to the writes that will be propagated as one transaction.
+
+        Call this only inside a `group_writes` block.
+        """
         assert self._group is not None
         self._group += [(database_index, args) for args in commands]

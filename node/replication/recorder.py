@@ -38,7 +38,7 @@ class StreamRecorder(Protocol):
         """Start an fsync of the AOF, and return the AOF's current end position, to be passed to `is_awaiting_fsync`."""
 
     def is_awaiting_fsync(self, position: int) -> bool:
-        """Return whether the AOF is enabled, but might not load up to `position` after a power loss."""
+        """Return whether the AOF is enabled, and a power loss could still lose data that was appended before `position`."""
 
     def on_data_discarded(self) -> None:
         """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""

@@ -252,7 +252,10 @@ class ReplicaSide(ReplicaSideFields):
 
     @property
     def load_progress(self) -> SyncProgress | None:
-        """The progress of the full sync that is being loaded, or None. Storing a payload in a file is not loading it."""
+        """The progress of loading a full sync's RDB into memory, or None if none is being loaded.
+
+        It is also None while the RDB is only being received into a temporary file.
+        """
         if self._disk_load is not None:
             return self._disk_load.progress if self.is_loading else None
         if (load := self._memory_load) is None:
@@ -582,7 +585,7 @@ class ReplicaSide(ReplicaSideFields):
         replication.waits.start(self, lambda: not recorder.is_awaiting_fsync(position), self._on_fsynced)
 
     def _on_fsynced(self) -> None:
-        """Notify the primary that the fsync which it asked for has ended."""
+        """Send the primary a REPLCONF ACK, because the AOF fsync that the primary requested has ended."""
         self._is_fsyncing = False
         self.send_ack()
 

@@ -21,12 +21,15 @@ class ReplicaWaits:
         self._is_check_scheduled = False
 
     def start(self, owner: Hashable, is_caught_up: Callable[[], object], done: Callable[[], None]) -> None:
-        """Call `done` as soon as `is_caught_up()` holds, but never in the middle of a command or a script."""
+        """Register a wait for replicas: call `done` as soon as `is_caught_up()` is true.
+
+        `done` is never called in the middle of a command or a script. The wait replaces any earlier one of `owner`.
+        """
         self.by_owner[owner] = is_caught_up, done
         self.wake()
 
     def cancel(self, owner: Hashable) -> None:
-        """Forget the wait of `owner`, if it has one."""
+        """Cancel the wait for replicas that `owner` registered with `start`, if any, without calling its callback."""
         self.by_owner.pop(owner, None)
 
     def wake(self) -> None:

@@ -391,7 +391,7 @@ class Replication(ReplicationFields):
         self.offset = offset
 
     def set_offset_meaningful(self, is_meaningful: bool) -> None:
-        """Record whether the offset reflects how much data the node has."""
+        """Record whether the replication offset can be trusted as a measure of how much data the node has."""
         self.offset_is_meaningful = is_meaningful
 
     @contextmanager

@@ -34,7 +34,7 @@ class StreamApplier:
     """The commands that have arrived from the primary, from their parsing until they count towards the offset."""
 
     def __init__(self, core: NodeCore, replication: Replication) -> None:
-        """Start with no input. The caller feeds the stream to `parser`."""
+        """Create the object that executes the primary's commands on a replica. The caller feeds their bytes to `parser`."""
         self._core = core
         self._replication = replication
         self.parser = StreamParser()

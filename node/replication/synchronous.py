@@ -39,7 +39,7 @@ class SynchronousReplication(SynchronousFields):
     """
 
     def __init__(self, core: NodeCore, replication: Replication, cluster: ClusterMachine) -> None:
-        """Attach to the `replication` state and the `cluster` state machine of a node."""
+        """Create the object that runs synchronous replication, by linking `replication` to the `cluster` state machine."""
         self._core, self._replication, self._cluster = core, replication, cluster
         self._held = replication.held_replies
         self.has_too_few_replicas = False
@@ -73,7 +73,10 @@ class SynchronousReplication(SynchronousFields):
             self._replication.replica_side.send_ack()
 
     def tick(self) -> None:
-        """Give up on replies that have waited for too long. Called ten times a second."""
+        """Drop the replies that wait for a synchronous commit, if none has been released for too long.
+
+        The limit is `HOLD_TIMEOUTS` node timeouts. Called ten times a second.
+        """
         self._held.tick(HOLD_TIMEOUTS * self._cluster.settings.node_timeout_ms // TICK_MS)
 
     def _step(self, transition: Callable[[int], Sequence[Effect]]) -> None:
@@ -116,9 +119,10 @@ class SynchronousReplication(SynchronousFields):
     # The replica ------------------------------------------------------------------------------------------------------
 
     def accept_sync(self, *, is_full: bool) -> bool:
-        """Return whether this replica may take the sync that its primary offers. If so, report it to the state machine.
+        """Return whether the rules of synchronous replication let this replica accept a sync from its primary.
 
-        What the sync invalidates is saved before this returns. Also returns False if nodes.conf cannot be saved.
+        If they do, the sync is reported to the cluster state machine, and the state that it invalidates is updated on disk
+        before this returns. Also returns False if nodes.conf cannot be saved.
         """
         if not in_sync_set.may_sync_from_primary(self._cluster):
             return False
@@ -135,7 +139,7 @@ class SynchronousReplication(SynchronousFields):
             self._core.io.call_later(1, self._request_commit)
 
     def _request_commit(self) -> None:
-        """Ask the primary for the committed offset, if reads are still waiting."""
+        """Ask the primary up to which offset writes are committed, if reads on this replica still wait for that."""
         self._is_request_scheduled = False
         if self._held:
             with suppress(OSError):

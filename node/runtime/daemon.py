@@ -26,7 +26,7 @@ class WaitingParent:
     """The process that has started this daemon. It waits, and shares its standard error, until it is released."""
 
     def __init__(self, pipe: int) -> None:
-        """Represent the process that reads the other end of `pipe`."""
+        """Represent the daemon's parent process, which waits at the other end of `pipe` until the daemon has started."""
         self._pipe = pipe
         self.is_waiting = True
 

@@ -233,7 +233,10 @@ def _create_server(
 
 
 def _log_target(config: Config) -> None:
-    """Log the node's target, if it has one, and warn if the service needs TLS and the node does not."""
+    """Log which managed Redis service (`target`) this node imitates, if any.
+
+    Also warn if that service accepts only TLS, but the node has a plain port.
+    """
     if (target := config.loaded_target) is not None:
         log.log(NOTICE, "Target: the restrictions in %s apply to clients", target.path)
         if target.tls and config.port:
@@ -241,7 +244,10 @@ def _log_target(config: Config) -> None:
 
 
 def _warn_about_sync_without_aof(config: Config) -> None:
-    """Log a warning if this node may join an in-sync set, but would lose its place there in a crash."""
+    """Log a warning if `sync-eligible` is on without `appendonly`.
+
+    After a crash, such a node no longer counts as an in-sync copy for synchronous replication.
+    """
     if config.sync_eligible and not config.appendonly:
         log.warning(
             "sync-eligible is yes but appendonly is no: if all nodes of a shard crash, the shard waits for an operator. "

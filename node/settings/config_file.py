@@ -355,9 +355,10 @@ class ConfigLoader:
 
 
 def _locate_beside(config_path: str, path: str) -> str:
-    """Return the file that the shared file at `config_path` means by `path`.
+    """Resolve `path`, which is named in the configuration file `config_path` (loaded with `include-shared`).
 
-    A relative path starts in its directory. An absolute one that does not exist here may have been copied along with it.
+    A relative path starts in that file's directory. If the path does not exist, but that directory has another file of the
+    same name, that one is returned: it may have been copied along with the configuration.
     """
     directory = os.path.dirname(config_path)
     beside = os.path.join(directory, os.path.basename(path))

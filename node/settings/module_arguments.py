@@ -25,7 +25,7 @@ def find_built_in_module(path: str) -> str | None:
 
 
 def is_bundled_with_stack(path: str) -> bool:
-    """Return whether `path` is RedisGears, which is in Redis Stack's files whether or not the application uses it."""
+    """Return whether `path` names the RedisGears module, which Redis Stack's files list even if no application uses it."""
     return "redisgears" in PurePath(path).name.lower()
 
 
@@ -40,7 +40,10 @@ def _normalize(name: str) -> str:
 
 @cache
 def _index_settings(module: str) -> dict[str, AnySetting]:
-    """Return the settings of `module` by their normalized names, with and without its first prefix."""
+    """Return a dict for looking up the settings of the built-in `module` by normalized name.
+
+    Each setting is listed under its full name, and under its name without the module's first prefix in `_PREFIXES`.
+    """
     prefixes = _PREFIXES[module]
     own = [setting for setting in SETTINGS if setting.name.startswith(prefixes)]
     return {_normalize(name): each for each in own for name in (each.name, each.name.removeprefix(prefixes[0]))}

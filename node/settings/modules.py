@@ -58,7 +58,7 @@ class FilterSettings:
 
     @property
     def has_filter_settings(self) -> bool:
-        """Whether any of these settings differs from its default. The fast path then creates no filters."""
+        """Whether any Bloom or cuckoo filter setting differs from its default. The native engine then creates no filters."""
         return any(getattr(self, setting.attribute) != setting.default for setting in FILTER_SETTINGS)
 
 

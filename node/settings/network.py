@@ -162,7 +162,7 @@ class CommandSettings:
 
     @property
     def emulated_version(self) -> Version | None:
-        """The server that `redis-version` or `valkey-version` names, if any."""
+        """The Redis or Valkey version that this node emulates (`redis-version` or `valkey-version`), or None if unset."""
         return choose_version(self.redis_version, self.valkey_version)
 
     @property

@@ -246,7 +246,10 @@ class IgnoredInt(Int):
         return str(self.default)
 
     def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
-        """Keep the configured `value` in the file."""
+        """Return the line for CONFIG REWRITE, as [(text of `value`, whether it differs from the default)].
+
+        The file thus keeps the configured value, although the setting is ignored.
+        """
         return [(str(value), value != self.default)]
 
 

@@ -21,7 +21,7 @@ class TargetSource(Struct, frozen=True):
     address: str
 
     def __str__(self) -> str:
-        """Return the source as reports and logs cite it."""
+        """Return the citation for a service's restriction: its address, when it was read, and if users reported it."""
         return f"{self.address}, read on {self.date}" + ("" if self.is_vendor else ", reported by users")
 
 
@@ -67,7 +67,7 @@ class Refusal(Struct, frozen=True):
 def find_refusal(
     target: Target, args: Sequence[bytes], *, in_multi: bool = False, in_script: bool = False
 ) -> Refusal | None:
-    """Return why `target` refuses the request `args`, or None.
+    """Return why the managed Redis service `target` would refuse the request `args`, or None if it would not.
 
     `in_multi` says that it would be queued in a transaction. `in_script` says that a script calls it, so that the limit on
     a request's arguments does not apply.

@@ -33,12 +33,15 @@ class TargetError(ValueError):
 
 
 def list_built_in_targets() -> list[str]:
-    """Return the sorted names of the targets that come with hashslot."""
+    """Return the sorted names of the managed Redis services whose profiles (targets) come with hashslot."""
     return sorted(path.stem for path in _BUILT_IN_DIRECTORY.glob("*.conf"))
 
 
 def locate_target(name_or_path: str | os.PathLike[str], directory: str | os.PathLike[str] = "") -> str:
-    """Return the name of a built-in target in lower case, or else an absolute path. A relative one starts at `directory`."""
+    """Normalize the `target` setting: return a built-in service's name in lower case, or else an absolute file path.
+
+    A relative path starts at `directory`.
+    """
     text = os.fspath(name_or_path)
     if text.lower() in list_built_in_targets():
         return text.lower()
@@ -74,7 +77,9 @@ def load_target(name_or_path: str | os.PathLike[str], command_exists: Callable[[
 
 
 def apply_target(config: Config, given: Set[str], command_exists: Callable[[bytes], object]) -> None:
-    """Load the target that `config` names, and apply its defaults to the settings that the user has not `given`.
+    """Load the profile of the managed Redis service that `config.target` names, and apply its defaults to `config`.
+
+    The settings named in `given`, which the user has set, keep their values.
 
     Raises: TargetError if the target is invalid, or needs cluster mode and the settings exclude that.
     """
@@ -97,13 +102,16 @@ class _TargetParser:
     """Collects the `fields` of a `Target` from the lines of its file."""
 
     def __init__(self, command_exists: Callable[[bytes], object] | None) -> None:
-        """Start with no fields, and no source."""
+        """Create a parser for a target file, which lists the restrictions of a managed Redis service."""
         self.fields: dict[str, Any] = {}
         self._source: TargetSource | None = None
         self._command_exists = command_exists
 
     def parse_line(self, line: str) -> None:
-        """Add what `line` declares. Raises: SettingError if it is invalid."""
+        """Parse one `line` of a managed service's target file, and record its directive.
+
+        Raises: SettingError if the line is invalid.
+        """
         if not line or line.startswith("#"):
             return
         tokens = split_config_line(line)
@@ -129,7 +137,10 @@ class _TargetParser:
             self.fields.setdefault("entries", {})[directive] = entry
 
     def _reject_split_subcommand(self, names: list[str]) -> None:
-        """Raise SettingError if two of `names` form a subcommand, such as CLIENT INFO, which would refuse two commands."""
+        """Raise SettingError if two adjacent command `names` could also mean one subcommand, such as CLIENT INFO.
+
+        The line would otherwise refuse both CLIENT and INFO. The subcommand must be written as `client|info`.
+        """
         for full_name in map("|".join, pairwise(names)):
             if self._command_exists is not None and self._command_exists(to_bytes(full_name)):
                 raise SettingError(f"ambiguous names. Write {full_name} for the subcommand, or use two lines")
@@ -144,7 +155,10 @@ class _TargetParser:
 
 
 def _parse_source(args: list[str]) -> TargetSource:
-    """Parse the `args` of a `source` line. Raises: SettingError if they are invalid."""
+    """Parse the `args` of a line `source vendor|users DATE ADDRESS`, which cites where a service's limits are stated.
+
+    Raises: SettingError if they are invalid.
+    """
     if len(args) < 3 or args[0].lower() not in ("vendor", "users"):
         raise SettingError("expected vendor or users, the date of reading, and an address")
     try:
@@ -154,7 +168,10 @@ def _parse_source(args: list[str]) -> TargetSource:
 
 
 def _check_setting(name: str, args: list[str]) -> str:
-    """Return the main name of the setting `name`. Raises: SettingError if a target cannot set it to `args`."""
+    """Validate the line `setting <name> <args>` of a target file, and return the setting's canonical name.
+
+    Raises: SettingError if the setting is unknown, may not be set in such a file, or does not accept `args`.
+    """
     setting = BY_NAME.get(name.lower())
     if setting is None:
         raise SettingError(f"unknown setting {name!r}. See hashslot node --help-settings")

@@ -47,7 +47,7 @@ class ClockState(Struct, frozen=True):
             raise ValueError(f"the clock's state is invalid: {error}") from None
 
     def encode(self) -> bytes:
-        """Return the state as it is sent to nodes and stored in `rehearse-dir`."""
+        """Return this clock state as JSON, the form in which it is sent to nodes and stored in `rehearse-dir`."""
         return json.encode(self)
 
     @property
@@ -100,7 +100,7 @@ class AdjustableClock:
     """A node's current `ClockState`, which is mirrored to the native engine."""
 
     def __init__(self, state: ClockState) -> None:
-        """Create a clock in the given `state`."""
+        """Create the node's wall clock, which tests can shift or freeze. `state` is its initial offset or frozen time."""
         self.state = state
         self._native: NativeClock | None = None
 
@@ -110,7 +110,7 @@ class AdjustableClock:
         self.set_state(self.state)
 
     def set_state(self, state: ClockState) -> None:
-        """Shift, freeze or restore the clock."""
+        """Replace the clock's offset or frozen time with that of `state`, also in the native engine."""
         self.state = state
         if self._native is not None:
             self._native.set_wall_clock(0 if state.frozen_ms is None else max(1, state.frozen_ms), state.offset_ms)

@@ -338,7 +338,7 @@ class Client(ClientFields):
 
     @property
     def is_application(self) -> bool:
-        """Whether it belongs to the code under test, and not to replication or the controlling program."""
+        """Whether this client belongs to the application under test, and not to replication or the launcher."""
         return not (self.is_internal or self.is_replica)
 
     @property

@@ -97,13 +97,13 @@ class Context(ContextFields):
         self.keys = database.slots[slot]
 
     def select_for_server(self, database: Database, slot: int) -> None:
-        """Like `select_slot`, for changes that the server makes by itself, such as expiry, and not for a client."""
+        """Direct further key access to `slot` of `database`, on behalf of the server and not of a client, as for expiry."""
         self.client = self._server_client
         self.select_slot(database, slot)
 
     @contextmanager
     def save_selection(self) -> Iterator[None]:
-        """Select the current client, database and slot again at the end of the `with` block."""
+        """Remember the context's current client, database and slot, and restore them at the end of the `with` block."""
         client, database, slot = self.client, self.database, self.slot
         try:
             yield
@@ -214,7 +214,7 @@ class Context(ContextFields):
 
     @property
     def _is_replaying(self) -> bool:
-        """Whether the current client replays another server's history."""
+        """Whether the current client sends writes that have already run elsewhere, as a primary or an import source does."""
         return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
 
     def is_already_expired(self, expiry_ms: int) -> bool:
@@ -314,7 +314,10 @@ class Context(ContextFields):
             self.node.stats.lazyfreed_objects += 1
 
     def take(self, key: bytes) -> Value:
-        """Like `discard`, but return the value instead of freeing it, so that it can be stored under another key."""
+        """Remove the existing `key` and its expiry time, and return its value so that it can be stored under another key.
+
+        As with `discard`, nothing is propagated and no notification is sent.
+        """
         if self.database.walkers:
             self._notify_snapshots(key)
         value: Value = self.keys.pop(key)
@@ -366,7 +369,10 @@ class Context(ContextFields):
             self.node.observers.notify(self.database, event, key)
 
     def notify(self, event: str, key: bytes) -> None:
-        """Like `modified`, without counting a change."""
+        """Report `event` on `key` to WATCH, blocked clients, client tracking and keyspace notifications.
+
+        Unlike `modified`, this does not count as a change to the data.
+        """
         if self.observers:
             self.observers.notify(self.database, event, key)
 

@@ -34,7 +34,10 @@ class ActiveExpiry(ExpiryFields):
         databases: Sequence[Database],
         paused_slots: Collection[int],
     ) -> None:
-        """Expire the keys of `databases`. `paused_slots` always holds the slots whose writes a migration has paused."""
+        """Create the object that deletes the expired keys and hash fields of `databases` in the background.
+
+        `paused_slots` always holds the slots whose writes a migration has paused.
+        """
         self._config, self._debug, self._flags, self._context = config, debug, flags, context
         self._clock, self._databases, self._paused_slots = clock, databases, paused_slots
         self.next_field_expiry_ms = LLONG_MAX
@@ -42,7 +45,10 @@ class ActiveExpiry(ExpiryFields):
         self._delete_natively: Callable[[Database, list[bytes]], list[bytes]] | None = None
 
     def attach_native(self, delete: Callable[[Database, list[bytes]], list[bytes]]) -> None:
-        """Let `expire_keys` delete in bulk with `delete(database, keys)`, which returns the keys that it has left."""
+        """Register the native engine's function with which `expire_keys` deletes expired keys in bulk.
+
+        `delete(database, keys)` returns the keys that it has not deleted.
+        """
         self._delete_natively = delete
 
     def can_delete_keys(self, slot: int | None = None) -> bool:
@@ -88,7 +94,10 @@ class ActiveExpiry(ExpiryFields):
         return count
 
     def _expire_hash(self, key: bytes, value: Hash, until_ms: int, fields_max: int) -> int:
-        """Delete and count up to `fields_max` fields of the hash at `key`, in the selected slot, due by `until_ms`."""
+        """Delete up to `fields_max` fields of the hash at `key` that have expired by `until_ms`, and return their number.
+
+        The key's slot must be selected in the context.
+        """
         context = self._context
         if context.write(key) is None:
             return 0

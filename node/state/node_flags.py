@@ -14,7 +14,7 @@ class NodeFlags(NodeFlagsFields):
     __slots__ = ("mask",)
 
     def __init__(self) -> None:
-        """Start with no flag set."""
+        """Create the bitmask of the node's special states, such as loading or paused, with none set."""
         self.mask = 0
         """A plain int, because it is tested per request and IntFlag arithmetic is slow."""
         self.is_exiting = False

@@ -38,7 +38,10 @@ class Pauses:
     def __init__(
         self, flags: NodeFlags, context: Context, on_paused: Callable[[], None], on_resumed: Callable[[], None]
     ) -> None:
-        """Start with no pause. `on_paused` is called when one begins, and `on_resumed` when one ends."""
+        """Create the tracker of the node's pauses, such as CLIENT PAUSE or that of a failover, with none active.
+
+        `on_paused` is called when a pause begins, and `on_resumed` when one ends.
+        """
         self._flags, self._context, self._on_paused, self._on_resumed = flags, context, on_paused, on_resumed
         self._ends_ms: dict[PausePurpose, int] = {}
         self.admitted_client_id = 0
@@ -51,12 +54,12 @@ class Pauses:
 
     @property
     def until_ms(self) -> int:
-        """The end of CLIENT PAUSE, or 0 if there is none."""
+        """The Unix time in ms at which CLIENT PAUSE ends, or 0 if it is not active."""
         return self._ends_ms.get(PausePurpose.CLIENT, 0)
 
     @property
     def failover_until_ms(self) -> int:
-        """The end of a manual failover's pause, or 0 if there is none."""
+        """The monotonic time in ms at which a manual failover's write pause ends, or 0 if there is no such pause."""
         return self._ends_ms.get(PausePurpose.FAILOVER, 0)
 
     @property
@@ -151,7 +154,10 @@ class Pauses:
         return command.name not in _NEVER_PAUSED and (bool(flags & _WRITES) or self.holds_request(client, command, flags))
 
     def holds_request(self, client: Client, command: Command, flags: int) -> bool:
-        """Like `should_postpone`, but consider only CLIENT PAUSE. As in Redis, ALL also holds CLIENT UNPAUSE."""
+        """Return whether CLIENT PAUSE makes this `command` of `client` wait. Other kinds of pause are ignored.
+
+        As in Redis, CLIENT PAUSE ALL also holds CLIENT UNPAUSE.
+        """
         is_covered = self.until_ms > 0 and (not self.only_writes or bool(flags & _WRITES))
         return is_covered and command.name not in _NEVER_PAUSED and _can_be_paused(client, flags)
 

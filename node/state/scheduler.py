@@ -45,7 +45,10 @@ class Scheduler:
         is_disk_busy: Callable[[], bool],
         is_script_busy: Callable[[], bool],
     ) -> None:
-        """Create an idle scheduler. `call_later` and `ticks_ns` are those of `NodeIO`; `cpu_ns` is this thread's clock."""
+        """Create the scheduler that runs background jobs in short steps between client requests, with no jobs yet.
+
+        `call_later` and `ticks_ns` are the timer and monotonic clock of `NodeIO`. `cpu_ns` returns this thread's CPU time.
+        """
         self._call_later, self._ticks_ns, self._cpu_ns = call_later, ticks_ns, cpu_ns
         self._is_disk_busy, self._is_script_busy = is_disk_busy, is_script_busy
         self._jobs: dict[Job, bool] = {}
@@ -68,7 +71,10 @@ class Scheduler:
             self._enqueue(job, delay_ms)
 
     def start_now(self, job: Job) -> None:
-        """Like `start`, but take the first step of a new job before returning. For work that one step usually completes."""
+        """Start the background `job` like `start`, but run its first step before returning if it is not already running.
+
+        Use this for work that one step usually completes.
+        """
         if (delay_ms := 0 if job in self._jobs else job()) is not None:
             self.start(job, delay_ms)
 
@@ -77,7 +83,7 @@ class Scheduler:
         return job in self._jobs
 
     def _enqueue(self, job: Job, delay_ms: int) -> None:
-        """Put `job` behind the jobs that are ready after `delay_ms`."""
+        """Append the background `job` to the queue of runnable jobs once `delay_ms` has passed, or at once if that is 0."""
         if delay_ms:
             self._call_later(delay_ms, lambda: self._enqueue(job, 0))
             return
@@ -86,7 +92,10 @@ class Scheduler:
             self._schedule_turn()
 
     def _schedule_turn(self) -> None:
-        """Continue in the next event-loop iteration, or after a rest if one is due."""
+        """Schedule the background jobs to run in the next event-loop iteration.
+
+        If they have run for `REST_AFTER_NS` without a pause and a disk thread is busy, they first wait for `REST_MS`.
+        """
         rest_ms = 0
         if self._unrested_ns >= REST_AFTER_NS and self._is_disk_busy():
             rest_ms, self._unrested_ns = REST_MS, 0
@@ -119,7 +128,7 @@ class Scheduler:
                 self._schedule_turn()
 
     def _run_step(self, job: Job) -> None:
-        """Run one step of `job`, and then queue or forget it."""
+        """Call the background `job` once, and queue it again if it has more work or was started again meanwhile."""
         self._jobs[job], delay_ms = False, None
         try:
             delay_ms = job()

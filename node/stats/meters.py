@@ -24,21 +24,27 @@ class RequestMeters(list[RequestMeter]):
     """The meters that are on. While there are any, requests take the slow path, which measures them."""
 
     def __init__(self, flags: NodeFlags) -> None:
-        """Start with no meter."""
+        """Create the empty list of the collectors that are given each request's cost (CLUSTER SLOT-STATS and HOTKEYS)."""
         self._flags = flags
         self._is_suspended = False
 
     def set_suspended(self, is_suspended: bool) -> None:
-        """Stop or resume measuring. The commands of an AOF are not load, and measuring them rules out the fast path."""
+        """Suspend or resume the measuring of requests for CLUSTER SLOT-STATS and HOTKEYS.
+
+        Commands replayed from an AOF are not client traffic, and measuring them would keep them off the fast path.
+        """
         self._is_suspended = is_suspended
         self._update_flag()
 
     def set_metering(self, meter: RequestMeter, enabled: bool) -> None:
-        """Add `meter` if `enabled` is true, and otherwise remove it. Repeating either has no effect."""
+        """Start reporting the cost of each request to `meter` if `enabled` is true, and otherwise stop. Safe to repeat."""
         if enabled != (meter in self):
             (self.append if enabled else self.remove)(meter)
         self._update_flag()
 
     def _update_flag(self) -> None:
-        """Make requests take the slow path while they are measured."""
+        """Set the node's MEASURED flag while SLOT-STATS or HOTKEYS is measuring requests, and otherwise clear it.
+
+        The flag makes requests take the slow path.
+        """
         self._flags.set(SlowPathFlags.MEASURED, bool(self) and not self._is_suspended)

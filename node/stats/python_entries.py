@@ -35,7 +35,7 @@ class PythonEntries:
     """The counts since the last CONFIG RESETSTAT. The native engine adds to `counts` in place."""
 
     def __init__(self) -> None:
-        """Start all counts at 0."""
+        """Create the counters of how often the node runs Python code, one per cause, all at 0."""
         self.counts = array("q", [0] * len(EntryCause))
 
     def record(self, cause: EntryCause) -> None:
@@ -43,7 +43,7 @@ class PythonEntries:
         self.counts[cause] += 1
 
     def reset_stats(self) -> None:
-        """Zero the counts."""
+        """Reset to 0 the counts of how often the node has run Python code (`python_entries` in INFO slowpath)."""
         for cause in EntryCause:
             self.counts[cause] = 0
 

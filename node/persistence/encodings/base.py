@@ -68,7 +68,11 @@ class ValueChunks:
 
 
 def transform_chunks(chunks: Iterator[bytes], transform: Callable[[Iterator[bytes]], Iterator[bytes]]) -> Iterator[bytes]:
-    """Return `transform(chunks)`. If `chunks` is a `ValueChunks`, so is the result, with the same `detach`."""
+    """Apply `transform` to the iterator `chunks` of a value's RDB encoding, and return the new iterator.
+
+    If `chunks` is a `ValueChunks`, the result is one too, so that its `detach` can still be called before the value
+    changes.
+    """
     result = transform(chunks)
     return ValueChunks(result, chunks.detach, chunks.retained) if isinstance(chunks, ValueChunks) else result
 

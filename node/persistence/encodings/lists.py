@@ -146,7 +146,10 @@ def save(value: List, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def _copy_node(node: ListBlock | bytes) -> ListBlock | bytes:
-    """Return what a snapshot must keep of `node` when its list changes. For a sealed node, that is its immutable bytes."""
+    """Return a copy of the quicklist `node` for a snapshot, which later changes to the list do not affect.
+
+    If the node is already packed into immutable bytes, those bytes are returned without copying.
+    """
     if isinstance(node, bytes):
         return node
     return node.packed if node.items is None else node.copy()

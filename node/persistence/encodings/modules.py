@@ -105,7 +105,10 @@ class PartReader:
     """Reads the parts of a module value in order. Each method raises RdbError if the next part is not what it expects."""
 
     def __init__(self, parts: list[ModulePart], *, is_complete: bool = True) -> None:
-        """Create a reader at the start of `parts`. Unless `is_complete`, `receive` adds the others."""
+        """Create a reader over `parts`, the numbers and strings that an RDB stores for one module value.
+
+        If `is_complete` is false, more of them follow through `receive`.
+        """
         self._parts = parts
         self._index = 0
         self._is_complete = is_complete
@@ -114,7 +117,10 @@ class PartReader:
         self._missing_bytes = 0
 
     def receive(self, cursor: RdbCursor) -> None:
-        """Take the value's remaining parts from `cursor`. Raises NeedMoreData, after taking what there is, if some lack."""
+        """Read the module value's remaining numbers and strings from the RDB `cursor` into this reader's buffer.
+
+        Raises: NeedMoreData if the input ends before the value does. The items read so far are kept.
+        """
         parts = self._parts
         del parts[: self._index]
         self._index = 0
@@ -132,7 +138,10 @@ class PartReader:
         self._is_complete = True
 
     def _continue_string(self, cursor: RdbCursor) -> None:
-        """Take the available bytes of a long string. Raises NeedMoreData unless they complete it."""
+        """Continue reading a long string of the module value, with the bytes that `cursor` has available.
+
+        Raises: NeedMoreData if the string is still incomplete.
+        """
         piece = cursor.read_exactly(min(self._missing_bytes, cursor.end - cursor.pos))
         cursor.commit()
         self._open_string += piece
@@ -143,12 +152,12 @@ class PartReader:
         self._open_string = bytearray()
 
     def wait_for(self, count: int) -> Loading[None]:
-        """Wait until `count` parts can be read, or the value has ended."""
+        """Yield until `count` more numbers or strings of the module value can be read, or all of it has been received."""
         while len(self._parts) - self._index < count and not self._is_complete:
             yield
 
     def wait_for_end(self) -> Loading[None]:
-        """Wait until all parts have arrived."""
+        """Yield until all of the module value's RDB data has been received. Loaders call this with `yield from`."""
         while not self._is_complete:
             yield
 
@@ -233,7 +242,10 @@ class PartReader:
 
 
 def load_at_end(read: Callable[[PartReader], T]) -> Callable[[PartReader], Loading[T]]:
-    """Return a `ModuleType.load` that calls `read` once all parts have arrived, for a value that is quick to build."""
+    """Wrap `read` as a module type's RDB loader, which waits for all of a value's data and then calls `read` once.
+
+    Use this as `ModuleType.load` for values that are quick to build.
+    """
 
     def load(reader: PartReader) -> Loading[T]:
         yield from reader.wait_for_end()
@@ -286,14 +298,20 @@ class _PartialModuleValue:
 
     @staticmethod
     def _load(module: ModuleType, reader: PartReader) -> Loading[object]:
-        """Build the value, and check that no part follows it."""
+        """Build a value of the type `module` from `reader`, and check that none of its RDB data is left over.
+
+        This is a generator, which yields whenever it needs more input.
+        """
         value = yield from module.load(reader)
         yield from reader.wait_for(1)
         reader.expect_end()
         return value
 
     def resume(self, cursor: RdbCursor) -> object:
-        """Build as much of the value as `cursor` has, and return it. Raises NeedMoreData if it is incomplete."""
+        """Continue loading the module value with the RDB bytes in `cursor`, and return the finished value.
+
+        Raises: NeedMoreData if the input runs out; the next call then resumes.
+        """
         try:
             self.reader.receive(cursor)
         except NeedMoreData:

@@ -419,9 +419,10 @@ def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
 
 
 def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
-    """Return an iterator over the RDB encoding of a stream in chunks, type byte first.
+    """Return an iterator over the RDB encoding of the stream `value` in chunks, type byte first.
 
-    Its nodes are shared. Detaching encodes the remaining consumers, and takes snapshots of their pending entries.
+    The iterator shares the stream's listpack nodes instead of copying them. Its `detach`, which must be called before the
+    stream changes, encodes the remaining consumers and takes snapshots of their pending entries.
     """
     tag = _choose_tag(value, options)
     nodes = value.share_nodes()

@@ -20,14 +20,14 @@ from hashslot.node.types.suggestions import Suggestions
 
 
 def _iter_parts(value: Suggestions) -> Iterator[ModulePart]:
-    """Yield what represents `value` in an RDB."""
+    """Yield the RDB items of the autocomplete dictionary `value`: its size, then each entry's text, score and payload."""
     yield len(value)
     for _, text, score, payload in value:
         yield from (text + b"\0", score, payload + b"\0")
 
 
 def _from_parts(reader: PartReader) -> Loading[Suggestions]:
-    """Build a dictionary from its parts.
+    """Build an autocomplete dictionary (FT.SUGADD) from the numbers and strings that an RDB stores for it.
 
     Raises: RdbError if they are invalid; EmptyValue if there is no entry.
     """

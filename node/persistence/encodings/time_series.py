@@ -42,7 +42,10 @@ _EXTREMES = (Aggregator.MIN, Aggregator.MAX, Aggregator.RANGE)
 
 
 def _to_parts(series: TimeSeries) -> ModuleParts:
-    """Return the parts of `series` as it is now, even if it changes while they are consumed."""
+    """Return an iterator over the numbers and byte strings that represent the time series `series` in an RDB.
+
+    The iterator gives the contents that `series` has now, even if it changes meanwhile.
+    """
     parts: list[ModulePart] = [series.key, series.retention_ms, series.chunk_bytes]
     parts += (_COMPRESSED if series.is_compressed else _UNCOMPRESSED, *(series.last or (0, 0.0)))
     parts += (series.count, int(series.duplicate_policy), *((0,) if series.source is None else (1, series.source)))
@@ -55,7 +58,10 @@ def _to_parts(series: TimeSeries) -> ModuleParts:
 
 
 def _list_bucket_parts(rule: Rule) -> tuple[ModulePart, ...]:
-    """Return the parts for the open bucket of `rule`, which depend on its aggregator."""
+    """Return the numbers that an RDB stores for the unfinished time bucket of the compaction `rule` (TS.CREATERULE).
+
+    They depend on the rule's aggregator: for example, AVG has a sum and a count.
+    """
     aggregator, totals, largest = rule.aggregator, rule.totals, sys.float_info.max
     if aggregator in _SINGLE_TOTALS:
         return (totals[_SINGLE_TOTALS[aggregator]],)
@@ -76,7 +82,10 @@ def _list_bucket_parts(rule: Rule) -> tuple[ModulePart, ...]:
 
 
 def _iter_chunk_parts(chunks: list[Chunk], is_compressed: bool, chunk_bytes: int) -> Iterator[ModulePart | list[int]]:
-    """Yield the number of `chunks` and the parts of each. The last is padded to `chunk_bytes`, for the reader to fill."""
+    """Yield the RDB items for a time series' `chunks` of samples: their number, then each one's header and data.
+
+    The last chunk is padded to `chunk_bytes`, so that the server that loads it can append samples.
+    """
     yield len(chunks) or 1
     if not chunks:
         yield [chunk_bytes, 0, 0, 0, 0, 0, 0, 0, NO_WINDOW, NO_WINDOW] if is_compressed else [0, 0, chunk_bytes]
@@ -93,7 +102,10 @@ def _iter_chunk_parts(chunks: list[Chunk], is_compressed: bool, chunk_bytes: int
 
 
 def _from_parts(reader: PartReader) -> Loading[TimeSeries]:
-    """Build a time series from its parts. Raises: RdbError if they are invalid."""
+    """Build a time series from the numbers and strings that an RDB stores for it.
+
+    Raises: RdbError if they are invalid.
+    """
     yield from reader.wait_for(_HEADER_PARTS_MAX)
     series = TimeSeries(reader.read_string())
     series.retention_ms = reader.read_integer(0, TIMESTAMP_MAX)
@@ -127,7 +139,10 @@ def _from_parts(reader: PartReader) -> Loading[TimeSeries]:
 
 
 def _read_rule(reader: PartReader) -> Rule:
-    """Read a rule with its open bucket. Raises: RdbError if it is invalid."""
+    """Read a compaction rule (TS.CREATERULE) from an RDB, with the totals of its unfinished time bucket.
+
+    Raises: RdbError if the rule is invalid.
+    """
     destination = reader.read_string()
     duration, alignment = reader.read_integer(1, TIMESTAMP_MAX), reader.read_integer(0, TIMESTAMP_MAX)
     aggregator = Aggregator(reader.read_integer(min(Aggregator), max(Aggregator)))
@@ -159,7 +174,12 @@ def _read_rule(reader: PartReader) -> Rule:
 
 
 def _read_compressed_chunk(reader: PartReader, series: TimeSeries) -> list[Chunk]:
-    """Read a compressed chunk, and return it as any number of chunks for `series`. Raises: RdbError if it is invalid."""
+    """Read one compressed chunk of samples from an RDB, and return it as a list of chunks for `series`.
+
+    An oversized chunk is split, and an empty one gives [].
+
+    Raises: RdbError if the chunk is invalid.
+    """
     size = reader.read_integer(0, _STORED_CHUNK_BYTES_MAX)
     count, used = reader.read_integer(0, size * 4 + 1), reader.read_integer(0, size * 8)
     first_bits = reader.read_integer(0, _WORD_MAX)
@@ -178,7 +198,10 @@ def _read_compressed_chunk(reader: PartReader, series: TimeSeries) -> list[Chunk
 
 
 def _read_raw_chunk(reader: PartReader, series: TimeSeries) -> list[Chunk]:
-    """Read an uncompressed chunk, and return it as any number of chunks for `series`. Raises: RdbError if it is invalid."""
+    """Read one uncompressed chunk of samples from an RDB, and return the samples encoded as chunks for `series`.
+
+    Raises: RdbError if the chunk is invalid.
+    """
     _, count, size = reader.read_integers(3)
     data = reader.read_buffer(size)[: count * RAW_SAMPLE_BYTES]
     if len(data) != count * RAW_SAMPLE_BYTES:

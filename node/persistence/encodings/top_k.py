@@ -41,7 +41,7 @@ def _to_parts(value: TopK) -> ModuleParts:
 
 
 def _encode_buckets(value: TopK) -> Iterator[bytes]:
-    """Yield the fingerprint and count of each bucket, in pieces."""
+    """Yield the RDB bytes of the top-k sketch's buckets, a batch at a time. Each has a fingerprint and a count."""
     for start in range(0, len(value.counts), _PIECE_BUCKETS):
         counts = value.counts[start : start + _PIECE_BUCKETS]
         buckets = counts * 2
@@ -50,7 +50,7 @@ def _encode_buckets(value: TopK) -> Iterator[bytes]:
 
 
 def _encode_heap(value: TopK) -> Iterator[bytes]:
-    """Yield the `k` heap entries, in pieces."""
+    """Yield the RDB bytes of the top-k sketch's heap of its `k` most frequent items, a batch of entries at a time."""
     for start in range(0, value.k, _PIECE_HEAP_ENTRIES):
         entries = []
         for position in range(start, min(start + _PIECE_HEAP_ENTRIES, value.k)):

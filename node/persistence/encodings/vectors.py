@@ -124,7 +124,10 @@ class _GraphLinker:
         """For each layer and element that has yet to be loaded, the packed IDs of the elements that link to it."""
 
     def add(self, element_id: int, links: list[list[int]]) -> None:
-        """Take the `links` of a new element. Raises: RdbError if they contradict those of earlier elements."""
+        """Record the HNSW neighbours of a vector set element that has just been loaded. `links` has their IDs per layer.
+
+        Raises: RdbError if the links contradict those of earlier elements.
+        """
         missing, packed_id, forward_count = self._missing, _ID.pack(element_id), 0
         self._referrers += [{} for _ in range(len(self._referrers), len(links))]
         for neighbours, referrers in zip(links, self._referrers, strict=False):
@@ -146,7 +149,7 @@ class _GraphLinker:
             self._graph.set_links(element_id, links)
 
     def expect_end(self) -> None:
-        """Raise RdbError unless every element has been linked."""
+        """Raise RdbError if, after the last element, an HNSW link still refers to a missing element or is not mutual."""
         if self._missing:
             raise RdbError("a link in a vector set refers to a missing element, or is not mutual")
 
