@@ -28,7 +28,10 @@ def get_database(node: Node, index: int) -> Database:
 
 
 def check_may_propagate(ctx: Context) -> None:
-    """Raise CommandError on an unconfirmed primary. For a command that propagates although it is not flagged as a write."""
+    """Raise CommandError if this primary must not propagate commands, because a replica may have data that it lacks.
+
+    Call this from a command that propagates although it is not flagged as a write.
+    """
     if ctx.node.replication.must_keep_offset:
         raise CommandError(DOWN.text)
 

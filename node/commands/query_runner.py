@@ -75,7 +75,10 @@ class _SuspendedQuery:
     """A query that continues between other requests. Its client is blocked until it ends."""
 
     def __init__(self, ctx: Context, steps: Steps[Reply], deadline_ns: int | None, account: MemoryAccount) -> None:
-        """Take over the `steps` of the request that `ctx` is bound to. `deadline_ns` is a time of `NodeIO.ticks_ns`."""
+        """Create the object that continues the query generator `steps` in the background, for the client of `ctx`.
+
+        The query times out at `deadline_ns` on the clock `NodeIO.ticks_ns`. Its memory is charged to `account`.
+        """
         node = ctx.node
         self._io, self._stats, self._clients, self._client = node.io, node.stats, node.clients, ctx.client
         self._memory, self._account, self._slices = node.memory.working, account, 0
@@ -83,7 +86,7 @@ class _SuspendedQuery:
         self._reply = Deferred(blocks_client=True)
 
     def start(self, awaited: Deferred | None) -> Deferred:
-        """Continue once `awaited` is ready, or soon if it is None. Return the reply."""
+        """Schedule the query to continue once `awaited` is ready, or soon if it is None. Return the deferred reply."""
         if awaited is None:
             self._schedule_slice()
         else:
@@ -91,7 +94,7 @@ class _SuspendedQuery:
         return self._reply
 
     def _schedule_slice(self) -> None:
-        """Have the scheduler run the next slice."""
+        """Schedule the next time slice of this suspended query on the event loop."""
         self._io.scheduler.start(self._run_slice)
 
     def _run_slice(self) -> None:
@@ -108,7 +111,10 @@ class _SuspendedQuery:
         self._memory.close_when_sent(self._account, self._client, is_written=True)
 
     def _advance(self) -> None:
-        """Run the steps for a millisecond, or until they wait or end."""
+        """Run the query's generator for a millisecond, or until it waits or ends.
+
+        Then schedule the next time slice, or resolve the reply if the query has ended.
+        """
         read_clock_ns = self._io.ticks_ns
         began_ns = read_clock_ns()
         self._io.clock_ms()

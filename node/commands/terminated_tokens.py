@@ -31,7 +31,10 @@ def accept_terminated_tokens(groups: Iterable[CommandGroup]) -> None:
 
 
 def _add_second_attempt(command: Command) -> None:
-    """Make `command` run again with trimmed tokens if it fails without having changed anything."""
+    """Wrap the handler of `command` so that a failed request is retried with its keywords truncated at their NUL bytes.
+
+    A request that has already changed data is not retried.
+    """
     handler = command.handler
 
     @wraps(handler)
@@ -48,7 +51,9 @@ def _add_second_attempt(command: Command) -> None:
 
 
 def retry_with_trimmed_tokens(ctx: Context, command: Command, args: Args, handler: Handler, error: CommandError) -> Reply:
-    """Run the request `args` again with trimmed tokens, after `handler` has raised `error` without changing anything.
+    """Retry the request `args` with its keywords truncated at their NUL bytes, and return the reply.
+
+    Call this after `handler` has raised `error` without changing anything.
 
     Raises: `error` if there is nothing to trim, or the CommandError of the second attempt.
     """
@@ -63,7 +68,7 @@ def retry_with_trimmed_tokens(ctx: Context, command: Command, args: Args, handle
 
 
 def _trim_request(command: Command, args: Args) -> Args | None:
-    """Return `args` with each token ending before its NUL byte, or None if no token has one.
+    """Return the request `args` with each keyword truncated at its first NUL byte, or None if no keyword has one.
 
     Also returns None if that changes the keys or their use, because the request has been routed and authorized already.
     """

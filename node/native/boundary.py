@@ -21,16 +21,17 @@ _compiled: dict[str, str] = {}
 
 
 def shared_slots(prefix: str, slots: str, *, is_created_in_c: bool = False) -> Callable[[_Class], _Class]:
-    """Return a class decorator that lets C read and write the `slots`, which are separated by spaces.
+    """Return a class decorator that lets C code read and write the `__slots__` attributes named in `slots`.
 
-    C calls the class `PREFIX_CLASS`, and the slot `_name` or `name` `PREFIX_NAME`. If `is_created_in_c`, C makes instances
-    without calling `__init__`, so `slots` must be complete.
+    The names are separated by spaces. In C, the class is called `PREFIX_CLASS`, and the attribute `name` or `_name` is
+    called `PREFIX_NAME`. If `is_created_in_c`, C makes instances without calling `__init__`, so `slots` must list every
+    attribute.
 
-    The decorator raises ImportError if the class has other slots, or the engine was built for others.
+    The decorator raises ImportError if `slots` disagrees with the class, or with what the native engine was built for.
     """
 
     def check(cls: _Class) -> _Class:
-        """Check that `cls` has the slots, and return it."""
+        """Return `cls` after checking that it has the `__slots__` attributes that C code uses. Raises ImportError if not."""
         existing = {
             name for base in cls.__mro__ for name, value in vars(base).items() if type(value) is MemberDescriptorType
         }
@@ -56,7 +57,7 @@ def shared_constant(name: str, value: int) -> int:
 
 
 def check_shared_fields(declared: type, compiled: type) -> None:
-    """Raise ImportError unless the engine's class `compiled` has exactly the slots of `declared` as its attributes."""
+    """Raise ImportError unless the native class `compiled` has exactly the attributes in `declared.__slots__`."""
     members = {name for name in vars(compiled) if not name.startswith("_")}
     if differing := members.symmetric_difference(vars(declared)["__slots__"]):
         raise ImportError(
@@ -66,9 +67,12 @@ def check_shared_fields(declared: type, compiled: type) -> None:
 
 
 def bind_engine(definitions: str) -> None:
-    """Compare all marks, now and in later imports, with the engine's `definitions`: one "name=definition" per line.
+    """Check that the classes and constants that Python shares with C are the ones that the native engine was built for.
 
-    Raises: ImportError if one differs.
+    `definitions` comes from the engine, with one "name=definition" per line. Modules that are imported later are checked
+    against it too.
+
+    Raises: ImportError if a definition differs.
     """
     for line in definitions.splitlines():
         name, definition = line.split("=")
@@ -78,7 +82,10 @@ def bind_engine(definitions: str) -> None:
 
 
 def _declare(name: str, definition: str) -> None:
-    """Record what the C `name` stands for. Raises: ImportError if the engine was built with another definition."""
+    """Record Python's `definition` of a class or constant that C code knows as `name`.
+
+    Raises: ImportError if the native engine was built with another definition.
+    """
     _declared[name] = definition
     _check_compiled(name, definition)
 

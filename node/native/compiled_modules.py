@@ -17,7 +17,7 @@ class _CompiledModuleFinder:
     """Finds several extension modules in one library."""
 
     def __init__(self, names: Collection[str], library: str) -> None:
-        """Find the modules `names` in the file `library`."""
+        """Create an import finder that loads the modules `names` from the shared library at the path `library`."""
         self._names, self._library = names, library
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:

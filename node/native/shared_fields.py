@@ -17,7 +17,7 @@ _Class = TypeVar("_Class", bound=type)
 
 
 def _prefer_structure(declared: _Class) -> _Class:
-    """Return the native engine's form of the class `declared`, or that class itself on the Python engine."""
+    """Return the native engine's C struct version of the class `declared`, or `declared` itself on the Python engine."""
     chosen = prefer_native(declared.__name__, declared)
     check_shared_fields(declared, chosen)
     return chosen

@@ -52,7 +52,10 @@ class CommandError(Exception):
 
     @property
     def text(self) -> str:
-        """The only argument, such as "ERR syntax error". A constructor in Python would double the cost of raising."""
+        """The error message for the client, such as "ERR syntax error".
+
+        It is read from `args[0]`, because a constructor in Python would double the cost of raising the error.
+        """
         text: str = self.args[0]
         return text
 

@@ -484,7 +484,7 @@ class CommandTable:
         }
 
     def _needs_resolving(self, command: Command) -> bool:
-        """Return whether the name of `command` alone does not decide what a request runs: it has subcommands."""
+        """Return whether a request for `command` needs more than a lookup by name, which is so if it has subcommands."""
         return bool(command.subcommands)
 
     def with_renames(self, names: Sequence[tuple[str, str]]) -> CommandTable:
@@ -619,11 +619,14 @@ class CommandTable:
         return unknown_command_error(args)
 
     def list_described(self) -> list[Command]:
-        """Return the top-level commands as `describe` does, without the hidden ones."""
+        """Return the top-level commands that are visible to clients, with the metadata that clients see."""
         return list(filter(None, map(self.describe, self)))
 
     def find_described(self, name: bytes) -> Command | None:
-        """Return the command with the full `name` as `describe` does. Before Redis 7, subcommands have no such name."""
+        """Return the command called `name`, such as "config|get", with the metadata that clients see, or None.
+
+        If a version before Redis 7 is emulated, subcommands cannot be found by name.
+        """
         parent, _, child = name.lower().partition(b"|")
         command = self.describe(self.by_name[parent]) if parent in self.by_name else None
         if command is None or not child:

@@ -44,12 +44,15 @@ class RepeatCounter:
     __slots__ = ("_repeated", "_uses")
 
     def __init__(self) -> None:
-        """Start counting for one request."""
+        """Create the counter of how many bytes one request processes repeatedly, by naming the same values many times."""
         self._uses: Counter[Hashable] = Counter()
         self._repeated = 0
 
     def add(self, name: Hashable, size: int) -> None:
-        """Count one use of the `size` bytes that `name` stands for. Raises CommandError at the limit."""
+        """Record that the request uses the value called `name`, of `size` bytes, once more.
+
+        Raises: CommandError if repeated uses of values add up to too many bytes.
+        """
         self._uses[name] += 1
         if self._uses[name] > FREE_USES:
             self._repeated += size

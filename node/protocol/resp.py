@@ -150,7 +150,7 @@ class ReusedArray(list[Any]):
     __slots__ = ("resp2", "resp3")
 
     def __init__(self, values: Iterable[Reply]) -> None:
-        """Create the array of `values`."""
+        """Create an array reply of `values` that caches its RESP encodings, so that it can be sent repeatedly."""
         super().__init__(values)
         self.resp2 = self.resp3 = b""
 
@@ -451,7 +451,7 @@ def _encode_array3(value: Collection[Any]) -> bytes:
 
 
 def _encode_reused2(value: ReusedArray) -> bytes:
-    """Encode an array in RESP2, or return the earlier result."""
+    """Return the RESP2 encoding of the array `value`, which is cached in `value` on first use."""
     value.resp2 = value.resp2 or _encode_array2(value)
     return value.resp2
 

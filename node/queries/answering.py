@@ -58,17 +58,17 @@ class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
 
 
 def pack_slots(bits: int) -> bytes:
-    """Return the bitmask `bits` as bytes, because MessagePack has no large integers."""
+    """Encode `bits`, a bitmask of hash slots, as little-endian bytes, because MessagePack has no large integers."""
     return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
 
 
 def unpack_slots(packed: bytes) -> int:
-    """Return the bitmask that `pack_slots` has packed."""
+    """Decode a bitmask of hash slots from the little-endian bytes that `pack_slots` has produced."""
     return int.from_bytes(packed, "little") & ALL_SLOTS
 
 
 def serve_request(shard: LocalShard, message: GatherRequest, task_modules: Mapping[str, str]) -> Steps[bytes]:
-    """Return the encoded `GatherReply` to the `message` of another node.
+    """Run this shard's part of another node's cluster-wide query, `message`, and return the encoded `GatherReply`.
 
     Raises: CommandError if the request is malformed.
     """
@@ -171,7 +171,10 @@ def _run_task(
 
 
 def _iterate_live_keys(shard: LocalShard, slots: int) -> Iterator[bytes]:
-    """Yield this node's keys in `slots`. An expired key is left out, because a client may create it again on the target."""
+    """Yield this node's unexpired keys in the bitmask `slots`.
+
+    An expired key is left out, because a client may create it again on the target of the slot's migration.
+    """
     database, until_ms = shard.core.databases[0], shard.core.context.expired_until_ms
     for slot in bits_to_slots(slots):
         keys = database.get_visible_keys(slot)

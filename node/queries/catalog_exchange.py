@@ -35,9 +35,10 @@ class CatalogReply(Struct, frozen=True, omit_defaults=True):
 
 
 def serve_request(shard: LocalShard, request: CatalogRequest, edit: Editor) -> Steps[bytes]:
-    """Return the encoded `CatalogReply` to another node's `request`.
+    """Handle another node's `request` to compare or change the search index definitions, and return the encoded reply.
 
-    Raises: CommandError (TRYAGAIN) if the sender should repeat it, perhaps to another node. Nothing has changed then.
+    Raises: CommandError (TRYAGAIN) if the sender should repeat the request, perhaps to another node. Nothing has changed
+    then.
     """
     assert shard.core.cluster is not None
     error, keeper = "", shard.catalog_keeper
@@ -81,9 +82,9 @@ def _follow_announcement(shard: LocalShard, announced: Catalog, is_committed: bo
 
 
 def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> Steps[None]:
-    """Wait until this cluster node's catalog is as new as that of every primary with slots.
+    """Fetch search index definitions until this node's are as new as those of every primary with slots.
 
-    Raises: CommandError if a shard is unavailable, or runs another server and `skips_foreign` is false.
+    Raises: CommandError if a shard is unavailable, or is not a hashslot server and `skips_foreign` is false.
     """
     cluster, keeper = shard.core.cluster, shard.catalog_keeper
     assert cluster is not None
@@ -102,11 +103,17 @@ def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> S
 
 
 def fetch_in_background(shard: LocalShard) -> None:
-    """Start `fetch_newest_catalog` for a request that cannot wait, unless an earlier one has. A failure is ignored."""
+    """Start fetching the cluster's newest search index definitions in the background, unless such a fetch is running.
+
+    This is for a request that cannot wait for them. A failure is ignored.
+    """
     keeper, scheduler, steps = shard.catalog_keeper, shard.core.io.scheduler, fetch_newest_catalog(shard)
 
     def advance() -> None:
-        """Continue the background fetch of index definitions until it ends, or must wait and is rescheduled. A `Job`."""
+        """Continue the background fetch of index definitions, until it ends or must wait.
+
+        After a wait, the scheduler calls this function again.
+        """
         keeper.set_fetching(False)
         with suppress(CommandError):
             if (awaited := next(filter(None, steps), None)) is not None:
@@ -119,7 +126,9 @@ def fetch_in_background(shard: LocalShard) -> None:
 
 
 def submit_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[None]:
-    """Have the owner of slot 0 apply the command `args` to the catalog of the whole cluster.
+    """Apply `args`, a command such as FT.CREATE, to the search index definitions of the whole cluster.
+
+    The owner of slot 0 makes the change, so any other node forwards the command to it.
 
     Raises: CommandError if the command is invalid, a shard is unavailable, or the outcome is unknown.
     """

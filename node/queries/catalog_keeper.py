@@ -121,7 +121,10 @@ class CatalogKeeper:
             self._record(catalog.stamp)
 
     def _admit_catalog(self) -> Catalog:
-        """Return the index definitions loaded from the data files, at version 0 unless this cluster has committed them."""
+        """Return the search index definitions that were loaded from the data files, after checking where they come from.
+
+        Their version is reset to 0 unless this cluster has committed them.
+        """
         catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         return admit_loaded_catalog(catalog, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).owns_slots)
@@ -235,7 +238,7 @@ class CatalogKeeper:
             self.is_current = False  # A client flushes all primaries, and then expects no index on any of them.
 
     def on_cluster_reset(self) -> None:
-        """Forget the catalog of the cluster that this node has left."""
+        """Drop the search index definitions after CLUSTER RESET, because they belong to the cluster that this node left."""
         self.cancel_exchanges()
         if self._search.catalog != Catalog():
             self.store(Catalog())
@@ -247,7 +250,10 @@ class CatalogKeeper:
         self._announcements.clear()
 
     def announce(self, node_ids: Iterable[NodeId], catalog: Catalog | None = None) -> None:
-        """Announce `catalog`, by default this node's, to the other hashslot nodes among `node_ids`, in the background."""
+        """Send the search index definitions `catalog` to the other hashslot nodes among `node_ids`, in the background.
+
+        By default, this node's own definitions are sent.
+        """
         catalog, cluster = catalog or self._search.catalog, self._core.cluster
         assert cluster is not None
         if catalog == Catalog():

@@ -77,7 +77,10 @@ def _find_owners(cluster: ClusterMachine, slots: int) -> dict[NodeId, int]:
 
 
 def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[Any], includes_catalog: bool) -> list[bytes]:
-    """Return the command that has another node run `task`."""
+    """Return the FT._GATHER command that asks another node to run the query `task` on the slots of `request`.
+
+    With `includes_catalog`, the command also carries this node's search index definitions.
+    """
     catalog = shard.search.catalog
     message = GatherRequest(
         request.node,

@@ -81,7 +81,7 @@ class _Queue:
         self._has_timer = False
 
     def add(self, request: _Request) -> None:
-        """Send `request` after those that are waiting."""
+        """Queue `request` for the other node, and send as many queued requests as the concurrency limit allows."""
         self.waiting[request] = None
         self._send_waiting()
 
@@ -93,7 +93,7 @@ class _Queue:
             self._send_waiting()
 
     def _has_room(self, now_ms: int) -> bool:
-        """Return whether another request may be sent."""
+        """Return whether this queue has few enough requests in flight to the other node that it may send another."""
         recent = sum([now_ms - sent_ms < _SLOW_MS for sent_ms, _ in self._sent.values()])
         return recent < self._width and len(self._sent) < self._sent_max
 

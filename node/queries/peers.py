@@ -92,12 +92,15 @@ class PeerCalls(Generic[Tag]):
         yield self._wakeup
 
     def _on_timer(self) -> None:
-        """Wake the query."""
+        """Resume the query that is waiting for other nodes' replies, because its poll interval has passed."""
         self._has_timer = False
         self._wakeup.resolve(None)
 
     def take_replies(self) -> Iterator[tuple[Tag, NodeId, PeerReply]]:
-        """Yield the tag, node and reply of each request that has ended. A request to a node that has failed ends too."""
+        """Remove and yield (tag, node ID, reply) for each finished request, where the tag is the one passed to `send`.
+
+        A pending request to a node that has failed is cancelled, and yields `PeerFailure.NO_REPLY`.
+        """
         for tag, (node_id, cancel) in list(self._pending.items()):
             if not is_reachable(self._cluster, node_id):
                 cancel()

@@ -55,7 +55,7 @@ class HeldReplies(HeldRepliesFields):
         return bool(self.waiting)
 
     def attach_guard(self, guard: LeaseGuard) -> None:
-        """Also hold output while `guard` doubts that this cluster node is still the primary."""
+        """Register the lease `guard`, so that replies are also held while this primary may have been replaced."""
         self.guard = guard
 
     def get_revealed_offset(self, stream_offset: int, write_offset: int) -> int:
@@ -69,9 +69,10 @@ class HeldReplies(HeldRepliesFields):
         return min(stream_offset, write_offset) if spares_readers else stream_offset
 
     def decide(self, connection: HeldConnection, offset: int) -> GuardVerdict:
-        """Return whether `connection` may send output that reveals the data at `offset`, must wait, or must drop it.
+        """Decide whether `connection` may send its replies now (PROCEED), must WAIT, or must DROP them.
 
-        `offset` is 0 for output that depends on no recent write. After WAIT, `connection.on_released` ends the wait.
+        `offset` is the replication offset of the data that the replies show, or 0 if they depend on no recent write. After
+        WAIT, `connection.on_released` is called when the wait ends.
         """
         tracker = self.tracker
         verdict = GuardVerdict.WAIT if offset > tracker.offset else self._ask_guard(offset)
@@ -131,12 +132,18 @@ class HeldReplies(HeldRepliesFields):
         self.set_limit(ReplyPolicy.SENT, 0 if now_ns - self.unsent_since_ns < UNSENT_STREAM_WAIT_MAX_NS else UNLIMITED)
 
     def set_committed(self, offset: int | None) -> None:
-        """Let replies reveal data up to the committed `offset`. None means that the shard is not synchronous."""
+        """Record that writes are committed up to the replication `offset`, so that replies need not wait for their commit.
+
+        None means that the shard does not replicate synchronously, so no reply waits for a commit.
+        """
         self.is_synchronous = offset is not None
         self.set_limit(ReplyPolicy.COMMITTED, UNLIMITED if offset is None else offset)
 
     def tick(self, ticks_max: int) -> None:
-        """In synchronous mode, give up on the held output if none has been released for `ticks_max` calls in a row."""
+        """Count one timer tick, and drop all held replies if none has been released for more than `ticks_max` ticks.
+
+        This applies only to synchronous replication.
+        """
         self.ticks_stalled = self.ticks_stalled + 1 if self.waiting and self.is_synchronous else 0
         if self.ticks_stalled > ticks_max:
             self.drop_all()

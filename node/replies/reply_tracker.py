@@ -31,7 +31,7 @@ class ReplyTracker(ReplyTrackerFields):
     __slots__ = ("limits", "spares_readers")
 
     def __init__(self) -> None:
-        """Create a tracker that holds no reply."""
+        """Create the tracker of the replication offset up to which replies may be sent. At first, there is no limit."""
         self.limits = [UNLIMITED] * len(ReplyPolicy)
         self.offset = UNLIMITED
         """The offset up to which replies may be sent. Invariant: it is the lowest of `limits`."""
@@ -50,5 +50,5 @@ class ReplyTracker(ReplyTrackerFields):
         return self.offset > previous
 
     def is_limited_by(self, policy: ReplyPolicy, offset: int) -> bool:
-        """Return whether `policy` forbids a reply that reveals the data at `offset`."""
+        """Return whether the writes up to the replication `offset` do not yet meet `policy`, such as being on disk."""
         return self.limits[policy] < offset

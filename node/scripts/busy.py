@@ -53,10 +53,13 @@ class NativeScripts(Protocol):
     """The native engine's `ScriptFastPath`."""
 
     def begin_slice(self, client: Client) -> None:
-        """Let the suspended script of `client` call native handlers until `end_slice`, if a native handler started it."""
+        """Let the suspended script of `client` call native command handlers during its next time slice, until `end_slice`.
+
+        This applies only to a script that the native engine has started.
+        """
 
     def end_slice(self) -> None:
-        """Undo `begin_slice`."""
+        """End the time slice in which `begin_slice` has let a suspended script call native command handlers."""
 
 
 class BusyScript:
@@ -122,7 +125,7 @@ class BusyScript:
             self._may_suspend = True
 
     def attach_native(self, native: NativeScripts) -> None:
-        """Let the `native` engine serve the commands of a suspended script that it has started."""
+        """Register the `native` engine, so that it keeps running the commands of its scripts after a suspension."""
         self.native = native
 
     def begin_native(self, elapsed_ns: int) -> None:
@@ -135,7 +138,10 @@ class BusyScript:
         self._kill_error = self._suspended_worker = None
 
     def take_over(self, worker: greenlet) -> Deferred:
-        """Continue the script that has just been suspended in `worker` on the event loop, and return its reply."""
+        """Schedule the slow script that has just been suspended in the greenlet `worker`, and return its deferred reply.
+
+        The script continues in time slices on the event loop.
+        """
         log.warning(
             "Slow script detected: still in execution after %d milliseconds. You can try killing the script using the "
             "%s KILL command.", self._core.config.busy_reply_threshold, self.kind.value

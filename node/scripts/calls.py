@@ -248,7 +248,7 @@ class ScriptCalls:
         return text if kind is bytes else (text, ENCODED)
 
     def _call_with_table(self, protocol: int, table: Any, count: int) -> LuaValue:
-        """Like `_call`, for more arguments than lupa can pass on the Lua stack."""
+        """Run a `redis.call` whose `count` arguments are in the Lua `table`, because lupa cannot pass that many directly."""
         return self._call(protocol, *(table[index] for index in range(1, count + 1)))
 
     def _admit_command(self, args: Args) -> tuple[Command, Args]:
@@ -286,7 +286,10 @@ class ScriptCalls:
         return command, args
 
     def _make_lookup_error(self, text: str) -> CommandError:
-        """Return the error `text`, `UNKNOWN_COMMAND` or `WRONG_ARITY`, as the emulated version words it."""
+        """Return the error for a script's call of an unknown command, or with the wrong number of arguments.
+
+        The message `text`, which is `UNKNOWN_COMMAND` or `WRONG_ARITY`, is reworded to match the emulated server version.
+        """
         version = self._core.commands.version
         if is_valkey_since("8.0.0", version):
             return CommandError(text.replace("Redis ", ""))

@@ -51,7 +51,7 @@ class ScriptDebugMode:
         self._sessions: DebugSessionHost
 
     def attach_host(self, sessions: DebugSessionHost) -> None:
-        """Run debugging sessions with the I/O of `sessions`."""
+        """Register `sessions`, the server's object that performs the I/O of Lua debugging sessions."""
         self._sessions = sessions
 
     def set_mode(self, client: Client, arg: bytes) -> None:

@@ -204,7 +204,7 @@ class Interpreter:
         return outcome
 
     def _recover_from(self, error: Exception) -> bytes:
-        """Reset the sandbox after a limit has interrupted its own code with `error`, and return the message for that."""
+        """Reset the Lua sandbox after a limit has raised `error` in the sandbox's own code, and return the error message."""
         self._exports[b"stop"]()
         return LUA_OUT_OF_MEMORY if isinstance(error, MemoryError) else b"ERR Script aborted"
 
@@ -235,7 +235,7 @@ class Interpreter:
         self.set_garbage_threshold(2 * self.get_memory_used() + _GARBAGE_MIN)
 
     def set_garbage_threshold(self, size: int) -> None:
-        """Set `garbage_threshold`, here and for the native engine."""
+        """Set Lua's memory use, in bytes, above which garbage is collected after a script. The native engine gets it too."""
         self.garbage_threshold = size
         if self.native is not None:
             self.native.set_garbage_threshold(size)

@@ -101,7 +101,7 @@ def _disable_tail_calls(text: bytes) -> bytes:
     next_closer = b")"
 
     def replace(match: re.Match[bytes]) -> bytes:
-        """Return the replacement of one token."""
+        """Return the Lua source that replaces the token `match`, which is unchanged unless it begins or ends a tail call."""
         nonlocal next_closer
         if match[0] == b"(":
             closers.append(next_closer)

@@ -236,7 +236,10 @@ class ScriptRunner:
         return self.busy.run(lambda: self._run_admitted(client, script, count, request, read_only))
 
     def _run_admitted(self, client: Client, script: Runnable, count: int, request: Args, read_only: bool) -> Reply:
-        """Do the work of `run` after its checks, propagating the script's writes as one transaction."""
+        """Run a `script` that has passed the checks of `run`, and return its reply.
+
+        Its writes are propagated as one transaction.
+        """
         core, context = self._core, self._core.context
         slot = -1 if core.clustered and not count else context.slot
         self.calls.begin(client, request[0], slot, script.flags, read_only=read_only)
@@ -284,13 +287,19 @@ class ScriptRunner:
     def enter_from_native(
         self, client: Client, command_name: bytes, script: Runnable, slot: int, read_only: int, elapsed_ns: int
     ) -> None:
-        """Take note of a script that a native handler has been running for `elapsed_ns`, before it first calls Python."""
+        """Set up Python's state for a script that the native engine has started, before the script first calls Python.
+
+        `elapsed_ns` is how long the script has been running.
+        """
         self.calls.begin(client, command_name, slot, script.flags, read_only=bool(read_only))
         self.busy.begin_native(elapsed_ns)
         self._core.context.atomic_time_us = 0
 
     def finish_native(self, script: Runnable, failure: Failure | bool | None) -> bytes | None:
-        """Undo `enter_from_native`. Unless `failure` is False, return the text of the script's error, on one line."""
+        """Clean up the state that `enter_from_native` has set up for a script, now that the script has ended.
+
+        Returns the text of the script's error, on one line, or None if `failure` is False.
+        """
         self.calls.end()
         self.busy.end()
         self._release_garbage()
@@ -300,12 +309,18 @@ class ScriptRunner:
         return text.replace("\r", " ").replace("\n", " ").encode("utf-8", "surrogateescape")
 
     def suspend_native(self, worker: greenlet, script: Runnable, request: Args) -> Deferred:
-        """Take over a slow script that a native handler has started in the greenlet `worker`, and return its reply."""
+        """Suspend a slow script that the native engine has started in the greenlet `worker`, and return its deferred reply.
+
+        The script continues in time slices on the event loop.
+        """
         self.busy.name, self.busy.request = script.name, request
         return self.busy.take_over(worker)
 
     def finish_suspended(self, script: Runnable, outcome: Outcome | None) -> tuple[Reply, CommandError | None]:
-        """Clean up after a script that `suspend_native` has taken over, and return its reply or its error."""
+        """Clean up after a slow script that the native engine started and that was suspended, now that it has ended.
+
+        Returns (reply, None) if the script succeeded, and otherwise (None, error).
+        """
         self.busy.request = []
         self.calls.end()
         self._release_garbage()
@@ -315,7 +330,10 @@ class ScriptRunner:
 
 
 def _decode_reply(encoded: bytes) -> Reply:
-    """Return an encoded reply as a handler would: integers, strings and null as plain values."""
+    """Decode a script's RESP reply to a Python value if it is an integer, a bulk string or null.
+
+    Any other reply stays encoded, and is wrapped in `EncodedReply`.
+    """
     if encoded.startswith(b":"):
         return int(encoded[1:])
     if encoded.startswith((b"$-", b"_")):

@@ -57,7 +57,7 @@ def _put(definitions: Definitions, name: bytes, definition: IndexDefinition) -> 
 
 
 def _create(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.CREATE."""
+    """Return the index `definitions` with the index that the FT.CREATE request `args` defines added to them."""
     if args[1] in definitions.indexes:
         raise CommandError("Index already exists")
     if len(definitions.indexes) >= INDEXES_MAX:
@@ -67,7 +67,7 @@ def _create(definitions: Definitions, args: Args) -> Definitions:
 
 
 def _alter(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.ALTER."""
+    """Return the index `definitions` with the fields of the FT.ALTER request `args` added to the named index."""
     name, reader = resolve_name(definitions, args[1]), ArgumentReader(args, 2)
     reader.accept(b"SKIPINITIALSCAN")
     if not reader.accept(b"SCHEMA"):
@@ -83,7 +83,7 @@ def _alter(definitions: Definitions, args: Args) -> Definitions:
 
 
 def _drop(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.DROPINDEX or FT.DROP. The aliases of the index go with it."""
+    """Return the index `definitions` without the index that FT.DROPINDEX or FT.DROP names in `args`, and its aliases."""
     dropped = resolve_name(definitions, args[1], "Unknown Index name")
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"DD", b"KEEPDOCS", b"_FORCEKEEPDOCS", b"")):
         raise CommandError("Unknown argument")
@@ -94,14 +94,14 @@ def _drop(definitions: Definitions, args: Args) -> Definitions:
 
 
 def _update_alias(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.ALIASUPDATE."""
+    """Return the index `definitions` with the alias `args[1]` pointing to the index `args[2]` (FT.ALIASUPDATE)."""
     if args[2] not in definitions.indexes:
         raise CommandError("Unknown index name (or name is an alias itself)")
     return replace(definitions, aliases={**definitions.aliases, args[1]: args[2]})
 
 
 def _add_alias(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.ALIASADD."""
+    """Return the index `definitions` with the new alias of the FT.ALIASADD request `args`. Fails if the alias exists."""
     changed = _update_alias(definitions, args)
     if args[1] in definitions.aliases:
         raise CommandError("Alias already exists")
@@ -109,14 +109,14 @@ def _add_alias(definitions: Definitions, args: Args) -> Definitions:
 
 
 def _delete_alias(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.ALIASDEL."""
+    """Return the index `definitions` without the alias that the FT.ALIASDEL request `args` names."""
     if args[1] not in definitions.aliases:
         raise CommandError("Alias does not exist")
     return replace(definitions, aliases={alias: name for alias, name in definitions.aliases.items() if alias != args[1]})
 
 
 def _update_synonyms(definitions: Definitions, args: Args) -> Definitions:
-    """Apply FT.SYNUPDATE."""
+    """Return the index `definitions` with the words of the FT.SYNUPDATE request `args` added to their synonym group."""
     name, group = resolve_name(definitions, args[1]), args[2]
     synonyms = dict(definitions.indexes[name].synonyms)
     for word in map(fold_case, args[3 + skips_initial_scan(args) :]):

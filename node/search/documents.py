@@ -40,7 +40,7 @@ class HashDocument:
     __slots__ = ("_expired", "_hash")
 
     def __init__(self, value: Hash, cutoff_ms: int) -> None:
-        """Read `value`, without the fields that expire by `cutoff_ms`."""
+        """Create a reader for the fields of the hash `value`, which hides the fields that have expired by `cutoff_ms`."""
         self._hash = value
         self._expired: set[bytes] | tuple[()] = ()
         if value.expiries is not None and (value.expiries.find_next_expiry_ms() or cutoff_ms + 1) <= cutoff_ms:
@@ -154,7 +154,10 @@ class JsonDocument:
         return [b"$", b"[%b]" % self._json.serialize() if as_array else self._json.serialize()]
 
     def read(self, fields: list[SchemaField]) -> list[list[Any]]:
-        """Return the values of each of `fields`, without nulls, or `MISSING`. Raises: InvalidField."""
+        """Return a list of the document's non-null values for each of the index's `fields`, or `MISSING` for an absent one.
+
+        Raises: InvalidField if a value does not suit its field.
+        """
         values = []
         for field in fields:
             try:
@@ -234,7 +237,10 @@ def compile_tag_splitter(field: SchemaField) -> Callable[[list[bytes]], list[byt
     normalize = bytes if b"CASESENSITIVE" in field.flags else fold_case
 
     def split_tags(texts: list[bytes]) -> list[bytes]:
-        """Split `texts` at the separator, if there is one, and then trim them."""
+        """Return the distinct, normalized tags in `texts`, which are a document's values for a TAG field.
+
+        If the field has a separator, each value is split at it, and the parts are stripped of whitespace.
+        """
         if len(texts) == 1 and texts[0].isalnum() and not separator.isalnum():
             return [normalize(texts[0])]
         if separator:

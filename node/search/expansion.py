@@ -100,7 +100,10 @@ def _compile_fuzzy(word: str, distance: int) -> Callable[[bytes], bool]:
     letters = frozenset(word)
 
     def accepts(term: bytes) -> bool:
-        """Rule out most terms by their length and letters, before comparing them."""
+        """Return whether `term` is within the allowed Levenshtein distance of the searched word.
+
+        Most terms are ruled out by their length and letters, before the distance is computed.
+        """
         other = term.decode("utf-8", "surrogateescape")
         if abs(len(other) - len(word)) > distance or len(letters.difference(other)) > distance:
             return False

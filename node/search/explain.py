@@ -71,7 +71,7 @@ def _describe_filter(clause: syntax.Clause) -> list[bytes]:
 
 
 def _describe_vector(index: SearchIndex, options: QueryOptions, clause: syntax.VectorClause) -> list[bytes]:
-    """Return the lines for a KNN clause or a vector range."""
+    """Return the lines of FT.EXPLAIN's output for a KNN or VECTOR_RANGE `clause`."""
     if clause.filter is None:
         text = b"Vectors that are within %g distance radius from `$%b`" % (clause.radius, clause.parameter)
     else:

@@ -136,7 +136,11 @@ def _choose_case(condition: _Term, if_true: _Term, if_false: _Term, rows: _Rows)
 
 
 def _evaluate_chain(first: _Term, rest: list[tuple[bytes, _Term]], rows: _Rows) -> list[Any]:
-    """Apply the operators of `rest` from left to right. `&&` and `||` skip their operand in rows that are decided."""
+    """Evaluate a chain of binary operators, such as `a + b - c`, from left to right, and return one value per row.
+
+    `first` is the first operand, and `rest` holds the (operator, operand) pairs that follow. `&&` and `||` short-circuit in
+    each row.
+    """
     values = first(rows)
     for symbol, operand in rest:
         if symbol in _COMPARISONS:
@@ -213,7 +217,7 @@ class _Parser:
     """Compiles one expression by precedence climbing. Its methods raise CommandError if the text is malformed."""
 
     def __init__(self, text: bytes) -> None:
-        """Start at the first token of `text`."""
+        """Create a parser for the APPLY or FILTER expression `text`, positioned at its first token."""
         self._tokens = _TOKEN.finditer(text)
         self._names: dict[bytes, None] = {}
         self._count = self._depth = self._offset = 0
@@ -289,7 +293,10 @@ class _Parser:
         return name
 
     def _parse_symbol(self, symbol: bytes) -> _Term:
-        """Parse the rest of the constant or call that starts with `symbol`."""
+        """Parse a constant (NULL or inf) or a function call, whose name `symbol` has just been consumed.
+
+        Returns a function that evaluates it for a batch of rows.
+        """
         if not self._accept(b"("):
             if symbol not in (b"NULL", b"inf"):
                 raise CommandError(f"Unknown symbol '{describe(symbol)}'")
@@ -312,5 +319,8 @@ class _Parser:
 
 
 def _compile_exists(argument: _Term) -> _Term:
-    """Return the term for `exists(argument)`, inside which a missing value is NULL."""
+    """Return a function that evaluates `exists(argument)` for each row: 0 if `argument` is NULL, and otherwise 1.
+
+    Inside `argument`, a missing property counts as NULL.
+    """
     return lambda rows: [0.0 if value is None else 1.0 for value in argument(rows._replace(optional=()))]

@@ -49,7 +49,7 @@ def _make_math_function(compute: Callable[[float], float], at_zero: float | None
     """Return a function of one number that, as in C, gives NaN or an infinity where `compute` raises an error."""
 
     def call(value: Value) -> float:
-        """Return the result for `value`, or NaN if that is not a number."""
+        """Apply the wrapped math function to `value`. A non-number or a domain error gives NaN, and overflow infinity."""
         number = to_number(value)
         if number is None:
             return math.nan

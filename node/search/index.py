@@ -43,13 +43,13 @@ class SortColumn:
     __slots__ = ("_shared", "has_few_values", "pages", "size")
 
     def __init__(self) -> None:
-        """Create a column without values."""
+        """Create an empty column that stores each document's value of one SORTABLE field that is not NUMERIC."""
         self.pages: Pages = []
         self._shared: dict[bytes, bytes] = {}
         self.size, self.has_few_values = 0, True
 
     def put(self, number: int, value: bytes | None) -> None:
-        """Set the value of a document."""
+        """Store `value` as this SORTABLE field's value for the document `number`. None removes the value."""
         pages, shared = self.pages, self._shared
         while len(pages) * _PAGE_SIZE <= number:
             pages.append([None] * _PAGE_SIZE)
@@ -72,7 +72,7 @@ class IndexingFailures:
     __slots__ = ("count", "key", "reason")
 
     def __init__(self) -> None:
-        """Start without a failure."""
+        """Create an empty record of how many documents could not be indexed, and of the latest reason and key."""
         self.count, self.reason, self.key = 0, "N/A", b"N/A"
 
 
@@ -103,7 +103,10 @@ class SearchIndex:
         self.redefine(definition)
 
     def inherit_fingerprints(self, previous: SearchIndex) -> None:
-        """Accept the queries that were planned for `previous`, whose definition this index extends."""
+        """Copy the definition fingerprints of `previous`, so that queries planned for that index can run on this one.
+
+        This index's definition must extend that of `previous`.
+        """
         self.fingerprints = deque((*previous.fingerprints, self.fingerprint), _FINGERPRINTS_MAX)
 
     def redefine(self, definition: IndexDefinition) -> None:
@@ -155,7 +158,7 @@ class SearchIndex:
         paths = {name: fields[name].path if name in fields else name for name in expression.names}
 
         def passes(key: bytes, document: Document) -> bool:
-            """Evaluate the filter. It fails if it needs a field that is missing."""
+            """Return whether `document` satisfies the index's FILTER. It does not if the filter needs a missing field."""
             row: dict[bytes, Any] = {name: key if name == b"__key" else document.load(path) for name, path in paths.items()}
             try:
                 return is_true(expression.evaluate({name: value for name, value in row.items() if value is not None}))
@@ -213,7 +216,10 @@ class SearchIndex:
             self.documents.remove(number)
 
     def _store(self, number: int, values: list[list[Any]], language: str, expiry_ms: int | None) -> None:
-        """Replace a document's entries in all tables. `values` has those of each field, or `MISSING`."""
+        """Replace what the index's tables hold for the document `number`.
+
+        `values` has a list of values for each field of the schema, or `MISSING` for a field that the document lacks.
+        """
         self.version += 1
         for position, store in self._stores:
             store(number, values[position])

@@ -60,7 +60,7 @@ class _Scan:
     """
 
     def __init__(self) -> None:
-        """Start at the first key."""
+        """Create the progress record of a new index's scan of the existing keys, positioned at the first key."""
         self.cursor: int | None = 0
         self.keys: deque[bytes] = deque()
         self.previous: SearchIndex | None = None
@@ -173,7 +173,7 @@ class Indexer:
         return True
 
     def _free_replaced(self) -> None:
-        """Free the previous indexes whose successors are complete."""
+        """Free the old versions of the search indexes whose replacements have been fully built."""
         self._discard(self._replaced)
         self._replaced.clear()
 
@@ -257,7 +257,10 @@ class Indexer:
     # Changes ----------------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Have `key` indexed again, if an index covers it. `native/net/dispatcher.pxi` does the same."""
+        """Queue the changed `key` for reindexing, if it has the prefix of a search index.
+
+        `native/net/dispatcher.pxi` does the same in the native engine.
+        """
         if database is self.database and key.startswith(self.prefixes):
             self.changed_keys[key] = None
             if not self.is_scheduled:
@@ -319,7 +322,10 @@ class Indexer:
             self.schedule()
 
     def _index_key(self, key: bytes, indexes: Iterable[SearchIndex], cutoff_ms: int) -> None:
-        """Make `indexes` agree with the value of `key`, without what has expired by `cutoff_ms`."""
+        """Add, update or remove `key` in each of `indexes`, according to its current value.
+
+        A key or hash field that has expired by `cutoff_ms` counts as absent.
+        """
         value, expiry_ms, slot = self.database.data.peek(key)
         if expiry_ms is not None and expiry_ms <= cutoff_ms:
             value, self._latest_lapse_ms = None, max(self._latest_lapse_ms, expiry_ms)
@@ -418,9 +424,10 @@ class Indexer:
         return not index.expiries.estimate(-math.inf, cutoff_ms) and cutoff_ms >= self._latest_lapse_ms
 
     def catch_up(self, name: bytes, accepts: Accepts = Accepts.LATEST) -> Steps[SearchIndex | None]:
-        """Bring the index with the name or alias `name` up to date in steps, and return it, or None if there is none.
+        """Bring the index with the name or alias `name` up to date with the keys, and return it, or None if it is missing.
 
-        While the index is being built, `accepts` decides whether its predecessor or an incomplete index will do.
+        This generator yields between short steps. While the index is being built, `accepts` decides whether its previous
+        version or the incomplete index may be returned.
         """
         due_from = 0
         while (current := self.find_current(name, accepts)) is None and (latest := self.find(name)) is not None:
@@ -454,7 +461,7 @@ class Indexer:
     # Background work --------------------------------------------------------------------------------------------------
 
     def schedule(self) -> None:
-        """Do the pending work in the background, after a short delay."""
+        """Schedule the pending indexing work to run in the background after a short delay, if not yet scheduled."""
         if not self.is_scheduled:
             self.is_scheduled = True
             self._io.scheduler.start(self._run_slice, _DELAY_MS)

@@ -69,7 +69,10 @@ class ArgumentReader:
         return self._args[self.position - 1]
 
     def take_integer(self, error: str = "", low: int = 0, high: int = 1 << 63) -> int:
-        """Consume an integer from `low` to `high`. Raises: CommandError, with the text `error` if given, if it is none."""
+        """Consume the next argument, and return it as an integer from `low` to `high`, inclusive.
+
+        Raises: CommandError, with the text `error` if given, if the argument is missing, not an integer or out of range.
+        """
         number = parse_int(self.take(error))
         if number is None:
             raise self._make_error(error, "Could not convert argument to expected type")

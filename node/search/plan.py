@@ -42,11 +42,11 @@ class Operator(ABC):
         """Return the matching documents among the candidates in `within`, with their scores."""
 
     def list_text_terms(self) -> list[bytes]:
-        """Return the terms of TEXT fields that a match may have."""
+        """Return the query's terms for TEXT fields that a document matched by this operator may contain."""
         return []
 
     def _set_cost(self, count: int, cost: int) -> None:
-        """Record that the operator examines `count` documents, for `cost` each."""
+        """Store the planner's estimate that this operator examines `count` documents, at a time `cost` for each."""
         self.count, self.cost, self.total_cost = count, cost, count * cost
 
 
@@ -87,7 +87,7 @@ class AllOperator(Operator):
     __slots__ = ("_documents", "scoring", "weight")
 
     def __init__(self, documents: DocumentTable, weight: float) -> None:
-        """Match all `documents`."""
+        """Create a query plan operator that matches all `documents`, as the query `*` does."""
         self._documents, self.weight = documents, weight
         self.scoring: Scoring | None = None
         self._set_cost(documents.end, KERNEL_COST)
@@ -102,7 +102,10 @@ class RangeOperator(Operator):
     __slots__ = ("_high", "_low", "_score", "_table")
 
     def __init__(self, table: NumberTable, low: float, high: float, score: float) -> None:
-        """Match the numbers from `low` to `high`, inclusive, and give each match the same `score`."""
+        """Create a query plan operator that matches the documents with a value from `low` to `high`, inclusive.
+
+        Each match gets the same `score`.
+        """
         self._table, self._low, self._high, self._score = table, low, high, score
         self._set_cost(table.estimate(low, high), KERNEL_COST)
         self.total_cost = min(4 * self.count, len(table)) * KERNEL_COST
@@ -120,7 +123,7 @@ class RadiusOperator(Operator):
     __slots__ = ("_radius", "_table", "_vector")
 
     def __init__(self, table: VectorTable, vector: bytes, radius: float) -> None:
-        """Match the vectors at a distance of at most `radius` from `vector`."""
+        """Create a query plan operator that matches the documents with a vector within `radius` of `vector`."""
         self._table, self._vector, self._radius = table, vector, radius
         self._set_cost(len(table), estimate_distance_cost(vector))
 
@@ -131,7 +134,7 @@ class RadiusOperator(Operator):
 
 
 def estimate_distance_cost(vector: bytes) -> int:
-    """Return the cost of comparing `vector` with a document's."""
+    """Estimate the time to compute the distance from `vector` to one document's vector, in units of about 10 ns."""
     return (2 + len(vector) // 64) * KERNEL_COST * (1 if KERNEL_COST == 1 else 3)
 
 
@@ -141,7 +144,10 @@ class KeysOperator(Operator):
     __slots__ = ("_documents", "_keys", "_matches", "_read_version", "_version")
 
     def __init__(self, documents: DocumentTable, keys: list[bytes], read_version: Callable[[], int]) -> None:
-        """Match `keys`. They are looked up again when `read_version()` has changed."""
+        """Create a query plan operator that matches the documents with the given `keys`.
+
+        The keys are looked up again whenever the index's version, `read_version()`, has changed.
+        """
         self._documents, self._keys, self._read_version = documents, keys, read_version
         self._matches, self._version = Matches(), -1
         self._set_cost(len(keys), KERNEL_COST)
@@ -187,7 +193,7 @@ class IntersectOperator(Operator):
     __slots__ = ("_by_count", "operands")
 
     def __init__(self, operands: list[Operator]) -> None:
-        """Intersect `operands`, at least one."""
+        """Create a query plan operator that matches the documents that all `operands` match. There must be at least one."""
         self.operands, self._by_count = operands, sorted(operands, key=_COUNT)
         first = self._by_count[0]
         self.count, self.cost, self.total_cost = first.count, first.cost, first.total_cost
@@ -220,7 +226,7 @@ class NotOperator(Operator):
     __slots__ = ("_documents", "_operand")
 
     def __init__(self, documents: DocumentTable, operand: Operator) -> None:
-        """Match those of `documents` that `operand` does not."""
+        """Create a query plan operator that matches those of `documents` that `operand` does not match."""
         self._documents, self._operand = documents, operand
         self.count, self.cost = documents.end, operand.cost + KERNEL_COST
         self.total_cost = operand.total_cost + documents.end * KERNEL_COST
@@ -268,14 +274,14 @@ def filter_in_python(operand: Operator, accepts: Callable[[int], bool], cost: in
     """Return an operator that keeps a match of `operand` only if `accepts(document_number)` is true."""
 
     def keep(matches: Matches) -> Matches:
-        """Remove the matches that are not accepted."""
+        """Return those of `matches` for which the filter's predicate, `accepts(document_number)`, is true."""
         return matches.subtract(Matches([number for number in matches.list_numbers() if not accepts(number)]))
 
     return FilterOperator(operand, keep, cost)
 
 
 def match_circle(table: NumberTable, circle: geohash.Circle, score: float) -> Operator:
-    """Return the operator for the documents that have a position in `circle`."""
+    """Return a query plan operator that matches the documents with a GEO position inside `circle`."""
     ranges = [RangeOperator(table, low, high - 1, score) for low, high in geohash.iter_score_ranges(circle)]
 
     def is_inside(number: int) -> bool:

@@ -69,7 +69,10 @@ class QueryPlanner:
     """
 
     def __init__(self, index: SearchIndex, options: QueryOptions, config: Config) -> None:
-        """Prepare to plan a query on `index`. `config` limits the expansion of its prefixes and patterns."""
+        """Create the planner that turns a parsed query on `index` into operators that evaluate it.
+
+        `config` limits the number of terms that the query's prefixes and patterns may expand to.
+        """
         self._index, self._options, self._expansions_left = index, options, config.search_max_prefix_expansions
         self._stop_words = get_stop_words(index, options)
         self._allowed_fields = None if options.in_fields is None else frozenset(options.in_fields)
@@ -80,9 +83,9 @@ class QueryPlanner:
         self.found_ranges: dict[int, Operator] = {}
 
     def plan_query(self, clause: syntax.Clause, is_knn_filter: bool = False) -> Steps[Operator]:
-        """Return the operator for `clause`, restricted by the options FILTER, GEOFILTER and INKEYS.
+        """Return the tree of operators that evaluates the parsed query `clause` with its FILTER, GEOFILTER and INKEYS.
 
-        A clause of only stop words matches nothing, or everything if it `is_knn_filter`.
+        A clause of only stop words matches nothing, unless `is_knn_filter` is set, in which case it matches everything.
         """
         index, options = self._index, self._options
         root = yield from self._plan(clause, 1.0)
@@ -100,7 +103,10 @@ class QueryPlanner:
         return plan.IntersectOperator(operands)
 
     def _plan(self, clause: syntax.Clause, weight: float) -> Steps[Operator | None]:
-        """Return the operator for `clause`, whose scores count `weight` times. Return None if it has only stop words."""
+        """Return the query plan operator that evaluates `clause`, with its scores multiplied by `weight`.
+
+        Returns None if the clause has only stop words.
+        """
         if clause.attributes and b"weight" in clause.attributes:
             weight = min(weight * (parse_double(clause.attributes[b"weight"]) or 0.0), 1e100)
         if isinstance(clause, syntax.Combination):
@@ -115,7 +121,7 @@ class QueryPlanner:
         return self._plan_field_clause(clause, weight)
 
     def _plan_combination(self, clause: syntax.Combination, weight: float) -> Steps[Operator | None]:
-        """Return the operator for a union, an intersection, a negation or an optional clause."""
+        """Return the query plan operator that evaluates `clause`: a union, intersection, negation or optional clause."""
         operands = []
         for position, each in enumerate(clause.operands, 1):
             if (operand := (yield from self._plan(each, weight))) is not None:
@@ -147,7 +153,7 @@ class QueryPlanner:
         )
 
     def estimate_position_cost(self, groups: list[list[bytes]]) -> int:
-        """Return the cost of listing where a document of average length has the terms of each of `groups`."""
+        """Estimate the time to list the positions of each of the term `groups` in an average document, in units of 10 ns."""
         mean_length = self._measure_mean_length()
         return sum([plan.PYTHON_COST + (len(terms) + 8) * (mean_length // 8 + 8) * KERNEL_COST for terms in groups])
 
@@ -156,11 +162,11 @@ class QueryPlanner:
         return self._index.documents.total_length // (len(self._index.documents) or 1)
 
     def _unite(self, operands: list[Operator]) -> Operator:
-        """Return the union of `operands`."""
+        """Return a query plan operator that matches the documents that any of `operands` matches."""
         return operands[0] if len(operands) == 1 else plan.UnionOperator(operands, self._options.scorer == "DISMAX")
 
     def _find_field(self, name: bytes, kind: FieldKind) -> SchemaField | None:
-        """Return the field `name` if queries can match it as `kind`."""
+        """Return the schema field `name` if it has the type `kind` and is searchable, and otherwise None."""
         field = self._index.schema.fields.get(name)
         return field if field is not None and field.kind is kind and field.is_searchable else None
 
@@ -193,7 +199,7 @@ class QueryPlanner:
     def _expand(
         self, table: TermTable, field: bytes | None, pattern: syntax.Pattern, fields: bytes, weight: float
     ) -> Steps[list[Operator]]:
-        """Return an operator for each term of `table` that matches `pattern`."""
+        """Expand `pattern`, such as `hel*`, to the matching terms of `table`, and return a query plan operator for each."""
         if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(pattern.text) < self._options.prefix_length_min:
             return []
         ignores_case = field is None or b"CASESENSITIVE" not in self._index.schema.fields[field].flags
@@ -210,7 +216,10 @@ class QueryPlanner:
         return operators
 
     def _plan_text(self, clause: syntax.Word | syntax.Pattern | syntax.Phrase, weight: float) -> Steps[Operator | None]:
-        """Return the operator for a word, a pattern or a phrase in TEXT fields."""
+        """Return the query plan operator that searches TEXT fields for a word, a pattern or a phrase.
+
+        Returns None if `clause` has only stop words.
+        """
         table, fields = self._index.text, self._number_fields(clause.fields)
         if isinstance(clause, syntax.Pattern):
             return self._unite([] if fields is None else (yield from self._expand(table, None, clause, fields, weight)))
@@ -246,7 +255,7 @@ class QueryPlanner:
             raise CommandError("Use `INDEXEMPTY` in field creation in order to index and query for empty strings")
 
     def _plan_tags(self, clause: syntax.TagClause, weight: float) -> Steps[Operator]:
-        """Return the operator for a list of tags."""
+        """Return the query plan operator that matches documents with any of the tags in `clause`, as in `@field:{a|b}`."""
         if (field := self._find_field(clause.field, FieldKind.TAG)) is None:
             return plan.UnionOperator([])
         table, operands = self._index.tags[field.name], []
@@ -263,7 +272,7 @@ class QueryPlanner:
         return self._unite(operands)
 
     def _plan_field_clause(self, clause: syntax.Clause, weight: float) -> Operator:
-        """Return the operator for a numeric range, a circle, a vector range or `ismissing`."""
+        """Return the query plan operator for a numeric range, geo radius, VECTOR_RANGE or `ismissing` clause."""
         index = self._index
         score = 0.0 if self._options.scorer in ("BM25STD", "BM25") else weight
         if isinstance(clause, syntax.RangeClause) and self._find_field(clause.field, FieldKind.NUMERIC):

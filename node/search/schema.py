@@ -53,7 +53,7 @@ class VectorLayout(Struct, frozen=True):
 
     @property
     def size(self) -> int:
-        """The bytes of one vector."""
+        """The size in bytes of one vector of this field."""
         return self.dimensions * VECTOR_TYPES[self.type]
 
 
@@ -78,7 +78,7 @@ class SchemaField(Struct):
 
     @property
     def is_sortable(self) -> bool:
-        """Whether the index keeps its value for sorting and aggregating."""
+        """Whether this field is SORTABLE, so that the index stores its values for sorting and aggregating."""
         return b"SORTABLE" in self.flags
 
     @property
@@ -253,7 +253,10 @@ def _read_vector_layout(reader: ArgumentReader) -> VectorLayout:
             )
 
     def get_number(name: bytes, default: int, low: int, high: int) -> int:
-        """Return the parameter `name`, which must be from `low` to `high`."""
+        """Return the vector field's integer parameter `name`, such as DIM, or `default` if it was not given.
+
+        Raises: CommandError unless it is an integer from `low` to `high`.
+        """
         number = parse_int(given[name]) if name in given else default
         if number is None or not low <= number <= high:
             raise CommandError(

@@ -28,7 +28,7 @@ class TermStatistics(Struct):
 
 
 def add_statistics(parts: Iterable[TermStatistics]) -> TermStatistics:
-    """Return the statistics of the documents of all `parts`."""
+    """Add up the document counts, total lengths and per-term document counts of `parts`, and return the totals."""
     total = TermStatistics(0, 0, {})
     for part in parts:
         total.document_count += part.document_count

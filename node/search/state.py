@@ -25,7 +25,7 @@ class SearchState:
     def __init__(
         self, context: Context, database: Database, observers: KeyspaceObservers, io: NodeIO, loading: LoadState
     ) -> None:
-        """Start without any index for `database`."""
+        """Create the holder of a node's search index definitions and indexes for `database`. At first, there are none."""
         self._context, self._database, self._observers, self._io = context, database, observers, io
         self._loading = loading
         self.catalog = Catalog()
@@ -33,13 +33,15 @@ class SearchState:
         self._on_installed: Callable[[], None] | None = None
 
     def watch_catalog(self, on_installed: Callable[[], None]) -> None:
-        """Call `on_installed` whenever a catalog has been installed."""
+        """Register `on_installed` to be called whenever this node's search index definitions have been set."""
         self._on_installed = on_installed
 
     def install(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
-        """Make `catalog` the current one, without propagating it. New indexes get the existing keys, unless `skips_scan`.
+        """Replace this node's search index definitions with `catalog`, without propagating the change.
 
-        Raises: ValueError if its data is malformed.
+        New indexes scan the existing keys, unless `skips_scan` is set.
+
+        Raises: ValueError if the data of `catalog` is malformed.
         """
         if catalog.data != self.catalog.data:
             from hashslot.node.search.definitions import decode_definitions, describe_dropped_indexes
@@ -56,7 +58,7 @@ class SearchState:
             self._on_installed()
 
     def _require_indexer(self) -> Indexer:
-        """Return the indexer, which is created if necessary."""
+        """Return the `Indexer` that maintains this node's search indexes, creating it on first use."""
         from hashslot.node.search.indexer import Indexer
 
         self.indexer = self.indexer or Indexer(self._context, self._database, self._io)
@@ -103,7 +105,10 @@ class SearchState:
                 self.indexer.on_key_changed(self._database, "del", key)
 
     def release_memory(self) -> bool:
-        """Free some deleted documents, or an index that is being replaced. Return False if there is neither."""
+        """Free some search index memory: the entries of deleted keys, or an old index that is being replaced.
+
+        Returns False if there is nothing of either kind to process.
+        """
         return self.indexer is not None and (self.indexer.index_some() or self.indexer.release_previous())
 
     def count_bytes(self) -> int:

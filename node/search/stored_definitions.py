@@ -116,11 +116,11 @@ class _IndexReader(PartReader):
         return [self.read_name() for _ in range(self.read_number())]
 
     def _read_choice(self, choices: Sequence[bytes]) -> bytes:
-        """Read an index into `choices`, and return that element."""
+        """Read an enum that is stored as an integer, and return the element of `choices` at that position."""
         return choices[self.read_integer(0, len(choices) - 1)]
 
     def read_index(self) -> tuple[IndexDefinition, list[bytes]]:
-        """Read what follows the name of an index, and return its definition and aliases."""
+        """Read one search index from Redis's RDB data, starting after its name. Return its definition and aliases."""
         flags = self.read_number()
         fields = [argument for _ in range(self.read_number()) for argument in self._read_field()]
         arguments = [b"ON", self.read_name()]
@@ -150,7 +150,7 @@ class _IndexReader(PartReader):
         return IndexDefinition((*arguments, b"SCHEMA", *fields), synonyms), self._read_names()
 
     def _read_field(self) -> list[bytes]:
-        """Read a field, and return its part of the SCHEMA."""
+        """Read one field definition from Redis's RDB data, and return it as arguments of FT.CREATE's SCHEMA."""
         name = self.read_name()
         arguments = [self.read_name(), b"AS", name] if self.read_number() else [name]
         kind, options, _sort_index = self.read_number(), self.read_number(), self.read_number()

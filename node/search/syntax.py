@@ -180,7 +180,10 @@ def parse_range(field: bytes, low: bytes, high: bytes) -> RangeClause:
 
 
 def parse_circle(field: bytes, items: list[bytes]) -> GeoClause:
-    """Return the circle that the four `items` describe. Raises: CommandError if one is invalid."""
+    """Parse `items` (longitude, latitude, radius and unit) into a geo filter on `field`.
+
+    Raises: CommandError if an item is invalid.
+    """
     longitude, latitude, radius = map(parse_double, items[:3])
     if items[3].lower() not in UNITS_M:
         raise CommandError("Invalid GeoFilter unit")
@@ -195,7 +198,7 @@ class _QueryParser:
     """A recursive-descent parser for one query. `_kind` and `_token` describe the next token, and are empty at the end."""
 
     def __init__(self, text: bytes, dialect: int, params: Mapping[bytes, bytes], stop_words: frozenset[bytes]) -> None:
-        """Prepare to parse `text`."""
+        """Create a parser for the search query `text` in the given `dialect`. `params` holds the values of PARAMS."""
         self._tokens = (_DIALECT_1_TOKEN if dialect == 1 else _TOKEN).finditer(text)
         self._text, self._dialect, self._params, self._stop_words = text, dialect, params, stop_words
         self._kind, self._token, self._offset, self._near = "", b"", 0, b""
@@ -214,7 +217,7 @@ class _QueryParser:
         return token
 
     def _fail(self) -> CommandError:
-        """Return the syntax error at the next token."""
+        """Return, without raising it, the CommandError for a syntax error at the query's next token."""
         return CommandError(f"Syntax error at offset {self._offset} near {show(self._near.lstrip(b'@'))}")
 
     def _accept(self, symbol: bytes) -> bool:
@@ -234,7 +237,10 @@ class _QueryParser:
         return unescape(self._get_parameter(token) if token.startswith(b"$") else token)
 
     def _get_parameter(self, token: bytes, is_vector: bool = False) -> bytes:
-        """Return the value of `$name`. Raises: CommandError if there is none, or the query uses too many bytes of them."""
+        """Return the value that PARAMS gives to `token`, a parameter reference such as `$name`.
+
+        Raises: CommandError if there is no such parameter, or the parameters that the query uses are too large in total.
+        """
         if self._dialect == 1:
             raise self._fail()
         if token[1:] not in self._params:
@@ -251,7 +257,7 @@ class _QueryParser:
         return value
 
     def _count_operands(self, count: int = 1) -> None:
-        """Add `count` operands. Raises: CommandError if there are too many."""
+        """Add `count` to the number of operands parsed so far. Raises CommandError if the query has too many."""
         self._operand_count += count
         if self._operand_count > OPERANDS_MAX:
             raise CommandError(f"ERR The query has more than {OPERANDS_MAX} operands. Split it into several")
@@ -267,11 +273,14 @@ class _QueryParser:
         return clause
 
     def _parse_group(self, fields: tuple[bytes, ...] | None) -> Clause:
-        """Parse a query, or what is between parentheses."""
+        """Parse a whole query or a parenthesized subquery, and return its syntax tree."""
         return self._parse_intersection(fields) if self._dialect == 1 else self._parse_union(fields)
 
     def _parse_union(self, fields: tuple[bytes, ...] | None) -> Clause:
-        """Parse `a | b`."""
+        """Parse one or more alternatives, such as `a
+
+        b`, and return their syntax tree.
+        """
         parse = self._parse_operand if self._dialect == 1 else self._parse_intersection
         operands = [parse(fields)]
         while self._token == b"|":
@@ -280,7 +289,10 @@ class _QueryParser:
         return _combine("UNION", operands, fields)
 
     def _parse_intersection(self, fields: tuple[bytes, ...] | None, ends: tuple[bytes, ...] = ()) -> Clause:
-        """Parse `a b`, up to the end of the group, or a symbol or phrase that starts with one of `ends`."""
+        """Parse consecutive operands that must all match, such as `a b`, and return their syntax tree.
+
+        Parsing stops at the end of the enclosing group, or at a symbol or phrase that starts with one of `ends`.
+        """
         parse = self._parse_union if self._dialect == 1 else self._parse_operand
         operands = [parse(fields)]
         while self._token not in _OPERAND_ENDS and not (ends and self._kind != "word" and self._token.startswith(ends)):
@@ -370,7 +382,7 @@ class _QueryParser:
         return Pattern("PREFIX", text) if is_prefix else Word(text)
 
     def _parse_phrase(self, fields: tuple[bytes, ...] | None) -> Phrase:
-        """Parse words in quotes."""
+        """Parse an exact phrase in quotes, and return it as a clause that searches `fields`."""
         words = split_words(self._advance()[1:-1])
         self._count_operands(len(words))
         return Phrase(words, fields=fields)
@@ -412,7 +424,7 @@ class _QueryParser:
         return unescape(name), rest
 
     def _parse_comparison(self) -> Clause:
-        """Parse `@field >= 1` and its like."""
+        """Parse a numeric comparison such as `@field >= 1`, and return it as a range clause, which is negated for `!=`."""
         field, rest = self._take_field_name()
         item = rest.lstrip(b"<>=!")
         operator, value = rest.removesuffix(item), self._resolve_bound(item)
@@ -460,7 +472,7 @@ class _QueryParser:
         return b"(" * (b"(" in head) + b"-" * (head.count(b"-") % 2) + digits if head else item
 
     def _parse_brackets(self, field: bytes) -> Clause:
-        """Parse a numeric range, a circle or a vector range."""
+        """Parse the `[...]` after `@field:`, and return its clause: a numeric range, a geo radius or a VECTOR_RANGE."""
         items = _LIST_ITEM.split(self._token[1:-1], 5)[1::2]
         keyword = items[0].upper() if items else b""
         if keyword in (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT"):
@@ -487,7 +499,7 @@ class _QueryParser:
         return clause
 
     def _parse_nearest(self, filter_clause: Clause) -> VectorClause:
-        """Parse `[KNN count @field $parameter ...]`."""
+        """Parse `[KNN count @field $parameter ...]` into a vector search among the matches of `filter_clause`."""
         items = self._token[1:-1].split() if self._kind == "list" else []
         if len(items) < 4 or len(items) % 2 or items[0].upper() != b"KNN" or items[2][:1] + items[3][:1] != b"@$":
             raise self._fail()
@@ -503,7 +515,7 @@ class _QueryParser:
         return clause
 
     def _read_attributes(self, clause: Clause) -> Clause:
-        """Add the attributes that follow, if any, to `clause`, and return it."""
+        """Parse any query attributes that come next, such as `=>{$weight: 2}`, set them on `clause`, and return `clause`."""
         while self._kind == "attributes":
             for item in filter(bytes.strip, self._token.partition(b"{")[2][:-1].split(b";")):
                 name, colon, value = item.strip().partition(b":")
@@ -514,7 +526,10 @@ class _QueryParser:
         return clause
 
     def _set_attribute(self, clause: Clause, name: bytes, token: bytes) -> None:
-        """Give `clause` an attribute. Raises: CommandError if it has no such attribute, or the value is invalid."""
+        """Set the query attribute `name` of `clause`, as in `=>{$weight: 2}`, to the value that `token` gives.
+
+        Raises: CommandError if the clause does not support the attribute, or the value is invalid.
+        """
         self._count_operands()
         value = token[1:-1] if self._dialect > 1 and token[:1] == token[-1:] == b'"' else self._resolve(token)
         if name in (b"inorder", b"phonetic"):

@@ -49,7 +49,7 @@ class Matches:
     __slots__ = ("by_number",)
 
     def __init__(self, numbers: Iterable[int] = ()) -> None:
-        """Create the set of `numbers`, which may repeat, with scores of 0."""
+        """Create a set of matching documents from their document `numbers`, which may repeat. Each has a score of 0."""
         self.by_number = dict.fromkeys(sorted(numbers), 0.0)
 
     def __len__(self) -> int:
@@ -104,7 +104,7 @@ class Matches:
         return _collect(sorted(united.items()))
 
     def add_scores(self, other: Matches) -> None:
-        """Add the score that each document has in `other`, if it is there."""
+        """For each document that is also in `other`, add its score there to its score here, in place."""
         for number in self.by_number.keys() & other.by_number.keys():
             self.by_number[number] += other.by_number[number]
 
@@ -137,7 +137,10 @@ def _intersect(numbers: Collection[int], within: Domain) -> list[int]:
 
 
 def _score(scoring: Scoring, frequency: int, length: int) -> float:
-    """Return the score of a term with this `frequency` in a document of this `length`."""
+    """Return the relevance score of a term that occurs `frequency` times in a document of this `length`.
+
+    `scoring` holds the four coefficients of the scoring formula.
+    """
     return scoring[0] * frequency / (scoring[1] * frequency + scoring[2] + scoring[3] * length)
 
 
@@ -147,7 +150,7 @@ class _Document:
     __slots__ = ("frequency_max", "key", "length", "score", "sequence", "slot", "text_hash")
 
     def __init__(self, key: bytes, slot: int) -> None:
-        """Create the row of a document without text."""
+        """Create the index's record of the document at `key`, with no text indexed yet."""
         self.key, self.slot, self.length, self.frequency_max, self.score, self.sequence = key, slot, 0, 0, 1.0, 0
         self.text_hash = 0
 
@@ -161,7 +164,7 @@ class DocumentTable:
     """
 
     def __init__(self) -> None:
-        """Create an empty table."""
+        """Create an empty table that gives each indexed key a document number, and holds its data for scoring."""
         self.end = self.total_length = self._writes = self._key_bytes = 0
         self._numbers: dict[bytes, int] = {}
         self._free: list[int] = []
@@ -179,7 +182,7 @@ class DocumentTable:
         return self._numbers.get(key, -1)
 
     def put(self, key: bytes, slot: int, score: float) -> int:
-        """Return the number of the document `key`, which is added if it is new. It becomes the latest written."""
+        """Add or update the document `key`, mark it as the most recently written, and return its document number."""
         number = self._numbers.get(key)
         if number is None:
             number = self._numbers[key] = self._free.pop() if self._free else self.end
@@ -204,7 +207,7 @@ class DocumentTable:
         row.length, row.frequency_max = length, frequency_max
 
     def remove(self, number: int) -> None:
-        """Remove a document."""
+        """Remove the document with the ID `number` from the table, and make that ID available for reuse."""
         row = self.rows.pop(number)
         del self._numbers[row.key]
         self.total_length -= row.length
@@ -229,7 +232,7 @@ class DocumentTable:
         return [self.rows[number].sequence for number in matches.by_number]
 
     def sum_lengths(self, matches: Matches) -> int:
-        """Return the total length of `matches`."""
+        """Return the sum of the lengths, in weighted words, of the documents in `matches`."""
         return sum([self.rows[number].length for number in matches.by_number])
 
     def weigh_scores(self, matches: Matches, divisor: int) -> None:
@@ -252,7 +255,7 @@ class DocumentTable:
         is_reversed = direction == RankOrder.HIGHEST_AND_LATEST_FIRST
 
         def order(pair: tuple[int, float]) -> tuple[bool, float, Any]:
-            """Return the sort key of a document's number and score."""
+            """Return the sort key that ranks a (document number, score) `pair`: by score, and then by key or write order."""
             is_missing, row = pair[1] != pair[1], rows[pair[0]]
             return is_missing != is_reversed, 0.0 if is_missing else sign * pair[1], row.key if by_key else row.sequence
 
@@ -268,7 +271,7 @@ class TermTable:
     """An inverted index: the documents of each term, and the terms of each document. `record_count` counts the pairs."""
 
     def __init__(self) -> None:
-        """Create an empty table."""
+        """Create an empty inverted index, which maps each term to the documents that contain it."""
         self._postings: dict[bytes, dict[int, tuple[int, int]]] = {}
         """By term and document: the frequency, and a bit for each field that has the term."""
         self._sorted_terms: list[bytes] = []
@@ -313,7 +316,7 @@ class TermTable:
         return min(length, 0xFFFFFFFF), frequency_max
 
     def _remove(self, number: int) -> None:
-        """Remove the terms of a document."""
+        """Remove the document with the ID `number` from the inverted index, and drop the terms that only it had."""
         for term in {term for part in self._parts.pop(number, ()) for term in part[2]}:
             del self._postings[term][number]
             self.record_count -= 1
@@ -355,7 +358,7 @@ class TermTable:
         """Return the `matches` that have `words`, at least one, at consecutive positions in the `fields`."""
 
         def has_phrase(number: int) -> bool:
-            """Return whether a document has the phrase."""
+            """Return whether the document `number` contains the words of the searched phrase at consecutive positions."""
             starts = [{at - index for at in self.list_positions(number, [word], fields)} for index, word in enumerate(words)]
             return bool(set.intersection(*starts))
 
@@ -375,7 +378,7 @@ class NumberTable:
     """The numbers of each document in one field, and the documents in the order of those numbers."""
 
     def __init__(self) -> None:
-        """Create an empty table."""
+        """Create an empty index of one numeric field, which finds documents by a range of values."""
         self._values: dict[int, list[float]] = {}
         self._sorted: list[tuple[float, int]] = []
 
@@ -397,7 +400,7 @@ class NumberTable:
             self._values[number] = [value + 0.0 for value in values]  # Without -0.
 
     def get(self, number: int) -> list[float]:
-        """Return the values of a document."""
+        """Return the numeric values that the document with the ID `number` has in this field, or [] if it has none."""
         return self._values.get(number, [])
 
     def _find_range(self, low: float, high: float) -> tuple[int, int]:
@@ -499,7 +502,10 @@ class VectorTable:
         return False
 
     def walk_graph(self, query: bytes, effort: int, reach: float) -> GraphWalk:
-        """Start to search the graph for the `effort` vectors nearest to `query`, and for all up to the distance `reach`."""
+        """Start an incremental search of the HNSW graph, and return the `GraphWalk` that runs it.
+
+        It looks for the `effort` vectors nearest to `query`, and for all vectors up to the distance `reach`.
+        """
         return GraphWalk()
 
 

@@ -92,12 +92,19 @@ class Analyzer(dict[bytes, tuple[bytes, ...]]):
     """Turns text into terms. As a mapping, it has the terms of each word, and caches those of the first words it sees."""
 
     def __init__(self, language: str, stop_words: frozenset[bytes], synonyms: Mapping[bytes, tuple[bytes, ...]]) -> None:
-        """Stem in `language`, or not at all if that is empty. `synonyms` has the IDs of each word's groups."""
+        """Create an analyzer that turns text into index terms, leaving out `stop_words`.
+
+        Words are stemmed in `language`, or not at all if that is empty. `synonyms` maps each word to the IDs of its synonym
+        groups.
+        """
         super().__init__()
         self._language, self._stop_words, self._synonyms = language, stop_words, synonyms
 
     def __missing__(self, word: bytes) -> tuple[bytes, ...]:
-        """Return the terms of `word`: none for a stop word, and otherwise the word and its alternatives."""
+        """Return the terms to index for `word`: the word itself, any stem, and its synonym groups.
+
+        A stop word has no terms.
+        """
         terms: tuple[bytes, ...] = ()
         if word not in self._stop_words:
             terms = (word,)

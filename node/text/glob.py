@@ -87,7 +87,7 @@ class _LongPattern:
     """Matches a long pattern. It is parsed only as far as the longest text so far could match it."""
 
     def __init__(self, pattern: bytes, nocase: bool) -> None:
-        """Prepare to match `pattern`. `nocase` ignores ASCII case."""
+        """Create a matcher for a long glob `pattern`, which is parsed only as needed. `nocase` ignores ASCII case."""
         self._unparsed = _iter_tokens(pattern, nocase)
         self._segments: list[list[int]] = [[]]
         """The tokens between the stars."""
@@ -109,7 +109,7 @@ class _LongPattern:
         return all((pos := _find_end(segment, text, pos, end)) >= 0 for segment in self._segments[1:-1])
 
     def _parse_beyond(self, length: int) -> None:
-        """Parse the rest of the pattern, or enough to know that a match needs more than `length` bytes."""
+        """Parse more of the glob pattern: to its end, or until any matching text must be longer than `length` bytes."""
         for token in self._unparsed:
             if token is None:
                 self._segments.append([])

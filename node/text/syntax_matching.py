@@ -24,7 +24,10 @@ def match_request(syntax: str, words: int, args: Sequence[bytes], key_positions:
 
 
 def trim_tokens(syntax: str, words: int, args: Sequence[bytes], key_positions: Container[int]) -> list[bytes]:
-    """Return `args` with each token ending before its first NUL byte. The parameters are those of `match_request`."""
+    """Return the request `args` with each keyword truncated at its first NUL byte. Keys and values are unchanged.
+
+    The parameters are those of `match_request`.
+    """
     positions = _run_matcher(syntax, words, args, key_positions).token_positions
     return [arg.partition(b"\0")[0] if index in positions else arg for index, arg in enumerate(args)]
 
@@ -49,7 +52,10 @@ def list_tokens(arguments: Iterable[Argument]) -> list[str]:
 
 
 def omit_tokens(arguments: Iterable[Argument], tokens: Container[str]) -> list[Argument]:
-    """Return `arguments` without those that one of `tokens` introduces, and without the groups that become empty."""
+    """Return the syntax tree `arguments` without the options whose keyword is in `tokens`.
+
+    Groups that become empty are removed too.
+    """
     kept = []
     for argument in arguments:
         children = omit_tokens(argument.arguments, tokens)
@@ -78,7 +84,10 @@ class _RequestMatcher:
         self.token_positions: set[int] = set()
 
     def match_sequence(self, arguments: Iterable[Argument], index: int) -> int:
-        """Match `arguments`: the positional ones in order, and the options between them in any order."""
+        """Match the request from `index` on against the syntax elements `arguments`. Return the next index, or 0 on failure.
+
+        Positional elements must come in order. The options between them may come in any order.
+        """
         options: list[Argument] = []
         for argument in arguments:
             if argument.optional or _starts_with_token(argument):
@@ -91,7 +100,10 @@ class _RequestMatcher:
         return self._match_options(options, index)
 
     def _match_options(self, options: list[Argument], index: int) -> int:
-        """Match `options` in any order: the optional ones any number of times, and each of the others once."""
+        """Match the request from `index` on against `options`, in any order. Return the next index, or 0 on failure.
+
+        The optional ones may occur any number of times. Each of the others must occur once.
+        """
         while True:
             for option in options:
                 if (end := self._match_argument(option, index)) > index:
@@ -101,7 +113,10 @@ class _RequestMatcher:
                 return index if all(option.optional for option in options) else 0
 
     def _match_argument(self, argument: Argument, index: int) -> int:
-        """Match the token of `argument` and its value, with the repetitions of that."""
+        """Match the request from `index` on against one syntax element, `argument`: its keyword and its values.
+
+        Returns the index after the match, including any repeated values, or 0 if there is no match.
+        """
         args = self._args
         if argument.token:
             if index >= len(args) or not is_token(args[index], (argument.token.encode(),)):
@@ -127,7 +142,11 @@ class _RequestMatcher:
         return not is_token(self._args[index], self._tokens)
 
     def _match_value(self, argument: Argument, index: int) -> int:
-        """Match what follows the token of `argument`: one value, a block, or the longest of its alternatives."""
+        """Match the request from `index` on against the part of the syntax element `argument` that follows its keyword.
+
+        That part is one value, a block, or a choice, of which the longest match counts. Returns the index after the match,
+        or 0 if there is none.
+        """
         if argument.type == "block":
             return self.match_sequence(argument.arguments, index)
         if argument.type == "oneof":

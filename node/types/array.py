@@ -61,7 +61,10 @@ class Array:
         return frozen
 
     def _get_slice_for_write(self, slice_number: int) -> dict[int, bytes] | None:
-        """Return a slice that may be modified, or None if it does not exist."""
+        """Return the values of one slice (a group of 4096 indexes) as a dict to modify, or None if the slice is empty.
+
+        A slice that is shared with a snapshot is copied first.
+        """
         values = self._slices.get(slice_number)
         if values is not None and self._shared_slices and slice_number in self._shared_slices:
             del self._shared_slices[slice_number]
@@ -150,7 +153,7 @@ class Array:
                 yield index, values[index]
 
     def list_values(self, start: int, end: int) -> list[bytes]:
-        """Return the values that `items` yields."""
+        """Return the values at the non-empty indexes from `start` to `end` inclusive, in reverse if `start` is greater."""
         found: list[bytes] = []
         for indexes, values in self.iter_slices(start, end):
             found += map(values.__getitem__, indexes)

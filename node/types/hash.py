@@ -91,7 +91,10 @@ class FieldExpiries:
         self._rebuild_queue()
 
     def _rebuild_queue(self) -> None:
-        """Make the heap hold exactly the current times. An `ExpiryTable` needs no heap."""
+        """Rebuild the heap of (expiry time, field) pairs without its outdated entries.
+
+        The heap stays empty if the times are stored in an `ExpiryTable`, which needs none.
+        """
         self._queue = [(ms, field) for field, ms in self.by_field.items()] if type(self.by_field) is dict else []
         heapify(self._queue)
 
@@ -434,7 +437,10 @@ def _unescape(value: bytes) -> bytes:
 
 
 def _pack_if_small(fields: AnyFieldTable) -> bytes | None:
-    """Return the packed form of loaded `fields`, or None if they are too large to pack before the encoding is known."""
+    """Pack the `fields` of a newly loaded hash into one bytes object, or return None if they are too large.
+
+    The size limits are fixed, because the hash's encoding has not been chosen yet.
+    """
     if len(fields) > _UNCHECKED_FIELDS_MAX:
         return None
     packed = _pack_fields(fields)

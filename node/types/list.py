@@ -243,7 +243,10 @@ class List:
         return block.unseal()
 
     def _release_inner_block(self) -> None:
-        """Seal and forget the block that `_unseal_block` opened last, which may have been removed and must then be freed."""
+        """Pack the block (quicklist node) that `_unseal_block` unpacked last into bytes again, and stop tracking it.
+
+        The block may have been removed from the list, in which case dropping the reference frees it.
+        """
         if self._open_inner_block is not None:
             self._open_inner_block.seal()
             self._open_inner_block = None

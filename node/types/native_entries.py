@@ -167,14 +167,15 @@ def unpack_stream(data: bytes) -> Stream:
 def pack_json(value: Json, limits: object) -> bytes | None:
     """Return the text of a JSON document, which the native engine stores directly in its key table.
 
-    Return None if the document is open and is not tiny. It may still be in use, and reopening it would be expensive.
+    Return None if the document is currently held as parsed values and is not tiny. It may still be in use, and parsing it
+    again would be expensive.
     """
     value.close(_JSON_VALUES_MAX)
     return value.text
 
 
 def unpack_json(data: bytes) -> Json:
-    """Return a closed `Json` with the text `data`."""
+    """Rebuild a `Json` document from `data`, the JSON text that the native engine stores, without parsing it."""
     return Json(text=data)
 
 

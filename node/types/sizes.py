@@ -24,60 +24,66 @@ _ELEMENTS_PER_VECTOR = 64
 
 
 def _measure_bytes(count: int) -> int:
-    """Return the size of a buffer of `count` bytes."""
+    """Estimate the work of serializing a buffer of `count` bytes, in units of one short collection element."""
     return -(-count // BYTES_PER_ELEMENT)
 
 
 def measure_string(value: bytes | bytearray | int) -> int:
-    """Return the size of a string."""
+    """Estimate the work of serializing a string, in units of one short collection element."""
     return 1 if isinstance(value, int) else _measure_bytes(len(value))
 
 
 def measure_hash(value: Hash) -> int:
-    """Return the size of a hash. Counting the fields of a packed one would need a scan."""
+    """Estimate the work of serializing a hash, in units of one short collection element.
+
+    A hash that is packed into bytes is measured by its length, because counting its fields would need a scan.
+    """
     return _measure_bytes(len(value.store)) if isinstance(value.store, bytes) else len(value.store)
 
 
 def measure_document(value: Json) -> int:
-    """Return the size of a JSON document, without opening it."""
+    """Estimate the work of serializing a JSON document, in units of one short collection element, without parsing it."""
     return count_values_up_to(value.root, LARGE_ELEMENTS) if value.text is None else _measure_bytes(len(value.text))
 
 
 def measure_stream(value: Stream) -> int:
-    """Return the size of a stream, including its groups and producers."""
+    """Estimate the work of serializing a stream with its groups and producers, in units of one short collection element."""
     return len(value) + value.count_records(LARGE_ELEMENTS)
 
 
 def measure_samples(sample_count: int, chunk_count: int) -> int:
-    """Return the size of some chunks of a time series."""
+    """Estimate the work of serializing some chunks of a time series, in units of one short collection element."""
     return sample_count // _SAMPLES_PER_ELEMENT + chunk_count * _ELEMENTS_PER_CHUNK
 
 
 def measure_series(value: TimeSeries) -> int:
-    """Return the size of a time series, which is 0 if it has no samples."""
+    """Estimate the work of serializing a time series, in units of one short collection element. An empty series gives 0."""
     return measure_samples(value.count, len(value.chunks))
 
 
 def measure_vector_set(value: VectorSet) -> int:
-    """Return the size of a vector set, including its links and its projection matrix."""
+    """Estimate the work of serializing a vector set, in units of one short collection element.
+
+    This includes its graph links and its projection matrix.
+    """
     return len(value) * _ELEMENTS_PER_VECTOR + _measure_bytes(len(value.matrix))
 
 
 def measure_filter(value: Bloom | Cuckoo) -> int:
-    """Return the size of a Bloom or cuckoo filter."""
+    """Estimate the work of serializing a Bloom or cuckoo filter, in units of one short collection element."""
     return _measure_bytes(value.memory)
 
 
 def measure_count_min(value: CountMin) -> int:
-    """Return the size of a count-min sketch."""
+    """Estimate the work of serializing a count-min sketch, in units of one short collection element."""
     return _measure_bytes(4 * len(value.cells))
 
 
 def measure_top_k(value: TopK) -> int:
-    """Return the size of a top-k sketch."""
+    """Estimate the work of serializing a top-k sketch, in units of one short collection element."""
     return value.k + _measure_bytes(8 * len(value.counts))
 
 
 def measure_digest(value: TDigest) -> int:
-    """Return the size of a t-digest."""
+    """Estimate the work of serializing a t-digest, in units of one short collection element."""
     return len(value.means) + len(value.unmerged)

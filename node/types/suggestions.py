@@ -46,14 +46,17 @@ class Suggestions:
         return copy
 
     def _locate(self, start: tuple[object, ...]) -> tuple[int, int]:
-        """Return the block and position of the first entry that is not below `start`, or else of the last block's end."""
+        """Return (block index, position in the block) of the first suggestion that sorts at or after `start`.
+
+        If there is none, the result is the end of the last block.
+        """
         blocks = self._blocks
         number = max(0, bisect_right(blocks, start, key=_get_first) - 1)
         position = bisect_left(blocks[number], start)
         return (number + 1, 0) if position == len(blocks[number]) and number + 1 < len(blocks) else (number, position)
 
     def _find_first(self, start: tuple[object, ...]) -> Suggestion | None:
-        """Return the first entry that is not below `start`, if there is one."""
+        """Return the first suggestion that sorts at or after the tuple `start`, or None if there is none."""
         if not self._blocks:
             return None
         number, position = self._locate(start)
@@ -84,7 +87,7 @@ class Suggestions:
         self._replace(text, [])
 
     def _replace(self, text: bytes, entries: list[Suggestion]) -> None:
-        """Put `entries` where the entry for `text` is, or would be."""
+        """Replace the suggestion for `text` with `entries`, or insert them in sort order if there is no such suggestion."""
         number, position = self._locate((fold_case(text), text)) if self._blocks else (0, 0)
         old = self._blocks[number] if self._blocks else []
         exists = position < len(old) and old[position][1] == text

@@ -335,9 +335,9 @@ class HnswGraph:
         return [vectors[neighbour] for neighbour in self._links[vector_id][level]].count(vectors[other])
 
     def _is_redundant_link(self, vector_id: int, other: int, level: int) -> bool:
-        """Return whether either vector already has enough links to copies of the other.
+        """Return whether a link between two vectors is redundant, because one has enough links to duplicates of the other.
 
-        Without a limit, copies displace all other links, and form an island.
+        Without a limit, identical vectors displace all other links, and become disconnected from the rest of the graph.
         """
         own_limit, other_limit = (2, self._max_links) if self._vectors[vector_id] == self._vectors[other] else (1, 1)
         return (

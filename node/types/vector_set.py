@@ -110,7 +110,10 @@ class VectorSetSnapshot:
     __slots__ = ("__weakref__", "_graph", "_saved", "_unread", "count", "has_attributes")
 
     def __init__(self, source: VectorSet) -> None:
-        """Create a view of `source`. Use `VectorSet.snapshot`, which also has the set report its changes."""
+        """Create a copy-on-write snapshot of the vector set `source`.
+
+        Call `VectorSet.snapshot` instead, which also registers the snapshot so that it is notified of changes.
+        """
         self.count = len(source)
         self.has_attributes = source.attribute_count > 0
         self._graph = source.graph

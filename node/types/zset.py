@@ -122,7 +122,10 @@ class ZSet:
 
     @classmethod
     def from_loaded_table(cls, table: ScoreTable) -> ZSet:
-        """Like `from_loaded`, for members that have been read into `table`."""
+        """Build a sorted set around `table`, into which its members have been loaded from RDB data.
+
+        The encoding stays undecided until `normalize_encoding` is called.
+        """
         zset = cls()
         zset._packed, zset._table, zset.skiplist = None, table, None
         return zset
@@ -404,7 +407,10 @@ class ZSet:
         return members[start:stop], scores[start:stop].tolist()
 
     def snapshot(self) -> ScoreSnapshot:
-        """Start a snapshot of the members, for saving them incrementally. The set must not be packed."""
+        """Return a snapshot of the members, for saving them incrementally.
+
+        The sorted set must be stored as a table, and not packed into bytes.
+        """
         return self._table.snapshot()
 
     def list_ascending(self) -> tuple[list[bytes], list[float]]:

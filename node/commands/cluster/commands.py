@@ -107,7 +107,10 @@ def _run_when_voters_agree(ctx: Context, node: NodeId, run: Callable[[], Reply])
     reply.reveals = Reveals.NOTHING
 
     def run_if_due() -> None:
-        """Run the command and reply, or check again later."""
+        """Run the postponed CLUSTER command once the node's vote is no longer needed or the wait has timed out.
+
+        Until then, this function schedules itself again.
+        """
         if operations.should_wait_for_voters(node) and io.monotonic_ms() < deadline_ms:
             io.call_later(_VOTER_POLL_MS, run_if_due)
         else:
@@ -373,7 +376,7 @@ def forget(ctx: Context, args: Args) -> Reply:
     cluster, node = require_cluster(ctx), parse_node_id(args[2])
 
     def run() -> Reply:
-        """Forget the node."""
+        """Carry out CLUSTER FORGET: remove the requested node from this node's view of the cluster, and return OK."""
         return run_cluster_operation(ctx, lambda: cluster.operations.forget(node, ctx.node.io.monotonic_ms()))
 
     return _run_when_voters_agree(ctx, node, run)
@@ -402,7 +405,7 @@ def replicate(ctx: Context, args: Args) -> Reply:
     node = parse_node_id(args[2])
 
     def run() -> Reply:
-        """Become a replica of the node."""
+        """Carry out CLUSTER REPLICATE: make this node a replica of the requested primary, and return OK."""
         return run_cluster_operation(
             ctx, lambda: cluster.operations.replicate(node, has_keys(ctx), ctx.node.io.monotonic_ms())
         )
@@ -432,7 +435,7 @@ def reset(ctx: Context, args: Args) -> Reply:
     is_hard = mode == b"hard"
 
     def run() -> Reply:
-        """Reset this node."""
+        """Carry out CLUSTER RESET, drop the old cluster's search index definitions, and return OK."""
         run_cluster_operation(ctx, lambda: cluster.operations.reset(is_hard, has_keys(ctx), ctx.node.io.monotonic_ms()))
         ctx.node.catalog_keeper.on_cluster_reset()
         return OK

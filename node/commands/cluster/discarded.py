@@ -82,7 +82,10 @@ def discarded_list(ctx: Context, args: Args) -> Reply:
     of="DISCARDED",
 )
 def discarded_read(ctx: Context, args: Args) -> Reply:
-    """Handle DISCARDED READ: reply with the bytes of a set's file from `offset` on, which are empty at its end."""
+    """Handle DISCARDED READ: reply with part of a file of keys that this node saved before dropping them.
+
+    The part starts at the requested byte offset, and is empty at the end of the file.
+    """
     found = _find_set(ctx, args[2])
     offset = parse_integer(args[3], "ERR offset must be a non-negative integer", low=0)
     if found is None or not found.size:
@@ -103,7 +106,10 @@ def discarded_read(ctx: Context, args: Args) -> Reply:
     of="DISCARDED",
 )
 def discarded_delete(ctx: Context, args: Args) -> Reply:
-    """Handle DISCARDED DELETE: delete a set, and reply with 1, or with 0 if there is none of that name."""
+    """Handle DISCARDED DELETE: delete the named set of keys that this node saved to disk before dropping them.
+
+    The reply is 1, or 0 if there is no saved set of that name.
+    """
     if (found := _find_set(ctx, args[2])) is None:
         return 0
     try:

@@ -123,7 +123,10 @@ def _run(ctx: Context, request: SetSlotRequest, command: Args, client_id: int, t
 
 
 def _choose_procedure(ctx: Context, request: SetSlotRequest) -> Procedure:
-    """Return how this node would carry out `request` now. Raises: CommandError if it would refuse it."""
+    """Return the `Procedure` by which this node would carry out the CLUSTER SETSLOT `request` now.
+
+    Raises: CommandError if the node would refuse the request.
+    """
     try:
         has_keys = _has_keys_in_slot(ctx, request.slot)
         return rules.choose_procedure(require_cluster(ctx), request, has_keys, ctx.node.io.monotonic_ms())
@@ -188,14 +191,18 @@ def _has_keys_in_slot(ctx: Context, slot: int) -> bool:
 
 
 def _apply_after_replicas(ctx: Context, request: SetSlotRequest, timeout_ms: int) -> Deferred:
-    """Apply `request` on this primary once its replicas have the stream so far, and return the deferred reply.
+    """Apply the SETSLOT `request` on this primary once its replicas have acknowledged all writes so far.
 
-    That is a NOREPLICAS error if they do not within `timeout_ms` (0 means no timeout).
+    Returns the deferred reply, which is a NOREPLICAS error if they take longer than `timeout_ms` (0 means no timeout).
     """
     node, reply = ctx.node, Deferred(blocks_client=True)
 
     def finish() -> Reply:
-        """Apply the SETSLOT. If that fails, have the replicas take back the mark that they may have set."""
+        """Apply the SETSLOT on this primary, now that the wait for the replicas has ended, and return the reply.
+
+        If the wait or the change has failed, the slot's state is sent to the replicas again, because they may have applied
+        the change already.
+        """
         node.migrations.marks.unapplied.remove(request)
         try:
             if not replicated.value:
@@ -207,7 +214,7 @@ def _apply_after_replicas(ctx: Context, request: SetSlotRequest, timeout_ms: int
         return node.setslot_batch.defer_reply()
 
     def restore_marks() -> None:
-        """Send the replicas the state that the slot has here."""
+        """Send the replicas the slot's migration state on this primary, to undo a SETSLOT that has failed here."""
         if require_cluster(ctx).myself.is_primary:
             node.migrations.marks.propagate([request.slot])
             node.replication.flush()
@@ -221,7 +228,10 @@ def _apply_after_replicas(ctx: Context, request: SetSlotRequest, timeout_ms: int
 
 
 def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
-    """Return whether all online replicas, or a synchronous shard's in-sync set, have the stream within `timeout_ms`."""
+    """Return a `Deferred` that says whether the replicas have acknowledged all writes so far within `timeout_ms`.
+
+    It waits for all online replicas or, in a synchronous shard, for the in-sync replicas.
+    """
     node, replication = ctx.node, ctx.node.replication
     offset, count = replication.offset, len(replication.primary_side.online_replicas)
     replication.request_acks()
@@ -240,7 +250,7 @@ def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
     replicated = node.reply_gate.wait(offset, have_replicas_acknowledged, replicas=count, deadline_ms=deadline_ms)
 
     def end_wait() -> None:
-        """Stop waiting for the replicas that have gone, which no timeout would do."""
+        """End a wait that has no timeout, so that it does not wait forever for replicas that have disconnected."""
         node.reply_gate.time_out(replicated)
 
     if deadline_ms is None:
@@ -249,7 +259,7 @@ def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
 
 
 def _commit_deletion_first(ctx: Context, request: SetSlotRequest, timeout_ms: int, run: Callable[[], Reply]) -> Deferred:
-    """Delete this node's stale keys in the slot of `request`, and call `run` once the in-sync set has stored that.
+    """Delete this node's stale keys in the slot of `request`, and call `run` once the in-sync replicas have done so too.
 
     Returns the deferred result of `run`, which is a NOREPLICAS error instead if the replicas do not confirm in
     `timeout_ms`.
@@ -262,7 +272,7 @@ def _commit_deletion_first(ctx: Context, request: SetSlotRequest, timeout_ms: in
     node, reply = ctx.node, Deferred(blocks_client=True)
 
     def finish() -> None:
-        """Go on, unless the wait has failed."""
+        """Run the postponed SETSLOT if the replicas have confirmed the deletion, and otherwise reply with NOREPLICAS."""
         if committed.value:
             resolve_with(reply, run)
             node.replication.flush()
@@ -306,11 +316,18 @@ def _ask_target_first(
     refusal: str,
     retry_condition: str,
 ) -> Deferred:
-    """Send `target` the `request`. Reply with the result of `run` if that succeeds, and otherwise with `refusal`."""
+    """Send the SETSLOT `request` to the node `target`, and call `run` if it succeeds there. Return the deferred reply.
+
+    The reply is the result of `run`, or else an error that starts with `refusal`. If `target` does not answer, the error
+    advises a retry once `retry_condition` holds.
+    """
     reply, cluster = Deferred(blocks_client=True), require_cluster(ctx)
 
     def on_answer(answer: PeerReply) -> None:
-        """Go on if the target has accepted the request, or has received the slot meanwhile."""
+        """Run the postponed SETSLOT here if the target node has accepted its own, and otherwise reply with an error.
+
+        An error from the target is ignored if the target has become the slot's owner meanwhile.
+        """
         has_arrived = cluster.slotmap.owner_of(request.slot) == target
         if isinstance(answer, CommandError) and not has_arrived:
             reply.resolve(CommandError(f"{refusal}. It replied: {answer.text}"))
@@ -321,7 +338,10 @@ def _ask_target_first(
             ctx.node.replication.flush()
 
     def on_answer_received(answer: PeerReply) -> None:
-        """Handle `answer` once no slow script is running, which could still write to the slot."""
+        """Schedule the handling of the target node's `answer` for when no slow script is running.
+
+        Such a script could still write to the slot.
+        """
         ctx.node.io.call_later(0, partial(on_answer, answer))
 
     ctx.node.io.send_to_peer(target, request.encode(), on_answer_received, timeout_ms / 1000)

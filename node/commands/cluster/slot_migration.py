@@ -101,8 +101,9 @@ def require_confirmed(cluster: ClusterMachine) -> None:
 def check_no_atomic_migration(ctx: Context, slot: int, *, names_owner: bool) -> None:
     """Raise CommandError if an atomic slot migration is moving `slot`, because CLUSTER SETSLOT would interfere with it.
 
-    A running import does not block a command that is replicated from this node's primary. One that waits for the owner to
-    rule out its grant does not block a command that `names_owner`, because that owner may be gone for good.
+    A running import does not block a command that is replicated from this node's primary. Nor does it block a command that
+    assigns the slot (`names_owner`) while the import waits for the slot's owner to rule out the handover, because that
+    owner may be gone for good.
     """
     migrations = ctx.node.migrations
     if migrations.jobs:
@@ -351,9 +352,12 @@ def syncslots(ctx: Context, args: Args) -> Reply:
 
 
 def _syncslots_unindexed(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER SYNCSLOTS UNINDEXED key index fingerprint ..., which follows a key that SKIPINITIALSCAN has left out.
+    """Handle CLUSTER SYNCSLOTS UNINDEXED key index fingerprint ...: keep a migrated key out of the listed search indexes.
 
-    MIGRATE sends it too. Raises: CommandError unless the key is being imported.
+    The source of a slot migration, or of MIGRATE, sends this after a key that those indexes have skipped because of
+    SKIPINITIALSCAN.
+
+    Raises: CommandError unless the key is being imported.
     """
     if len(args) < 6 or len(args) % 2:
         raise CommandError(SYNTAX)

@@ -60,7 +60,10 @@ def format_client_flags(client: Client) -> str:
 
 
 def get_client_type(client: Client) -> str:
-    """Return the client's type as the TYPE filter names it: master, replica, pubsub or normal. An export has none."""
+    """Return the client's type as the TYPE filter names it: master, replica, pubsub or normal.
+
+    The connection of an outgoing atomic slot migration has no type, and gives "".
+    """
     if client.migration_flag == "E":
         return ""
     if client.is_primary:

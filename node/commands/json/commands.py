@@ -457,7 +457,10 @@ def json_get(ctx: Context, args: Args) -> Reply:
 
 
 def _serialize_whole(document: Json, path: JsonPath) -> bytes:
-    """Return the JSON text that reading `document` at the root `path` gives, without opening the document."""
+    """Return the whole `document` as JSON text, without parsing it, for a read of the root `path`.
+
+    The text is wrapped in an array, unless `path` uses RedisJSON's legacy syntax.
+    """
     return document.serialize() if path.legacy else b"[%b]" % document.serialize()
 
 

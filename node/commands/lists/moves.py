@@ -56,7 +56,10 @@ def _parse_move(args: Args, options: Args) -> _Move:
 
 
 def _move_elements(ctx: Context, move: _Move) -> list[bytes] | None:
-    """Carry out `move`, and return the elements in their new order. Return None if the source has too few."""
+    """Move elements between two lists as the parsed LMOVEM request `move` asks, and return them in destination order.
+
+    Returns None if the source list is missing or has too few elements.
+    """
     source = ctx.write_as(move.source, List)
     if source is None or (move.is_exact and source.count < move.count):
         return None
@@ -79,7 +82,7 @@ def _move_elements(ctx: Context, move: _Move) -> list[bytes] | None:
 
 
 def _propagate_move(ctx: Context, move: _Move, values: list[bytes], *, is_whole_list: bool) -> None:
-    """Propagate the pop of `values`, and their push in that order."""
+    """Propagate a move of `values` between lists as LPOP or RPOP, and LPUSH or RPUSH. `values` are in push order."""
     pop = (b"LPOP" if move.from_head else b"RPOP", move.source, b"%d" % len(values))
     # Popping all elements first would delete the key with its TTL, so they are added at the other end beforehand.
     pushes_first, to_head = is_whole_list and move.source == move.destination, move.to_head

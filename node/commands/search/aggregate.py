@@ -38,7 +38,7 @@ _NOT_FOUND = {b"READ": "Cursor not found", b"DEL": "Cursor does not exist"}
     complexity="O(N) for N matches, and O(N log N) to sort them all.",
 )
 def ft_aggregate(ctx: Context, args: Args) -> Reply:
-    """Handle FT.AGGREGATE."""
+    """Handle FT.AGGREGATE: pass a query's matches through steps such as GROUPBY and SORTBY, and reply with the rows."""
     from hashslot.node.queries.aggregation.request import parse_request
     from hashslot.node.search.options import create_query_options
 
@@ -96,7 +96,7 @@ def _create_cursor(node: Node, index: SearchIndex, rows: ResultRows, count: int,
 
 
 def _choose_cursor_id(node: Node) -> int:
-    """Return an unused cursor ID that names `node`."""
+    """Return an unused, random FT.AGGREGATE cursor ID, which also encodes that `node` holds the cursor."""
     from hashslot.node.queries.forwarding import TAG_LIMIT, get_node_tag
 
     cursor_id = 0
@@ -139,7 +139,10 @@ def ft_cursor(ctx: Context, args: Args) -> Reply:
 
 
 def prepare_cursor_request(ctx: Context, args: Args) -> Steps[Reply]:
-    """Return the steps of the FT.CURSOR request `args`. Raises: CommandError if an argument is invalid."""
+    """Validate the FT.CURSOR request `args`, and return a generator that runs it and returns its reply.
+
+    Raises: CommandError if an argument is invalid.
+    """
     if args[1].upper() not in _NOT_FOUND:
         raise CommandError("Unknown subcommand")
     if (cursor_id := parse_int(args[3])) is None:

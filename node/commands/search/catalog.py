@@ -41,7 +41,7 @@ def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
 
 
 def _may_lack_changes(node: Node) -> bool:
-    """Return whether the cluster may have acknowledged a change that has not reached this node."""
+    """Return whether this node may have missed a change to the search index definitions that the cluster acknowledged."""
     return node.cluster is not None and not (node.catalog_keeper.is_current and node.cluster.myself.owns_slots)
 
 
@@ -82,12 +82,12 @@ def _check_prefixes(node: Node, client: Client, prefixes: Sequence[bytes], acces
 
 
 def is_catalog_command(command: Command) -> bool:
-    """Return whether `command` changes the definitions."""
+    """Return whether `command` changes the search index definitions, as FT.CREATE does."""
     return command.handler is change_catalog
 
 
 def change_catalog(ctx: Context, args: Args) -> Reply:
-    """Run `args`, a command that changes the definitions, such as FT.CREATE. A handler returns the result."""
+    """Handle a command that changes the search index definitions, such as FT.CREATE. The reply may be deferred."""
     from hashslot.node.queries.search.deletion import delete_keys
     from hashslot.node.search.changes import deletes_documents
 
@@ -118,7 +118,7 @@ def edit_catalog(data: bytes, args: Args) -> tuple[bytes, bool]:
 
 
 def _change_locally(node: Node, args: Args) -> None:
-    """Apply the command `args` to this node's catalog alone, without propagating it."""
+    """Apply `args`, a command such as FT.CREATE, to the index definitions of this node alone, without propagating it."""
     node.catalog_keeper.change_locally(*edit_catalog(node.search.catalog.data, args))
 
 
@@ -132,7 +132,10 @@ def run_change(ctx: Context, steps: Steps[Reply]) -> Reply:
     reply: Reply = None
 
     def change() -> Steps[Reply]:
-        """Run `steps`. If this node is then a replica, let the deferred reply be sent without waiting for a commit."""
+        """Run the generator that changes the search index definitions, and return its reply.
+
+        If this node is a replica by then, a deferred reply is sent without waiting for a commit.
+        """
         try:
             return (yield from steps)
         finally:

@@ -62,7 +62,7 @@ def ft_list(ctx: Context, args: Args) -> Reply:
     node = ctx.node
 
     def list_names() -> Steps[Reply]:
-        """Return the names in the latest catalog."""
+        """Fetch the cluster's newest index definitions if necessary, and return the names of all search indexes."""
         yield from refresh_catalog(node)
         return OrderedSet(() if node.search.indexer is None else node.search.indexer.indexes)
 
@@ -74,7 +74,7 @@ def ft_info(ctx: Context, args: Args) -> Reply:
     node, client, resp = ctx.node, ctx.client, ctx.client.resp
 
     def report() -> Steps[Reply]:
-        """Return the definition of the index, and its size on all shards."""
+        """Look up the index, check the user's access, and return the FT.INFO reply, combined from all shards."""
         index = yield from find_index(node, args[1], _UNKNOWN_INDEX)
         check_index_access(node, client, index)
         from hashslot.node.queries.search.reports import report_index
@@ -97,7 +97,7 @@ def ft_tagvals(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
 
     def report() -> Steps[Reply]:
-        """Return the tags of all shards."""
+        """Look up the index, check the user's access, and return the TAG field's values from all shards (FT.TAGVALS)."""
         index = yield from find_index(node, args[1], "Unknown Index name")
         check_index_access(node, client, index)
         from hashslot.node.queries.search.reports import list_tags
@@ -120,7 +120,7 @@ def ft_syndump(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
 
     def report() -> Steps[Reply]:
-        """Return the synonyms of the index."""
+        """Look up the index, check the user's access, and return FT.SYNDUMP's map from terms to their synonym groups."""
         index = yield from find_index(node, args[1], _UNKNOWN_INDEX)
         check_index_access(node, client, index)
         return dict(index.definition.synonyms)

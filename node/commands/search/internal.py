@@ -45,7 +45,7 @@ def _require_all_keys(ctx: Context) -> None:
 
 
 def _check_catalog(catalog: Catalog | None) -> None:
-    """Raise CommandError if `catalog` is malformed."""
+    """Raise CommandError if `catalog`, a set of search index definitions, has an invalid version or malformed data."""
     from hashslot.node.search.definitions import decode_definitions
 
     if catalog is not None and not 0 <= catalog.version < _VERSION_LIMIT:
@@ -67,7 +67,10 @@ def _check_catalog(catalog: Catalog | None) -> None:
     complexity="Depends on the query.",
 )
 def gather(ctx: Context, args: Args) -> Reply:
-    """Handle FT._GATHER, whose argument and reply are defined in `node/queries/answering.py`."""
+    """Handle the internal FT._GATHER: run this shard's part of another node's cluster-wide query, and reply with the result.
+
+    The argument and the reply are defined in `node/queries/answering.py`.
+    """
     from hashslot.node.queries.answering import GatherRequest, serve_request
     from hashslot.node.queries.peers import decode_request
 
@@ -88,7 +91,10 @@ def gather(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N indexes.",
 )
 def catalog(ctx: Context, args: Args) -> Reply:
-    """Handle FT._CATALOG, whose argument and reply are defined in `node/queries/catalog_exchange.py`."""
+    """Handle the internal FT._CATALOG, with which nodes compare and change their search index definitions.
+
+    The argument and the reply are defined in `node/queries/catalog_exchange.py`.
+    """
     from hashslot.node.queries.catalog_exchange import serve_request
     from hashslot.node.queries.peers import decode_request
 
@@ -116,7 +122,10 @@ def catalog(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N indexes.",
 )
 def setcatalog(ctx: Context, args: Args) -> Reply:
-    """Handle FT._SETCATALOG: install the catalog on this node alone, whichever version it has."""
+    """Handle the internal FT._SETCATALOG: replace the search index definitions on this node, whatever their version.
+
+    The other primaries are not consulted.
+    """
     _require_all_keys(ctx)
     if [option.upper() for option in args[3:]] not in ([], [b"SKIPINITIALSCAN"]):
         raise CommandError(SYNTAX)
@@ -138,7 +147,10 @@ def setcatalog(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N rows.",
 )
 def forward(ctx: Context, args: Args) -> Reply:
-    """Handle FT._FORWARD: reply with the command's encoded reply. The connection keeps the protocol version."""
+    """Handle the internal FT._FORWARD: run an FT.CURSOR request for another node, and reply with its encoded reply.
+
+    `args[1]` is the RESP version to use, which stays in effect on the connection.
+    """
     require_cluster(ctx)
     _require_all_keys(ctx)
     if args[1] not in (b"2", b"3") or args[2].upper() != b"FT.CURSOR":

@@ -35,7 +35,7 @@ def ft_search(ctx: Context, args: Args) -> Reply:
     options, request = search.parse_search_request(node.config, args)
 
     def run() -> Steps[Reply]:
-        """Find the index, and search it."""
+        """Look up the index, check the user's access to it, run the query, and return the FT.SEARCH reply."""
         index = yield from find_index(node, args[1], describe_missing_index(args[1]))
         check_index_access(node, client, index)
         return (yield from search.run_search(node.shard, index, options, request, resp))
@@ -52,7 +52,7 @@ def _explain(ctx: Context, args: Args, as_lines: bool) -> Reply:
     options, _ = search.parse_search_request(node.config, args)
 
     def run() -> Steps[Reply]:
-        """Find the index, and describe the query."""
+        """Look up the index, check the user's access to it, and return the reply of FT.EXPLAIN or FT.EXPLAINCLI."""
         index = yield from find_index(node, args[1], describe_missing_index(args[1]))
         check_index_access(node, client, index)
         lines = [*explain.explain_query(index, options), b""]

@@ -106,7 +106,7 @@ def ft_sugdel(ctx: Context, args: Args) -> Reply:
     summary="Returns the size of a dictionary of auto-complete suggestions.",
 )
 def ft_suglen(ctx: Context, args: Args) -> Reply:
-    """Handle FT.SUGLEN."""
+    """Handle FT.SUGLEN: reply with the number of strings in an auto-complete dictionary, or 0 if the key is missing."""
     return len(ctx.read_as(args[1], Suggestions) or ())
 
 
@@ -139,7 +139,10 @@ def ft_sugget(ctx: Context, args: Args) -> Reply:
 
 
 def _iter_candidates(value: Suggestions, prefix: str, is_fuzzy: bool) -> Iterator[list[Suggestion]]:
-    """Yield each entry that matches `prefix` once, in short runs that may be empty."""
+    """Yield the suggestions that match `prefix`, each only once, in short lists that may be empty.
+
+    With `is_fuzzy`, prefixes that are one edit away match too.
+    """
     prefixes = {prefix}
     for similar in value.iter_similar_prefixes(prefix) if is_fuzzy else ():
         prefixes.add(similar)

@@ -51,7 +51,7 @@ def _format_fields(fields: Mapping[str, object]) -> str:
 
 @lru_cache(maxsize=8)
 def _build_template(names: tuple[str, ...]) -> str:
-    """Return the lines of the fields `names`, with `%s` for each value."""
+    """Return a format string with one INFO line, `name:%s`, for each of the field `names`."""
     return "".join([f"{name}:%s\r\n" for name in names])
 
 
@@ -525,13 +525,16 @@ def _format_latency_line(command: Command, percentiles: tuple[float, ...]) -> st
 
 @lru_cache(maxsize=128)
 def _format_percentiles(percentiles: tuple[float, ...], *times_ns: int) -> str:
-    """Format the time at each of `percentiles`. The histogram rounds those, so they rarely change."""
+    """Format `percentiles` and their latencies `times_ns` for INFO latencystats, as in `p50=1.003,p99=2.007`.
+
+    The histogram rounds the latencies, so they rarely change.
+    """
     return _build_percentiles_template(percentiles) % tuple([ns / 1000 for ns in times_ns])
 
 
 @lru_cache(maxsize=1)
 def _build_percentiles_template(percentiles: tuple[float, ...]) -> str:
-    """Return the names of `percentiles`, with `%.3f` for each value."""
+    """Return a format string for INFO latencystats with one entry for each of `percentiles`, such as `p50=%.3f,p99=%.3f`."""
     return ",".join([f"p{format_trimmed_float(percent)}=%.3f" for percent in percentiles])
 
 

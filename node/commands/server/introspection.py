@@ -100,7 +100,7 @@ def describe_command(command: Command) -> list[object]:
 
 @lru_cache(maxsize=64)
 def _describe_once(command: Command | None) -> list[object] | None:
-    """Return the result of `describe_command`, which the caller must not change, or None for no command."""
+    """Return the COMMAND INFO entry of `command`, which the caller must not change, or None if `command` is None."""
     return None if command is None else ReusedArray(describe_command(command))
 
 

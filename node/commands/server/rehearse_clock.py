@@ -46,7 +46,7 @@ def rehearse_set_clock(ctx: Context, args: Args) -> Reply:
 
 
 def build_control_port_error(node: Node, subcommand: str) -> CommandError:
-    """Return the error for a `subcommand` that concerns all nodes, and must be sent to the control port."""
+    """Return the error that directs a cluster-wide REHEARSE `subcommand` to the control port of `hashslot up --rehearse`."""
     directory = node.fault_injection.directory
     address = "" if directory is None else directory.read_control_address()
     place = f"the control port, {address}" if address else "the control port of `hashslot up --rehearse`"
@@ -54,7 +54,10 @@ def build_control_port_error(node: Node, subcommand: str) -> CommandError:
 
 
 def set_clock(ctx: Context, state: ClockState, *, is_mocked: bool = False) -> None:
-    """Put the node's clock into `state`. Unless `is_mocked`, then expire the keys and time out the requests that are due."""
+    """Set the node's test-controlled clock to `state`.
+
+    If the clock has moved forward, keys that are now due expire and blocked requests time out, unless `is_mocked` is set.
+    """
     node, injector = ctx.node, ctx.node.fault_injection
     if state != injector.clock.state:
         before_ms = ctx.now_ms

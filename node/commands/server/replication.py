@@ -206,7 +206,7 @@ def replconf(ctx: Context, args: Args) -> Reply:
 
 
 def _apply_slot_news(ctx: Context, args: Args) -> None:
-    """Handle the arguments that follow GETACK from this node's primary: a handover or a gain of slots."""
+    """Handle the extra `args` of REPLCONF GETACK, by which this node's primary announces a handover or a gain of slots."""
     if args[:1] == [HANDOVER_OPTION]:
         ctx.node.migrations.cleaner.on_handover_announced(args[1:])
     elif args[:1] == [CLAIM_OPTION]:

@@ -76,7 +76,10 @@ def _get_service(ctx: Context) -> MonitoredService:
     complexity="O(N) for N instances.",
 )
 def sentinel(ctx: Context, args: Args) -> Reply:
-    """Handle SENTINEL: answer a discovery subcommand. On a node that is no endpoint, the command is unknown."""
+    """Handle SENTINEL: answer a discovery subcommand, such as MASTERS, as a Redis Sentinel would.
+
+    The command is unknown unless this node imitates a Sentinel for tests (`rehearse-sentinel yes`).
+    """
     if not ctx.node.config.rehearse_sentinel:
         raise unknown_command_error(args)
     service = _get_service(ctx)
@@ -114,7 +117,7 @@ def _list_role(service: MonitoredService, role: str) -> list[MonitoredInstance]:
 
 
 def _get_quorum(service: MonitoredService) -> int:
-    """Return the size of a majority of the endpoints, counting this one."""
+    """Return how many Sentinels form a majority of those that monitor `service`, including this one."""
     return (len(_list_role(service, "sentinel")) + 1) // 2 + 1
 
 
@@ -210,12 +213,18 @@ _OVERRIDES: dict[str, _Override] = {"hello": _hello, "info": _info, "publish": _
 
 
 def _call_override(override: _Override, handler: Handler, ctx: Context, args: Args) -> Reply:
-    """Run the request `args` with the Sentinel's `override`, or with the normal `handler` if the launcher sent it."""
+    """Run the request `args` with `override`, which imitates Sentinel's version of the command.
+
+    Requests from the launcher that controls this node run with the normal `handler` instead.
+    """
     return handler(ctx, args) if ctx.client.is_controller else override(handler, ctx, args)
 
 
 def adapt_to_sentinel(groups: Sequence[CommandGroup]) -> tuple[list[CommandGroup], list[tuple[str, str]]]:
-    """Return the commands of an endpoint, given a server's `groups`, and the `rename-command` pairs that hide the rest."""
+    """Adapt a server's command `groups` to a node that imitates a Sentinel.
+
+    Returns the adapted groups, and the `rename-command` pairs that disable the commands that a Sentinel lacks.
+    """
     adapted = CommandGroup("all")
     for command in (command for each in groups for command in each.commands):
         override = _OVERRIDES.get(command.name)

@@ -215,9 +215,9 @@ def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
 
 
 def _limit_count(request: StreamReadRequest, stream: Stream, low: int, count: int) -> int:
-    """Return `count` (0: all), lowered to the entries of `stream` from the ID `low` on that fit into the reply.
+    """Return how many entries of `stream` to read from the ID `low` on: `count`, lowered to fit MAXCOUNT and MAXSIZE.
 
-    There must be such an entry, and the limit must not have been reached yet.
+    A `count` of 0 means all entries. The stream must have an entry from `low` on, and the reply must not be full yet.
     """
     return count if request.limit is None else request.limit.admit_range(stream, low, count)
 

@@ -26,11 +26,14 @@ class ReplyLimit:
 
     @property
     def is_reached(self) -> bool:
-        """Whether the reply takes no more entries."""
+        """Whether the reply has reached its MAXCOUNT or MAXSIZE limit, so that no more stream entries may be added."""
         return self._count > 0 and (0 < self._max_count <= self._count or 0 < self._max_size <= self._size)
 
     def admit_entry(self, stream: Stream, entry_id: int) -> bool:
-        """Count the entry `entry_id` of `stream`, or return False if the limit has been reached."""
+        """Count the entry `entry_id` of `stream` against the reply's MAXCOUNT and MAXSIZE, and return True.
+
+        Returns False, without counting the entry, if a limit has already been reached.
+        """
         if self.is_reached:
             return False
         self._count += 1
@@ -39,7 +42,10 @@ class ReplyLimit:
         return True
 
     def admit_range(self, stream: Stream, low: int, count: int) -> int:
-        """Count up to `count` (0: all) entries of `stream` from the ID `low` on, and return how many are admitted."""
+        """Return how many entries of `stream` from the ID `low` on fit in the reply, and count them against its limits.
+
+        At most `count` entries are considered, or all if `count` is 0.
+        """
         admitted = 0
         while entry_ids := stream.list_ids(low, ID_MAX, _MEASURED_AT_ONCE):
             for entry_id in entry_ids:

@@ -208,7 +208,11 @@ def ts_madd(ctx: Context, args: Args) -> Reply:
 
 
 def _propagate_samples(ctx: Context, args: Args, added: list[tuple[list[bytes], DuplicatePolicy]]) -> None:
-    """Propagate the samples that TS.MADD `args` has `added`: each a key, timestamp and value, with any default policy."""
+    """Propagate the samples that the TS.MADD request `args` has actually added.
+
+    `added` pairs each [key, timestamp, value] with the server's default duplicate policy, if that applied to it. If it
+    applied to any, each sample is propagated as a TS.ADD, which can name the policy.
+    """
     if any(policy for _, policy in added):
         for sample, policy in added:
             ctx.propagate(b"TS.ADD", *sample, *((b"ON_DUPLICATE", policy.name.encode()) if policy else ()))
@@ -368,7 +372,10 @@ def ts_deleterule(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N samples in the payload.",
 )
 def ts_insertchunks(ctx: Context, args: Args) -> Reply:
-    """Handle TS._INSERTCHUNKS: insert the chunks of a series' DUMP payload into a gap, without applying any rule."""
+    """Handle TS._INSERTCHUNKS, with which a slot migration adds chunks of samples to an existing time series.
+
+    The chunks come as the DUMP payload of a series, and must not overlap the existing ones. No compaction rule is applied.
+    """
     series = _require_series(ctx.write(args[1]))
     try:
         carrier = restore(args[2])

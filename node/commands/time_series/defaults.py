@@ -13,7 +13,10 @@ from hashslot.node.types.series.time_series import DuplicatePolicy, TimeSeries
 
 
 def add_default_options(ctx: Context, args: Args, first: int) -> Args:
-    """Return the request `args`, which creates a series, with the configured options that it lacks from index `first` on."""
+    """Return the request `args`, which creates a series, with defaults from the `ts-*` settings for options that it omits.
+
+    The request's options start at `args[first]`. A request from this node's primary is returned unchanged.
+    """
     if ctx.client.is_primary:
         return args
     config, options, added = ctx.node.config, Options(args[first:]), list[bytes]()
@@ -27,9 +30,12 @@ def add_default_options(ctx: Context, args: Args, first: int) -> Args:
 
 
 def find_default_policy(ctx: Context, series: TimeSeries, timestamp: int) -> DuplicatePolicy:
-    """Return `ts-duplicate-policy` if it applies to a sample of `series` at `timestamp` and is not BLOCK, or else UNSET.
+    """Return the server's default duplicate policy if it applies to a sample at `timestamp`, and otherwise UNSET.
 
-    Redis Stack propagates a duplicate without the policy, so a replica applies its own. It never ignores a new sample.
+    The default is `ts-duplicate-policy`. The result is UNSET if that setting is BLOCK, or `series` has its own policy.
+
+    Redis Stack propagates a duplicate sample without the policy, so a replica applies its own. A replica never ignores a
+    new sample.
     """
     name = ctx.node.config.ts_duplicate_policy
     if name == "block" or series.duplicate_policy or (last := series.last) is None:

@@ -28,7 +28,7 @@ _QUERY_KEYWORDS = frozenset(
 
 
 def build_error(text: str) -> CommandError:
-    """Return the error reply with the message `text`."""
+    """Return a CommandError whose message is `text` with the time series prefix "ERR TSDB: "."""
     return CommandError(f"ERR TSDB: {text}")
 
 
@@ -38,7 +38,7 @@ class Options:
     __slots__ = ("args", "keywords")
 
     def __init__(self, args: Sequence[bytes]) -> None:
-        """Prepare to look up keywords in `args`."""
+        """Wrap the optional `args` of a time series command, so that each option can be found by its keyword."""
         self.args = args
         self.keywords = keywords = [arg.upper() for arg in args]
         if b"AGGREGATION" in keywords[:-1]:
@@ -275,7 +275,10 @@ class LabelFilter(Struct, frozen=True):
 
 
 def parse_filters(args: Sequence[bytes]) -> list[LabelFilter]:
-    """Return the conditions `args`. Raises: CommandError if one is invalid, or none asks for a value."""
+    """Parse `args` as label filters, such as `name=value`, and return them.
+
+    Raises: CommandError if a filter is invalid, or no filter requires a label to have a given value.
+    """
     filters = [_parse_filter(arg) for arg in args]
     if all(condition.is_negated or condition.values is None for condition in filters):
         raise build_error("please provide at least one matcher")

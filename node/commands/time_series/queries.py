@@ -69,7 +69,7 @@ class FoundSeries(Struct, array_like=True, gc=False):
 
     @property
     def samples(self) -> Samples:
-        """The result of the range query."""
+        """The (timestamps, values) arrays that the range query has returned for this series."""
         return array("q", self.timestamps), array("d", self.values)
 
 
@@ -84,7 +84,10 @@ class FindSeries(Struct):
     query: RangeQuery | None = None
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[list[FoundSeries]]:
-        """Return the series in `scope`, in no order. Raises: CommandError if EMPTY spans too many buckets."""
+        """Return this shard's time series in `scope` that match the label filters, with their samples, in no order.
+
+        Raises: CommandError if the EMPTY option would produce too many buckets.
+        """
         database, found = shard.core.databases[self.database], []
         ranges: list[SeriesRange] = []
         bucket_count = 0
@@ -111,7 +114,10 @@ class FindSeries(Struct):
         return found
 
     def _iter_series(self, shard: LocalShard, scope: KeyScope) -> Iterator[TimeSeries | None]:
-        """Yield each matching series that clients can see, and None for each other candidate."""
+        """Yield each time series in `scope` that matches the label filters and is visible to clients.
+
+        None is yielded for each candidate that is rejected, so that the query can be suspended.
+        """
         database = shard.core.databases[self.database]
         matchers = [(each.name, each.values) for each in self.filters if each.values is not None and not each.is_negated]
         seen: set[bytes] = set()
@@ -140,7 +146,10 @@ class _Replier:
     """Builds the reply to one query. It keeps what it needs of the request, because the context serves others meanwhile."""
 
     def __init__(self, ctx: Context, args: Args, task: FindSeries, selected: list[bytes] | None) -> None:
-        """Prepare to run `task` for the request `args`. `selected` names the labels to reply with; None stands for all."""
+        """Create the builder of the reply to `args`, a query over many time series such as TS.MRANGE.
+
+        `task` finds the series on each shard. `selected` names the labels to reply with; None stands for all.
+        """
         self._node, self._task, self._selected = ctx.node, task, selected
         self._resp, self._encode = ctx.client.resp, ctx.client.encode_reply
         self._no_labels = b"%0\r\n" if self._resp == 3 else b"*0\r\n"
@@ -159,7 +168,7 @@ class _Replier:
         return iter(runs[0]) if len(runs) == 1 else heapq.merge(*runs, key=_get_key)
 
     def _may_read(self, key: bytes) -> bool:
-        """Return whether a selector that allows the command also allows reading `key`."""
+        """Return whether one of the user's ACL selectors allows both this command and reading `key`."""
         return any(selector.allows_key(key, READ) for selector in self._selectors or ())
 
     def _select_labels(self, labels: Sequence[Label]) -> NamedPairs:

@@ -42,7 +42,11 @@ class SeriesRange:
     """The result of a query for one series, as that was when this object was created."""
 
     def __init__(self, series: TimeSeries, query: RangeQuery, latest: Sample | None) -> None:
-        """Prepare to read `series`. `latest` is the open bucket of its source, which counts as its last sample."""
+        """Create an iterable over the result of the range `query`, based on a snapshot of `series`.
+
+        `latest` is the sample for the LATEST option: the unfinished compaction bucket of the source series. It counts as
+        the last sample.
+        """
         self._query, self._retained_since = query, series.retained_since
         self._start = max(query.start, self._retained_since)
         self._chunks = series.snapshot_chunks(self._start, query.end)
@@ -58,7 +62,10 @@ class SeriesRange:
         return min(query.count, max(span, 0) // query.duration + 1)
 
     def __iter__(self) -> Iterator[Samples]:
-        """Yield the result in runs, which may be empty. Each takes little time."""
+        """Yield the result of the range query in (timestamps, values) batches.
+
+        Each batch is quick to compute, and may be empty.
+        """
         query = self._query
         if query.aggregator is None:
             runs = self._read(query.is_reverse)
@@ -127,7 +134,10 @@ class SeriesRange:
             yield array("q", (start,)), array("d", (value,))
 
     def _fill_gaps(self, runs: Iterable[Samples]) -> Iterator[Samples]:
-        """Yield the buckets `runs` with the empty ones between them. For TWA, add those at both ends of the range."""
+        """Yield the batches of aggregated buckets `runs`, with the empty buckets between them filled in (the EMPTY option).
+
+        For a time-weighted average, the empty buckets at both ends of the range are added too.
+        """
         query = self._query
         step = -query.duration if query.is_reverse else query.duration
         expected, stop, previous = None, None, math.nan
@@ -156,7 +166,10 @@ class SeriesRange:
             yield from self._generate_empty(range(expected, stop + step, step), previous)
 
     def _generate_empty(self, starts: range, previous: float) -> Iterator[Samples]:
-        """Yield consecutive empty buckets at `starts`, which follow one with the value `previous`."""
+        """Yield, in batches, the samples that the EMPTY option reports for the consecutive empty buckets at `starts`.
+
+        `previous` is the value of the bucket before them, which the LAST aggregator repeats.
+        """
         query, before, after = self._query, None, None
         if query.aggregator is Aggregator.TWA and starts:
             low, high = sorted((starts[0], starts[-1]))
@@ -186,14 +199,17 @@ def _select(samples: Samples, is_kept: list[bool]) -> Samples:
 
 
 def _split(runs: Iterable[Samples]) -> Iterator[Samples]:
-    """Yield `runs` in parts that are short enough for a loop in Python."""
+    """Split the sample batches `runs` into batches that are small enough for a Python loop to process quickly."""
     for timestamps, values in runs:
         for start in range(0, len(timestamps) or 1, _RUN_SAMPLES):
             yield timestamps[start : start + _RUN_SAMPLES], values[start : start + _RUN_SAMPLES]
 
 
 def _reverse(runs: Iterable[Samples]) -> Iterator[Samples]:
-    """Yield the samples of `runs` in reverse order, after an empty run for each that is read."""
+    """Yield the samples in the batches `runs` in reverse order.
+
+    All batches must be read first. An empty batch is yielded for each one read, so that the query can be suspended.
+    """
     collected = []
     for run in runs:
         collected.append(run)
@@ -203,7 +219,10 @@ def _reverse(runs: Iterable[Samples]) -> Iterator[Samples]:
 
 
 def _fold(runs: Iterable[Samples], aggregator: Aggregator, query: RangeQuery) -> Iterator[Samples]:
-    """Yield the start and the aggregate of each bucket of `query` that has samples in `runs`."""
+    """Aggregate the sample batches `runs` into the time buckets of `query`, and yield batches of (starts, aggregates).
+
+    Buckets without samples are left out.
+    """
     start, totals = 0, create_totals()
     for run in runs:
         closed = create_samples()
@@ -260,7 +279,10 @@ def _format_value(value: float) -> bytes:
 
 
 def _format_samples(timestamps: array[int], values: array[float], resp: int) -> bytes | None:
-    """Return each sample as an encoded pair in the protocol version `resp`. The native version may return None instead."""
+    """Encode the samples as consecutive [timestamp, value] arrays in RESP version `resp`.
+
+    The native version of this function may return None instead.
+    """
     form, format_value = (b"*2\r\n:%d\r\n,%s\r\n", format_double) if resp == 3 else (b"*2\r\n:%d\r\n+%s\r\n", _format_value)
     return b"".join([form % sample for sample in zip(timestamps, map(format_value, values), strict=True)])
 
@@ -276,7 +298,7 @@ def encode_sample(sample: Sample | None, resp: int) -> EncodedReply:
 
 
 def _encode_run(run: Samples, resp: int) -> bytes:
-    """Return each sample of `run` as an encoded pair."""
+    """Encode the batch of samples `run` as consecutive [timestamp, value] arrays in RESP version `resp`."""
     return _format_samples_quickly(*run, resp) or _format_samples(*run, resp) or b""
 
 

@@ -24,7 +24,10 @@ def _is_moving(core: NodeCore, slot: int) -> bool:
 
 
 def check_rule_keys(ctx: Context, series: TimeSeries, *, has_source: bool = False) -> None:
-    """Raise CommandError (TRYAGAIN) if a destination of `series`, or its source if `has_source`, may be on another node."""
+    """Raise CommandError (TRYAGAIN) if a migration may have put a compaction destination of `series` on another node.
+
+    With `has_source`, the series whose rule writes to `series` is checked too.
+    """
     keys = [rule.destination for rule in series.rules]
     if has_source and series.source is not None:
         keys.append(series.source)
@@ -58,7 +61,10 @@ def list_rules(ctx: Context, series: TimeSeries) -> list[Rule]:
 
 
 def get_source_key(ctx: Context, series: TimeSeries) -> bytes | None:
-    """Return the key whose rule writes to `series`, if that rule still holds or the key may be on another node."""
+    """Return the key of the series whose compaction rule writes to `series`, or None if there is no longer such a rule.
+
+    While the slot migrates key by key, a missing source key is returned too, because it may be on the other node.
+    """
     key = series.source
     if key is None or is_source_of(ctx.peek(key), series):
         return key
@@ -86,7 +92,10 @@ def find_latest(core: NodeCore, database: Database, series: TimeSeries, expired_
 
 
 def _open_destination(ctx: Context, series: TimeSeries, rule: Rule) -> TimeSeries | None:
-    """Return the destination of `rule` for modification. If the rule no longer holds, remove it from `series` instead."""
+    """Return the destination series of the compaction `rule`, for modification.
+
+    If that key no longer holds a series whose source is `series`, remove the rule from `series` and return None.
+    """
     destination: TimeSeries | None = ctx.write(rule.destination)
     if is_source_of(series, destination):
         return destination
@@ -95,13 +104,16 @@ def _open_destination(ctx: Context, series: TimeSeries, rule: Rule) -> TimeSerie
 
 
 def _store_bucket(ctx: Context, destination: TimeSeries, sample: Sample) -> None:
-    """Store the aggregate of a closed bucket. Replicas apply the rule themselves, so only observers are notified."""
+    """Store `sample`, the aggregate of a finished compaction bucket, in `destination`, and send the keyspace notification.
+
+    The write is not propagated, because replicas apply the compaction rule themselves.
+    """
     destination.put(*sample, DuplicatePolicy.LAST)
     ctx.notify("ts.add:dest", destination.key)
 
 
 def compact_appended(ctx: Context, series: TimeSeries, sample: Sample) -> None:
-    """Apply the rules of `series` to its new last `sample`."""
+    """Feed the newly appended `sample` to the compaction rules of `series`, and store each bucket that it completes."""
     for rule in series.rules:
         closed = rule.add(sample)
         if closed is not None and (destination := _open_destination(ctx, series, rule)) is not None:
@@ -109,7 +121,10 @@ def compact_appended(ctx: Context, series: TimeSeries, sample: Sample) -> None:
 
 
 def compact_changed(ctx: Context, series: TimeSeries, start: int, end: int) -> None:
-    """Apply the rules of `series` after its sample at `start` was written, or those from `start` to `end` were deleted."""
+    """Update the destinations of the compaction rules of `series`, after some of its samples have changed.
+
+    Either the sample at the timestamp `start` was written, or the samples from `start` to `end` were deleted.
+    """
     last = series.last
     for rule in series.rules:
         destination = _open_destination(ctx, series, rule)
@@ -137,7 +152,10 @@ def compact_changed(ctx: Context, series: TimeSeries, start: int, end: int) -> N
 
 
 def rename_series(ctx: Context, series: TimeSeries, key: bytes) -> None:
-    """Give `series` the name `key`, also at the other ends of its rules. The value at `key` is about to be replaced."""
+    """Record that `series` is being renamed to `key`, in the series itself and in those linked to it by compaction rules.
+
+    The current value at `key` is about to be replaced, so rules that write to it are removed from `series` and its source.
+    """
     source = None if series.source in (None, key) else ctx.write(series.source or b"")
     if source is not None and is_source_of(source, series):
         source.rules = tuple([rule for rule in source.rules if rule.destination != key])

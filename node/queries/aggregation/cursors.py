@@ -39,7 +39,7 @@ class CursorTable:
     """The cursors of one node. A cursor is deleted with its index, or when it has not been read for its `idle_ms`."""
 
     def __init__(self, io: NodeIO, memory: WorkingMemory) -> None:
-        """Start without cursors."""
+        """Create a node's empty table of FT.AGGREGATE cursors."""
         self._io, self._memory = io, memory
         self._cursors: dict[int, Cursor] = {}
         self._is_sweep_scheduled = False
@@ -55,7 +55,7 @@ class CursorTable:
         self._memory.check_limit()
 
     def put(self, cursor_id: int, cursor: Cursor) -> None:
-        """Store `cursor`, and start its idle time."""
+        """Store the FT.AGGREGATE `cursor` under `cursor_id`, and restart its idle timeout."""
         cursor.used_ms = self._io.monotonic_ms()
         self._cursors[cursor_id] = cursor
         self._schedule_sweep()

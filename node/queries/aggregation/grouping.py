@@ -44,7 +44,10 @@ class Grouper(RowHolder):
         self._pending_rows = 0
 
     def add(self, columns: Mapping[bytes, list[Any]], ranks: Sequence[Any]) -> Steps[None]:
-        """Add a batch of rows. Raises CommandError if there are too many groups."""
+        """Assign a batch of rows, given as `columns` by property name, to their GROUPBY groups.
+
+        `ranks` gives the order of the rows. Raises CommandError if there are too many groups.
+        """
         step = self._step
         inputs = [reducer.list_inputs(columns, ranks) for reducer in self._reducers]
         computed = [columns[name] for name in step.names if name not in step.loaded]
@@ -63,14 +66,20 @@ class Grouper(RowHolder):
             yield None
 
     def add_group(self, key: Any, count: int, columns: Mapping[bytes, list[Any]]) -> None:
-        """Add `count` rows that all belong to the group `key`. No reducer may depend on their order."""
+        """Feed `count` rows, given as `columns` by property name, to the reducers of the one group `key`.
+
+        This is valid only if no reducer depends on the order of the rows.
+        """
         pairs = zip(self._step.reductions, self._reducers, strict=True)
         self.merge(
             key, [[count] if each.source is None else reducer.summarize(columns[each.source]) for each, reducer in pairs]
         )
 
     def _append(self, keys: list[Any], inputs: Sequence[Sequence[Any]]) -> Steps[None]:
-        """Append each reducer's `inputs` to the lists of the groups `keys`."""
+        """Buffer a batch of rows by group, and run the reducers once enough rows are buffered.
+
+        `keys` holds the group key of each row, and `inputs` holds one column of values for each reducer.
+        """
         if self._counted_inputs is None:
             self._pending_counts.update(keys)
         for lists, column in zip(self._pending_inputs, inputs, strict=True):
@@ -82,7 +91,7 @@ class Grouper(RowHolder):
             yield from self._summarize_pending()
 
     def _summarize_pending(self) -> Steps[None]:
-        """Pass the appended inputs to the reducers."""
+        """Run the reducers on the rows buffered for each group, merge the results into that group, and empty the buffers."""
         counted = self._counted_inputs
         for key in list(counted or self._pending_counts):
             count = self._pending_counts.pop(key) if counted is None else len(counted[key])
@@ -110,7 +119,7 @@ class Grouper(RowHolder):
             reducer.merge(state, other)
 
     def take_states(self) -> Steps[dict[Any, list[list[Any]]]]:
-        """Return the states of the reducers by group, for `merge` on the coordinator."""
+        """Return each group's partial reducer results, which the node that coordinates the query combines with `merge`."""
         yield from self._summarize_pending()
         return self._states
 

@@ -76,7 +76,7 @@ class Sorter(RowHolder):
         self.size = 0
 
     def add(self, items: Iterable[Any]) -> Steps[None]:
-        """Add a batch of items."""
+        """Add a batch of `items` to be sorted. If only the lowest items are needed, the others may be dropped."""
         bound, count, size_before = self._bound, self._count, len(self._unsorted)
         if count == 0:
             return

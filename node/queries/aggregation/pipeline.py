@@ -63,7 +63,7 @@ class AggregationTask(Struct, frozen=True):
     plan: Plan
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[ShardResult]:
-        """Return the partial result for the keys of `shard` that are in `scope`."""
+        """Run FT.AGGREGATE on this shard's keys in `scope`, and return the partial groups or sorted rows for merging."""
         position, merge_step = self.plan.find_merge_step()
         if not position and isinstance(merge_step, Group) and self._groups_by_column(shard, merge_step):
             return ShardResult(groups=(yield from self._group_by_column(shard, scope, merge_step)))
@@ -79,7 +79,10 @@ class AggregationTask(Struct, frozen=True):
             return ShardResult(count, (yield from sorter.to_list()))
 
     def _groups_by_column(self, shard: LocalShard, step: Group) -> bool:
-        """Return whether `step` groups by one SORTABLE field with few values, and only adds up or compares columns."""
+        """Return whether the GROUPBY `step` can take the fast path that groups documents directly in the index.
+
+        It must group by one SORTABLE field with few values, and its reducers may only add up or compare indexed values.
+        """
         index = shard.search.indexer and shard.search.indexer.find(self.query.options.index)
         sources = self.plan.sources
         if not index or len(step.names) != 1 or step.names[0] not in sources or len(step.reductions) > 8:
@@ -102,7 +105,7 @@ class AggregationTask(Struct, frozen=True):
         inputs = {each.source: sources[each.source] for each in step.reductions if each.source is not None}
 
         def consume(matches: MatchBatch) -> None:
-            """Add `matches` to their groups."""
+            """Split a batch of matching documents by the GROUPBY field, and feed each part to its group's reducers."""
             for key, group in matches.group_by(sources[step.names[0]].path).items():
                 grouper.add_group(key, len(group), {name: _read_source(each, group) for name, each in inputs.items()})
 
@@ -132,7 +135,7 @@ class AggregationTask(Struct, frozen=True):
 
 
 def _read_source(source: Source, matches: MatchBatch) -> list[Any]:
-    """Return the values that `source` has for `matches`."""
+    """Return one property's value for each of `matches`. `source` says where to read it, such as the index or the key."""
     origin, path = source.origin, source.path
     if origin is Origin.INDEX:
         return matches.get_column(matches.schema.fields[path])
@@ -149,7 +152,7 @@ def _read_source(source: Source, matches: MatchBatch) -> list[Any]:
 
 
 def _evaluate(step: Apply | Filter, stream: Stream) -> Stream:
-    """Run APPLY or FILTER on `stream`."""
+    """Evaluate an APPLY or FILTER `step` on each row batch of `stream`, and yield the resulting batches."""
     expression = compile_expression(step.expression)
     yield None
     stride, formats, computed_bytes = max(1, _TOKENS_PER_STEP // expression.cost), b"format" in step.expression.lower(), 0
@@ -173,7 +176,7 @@ def _evaluate(step: Apply | Filter, stream: Stream) -> Stream:
 
 
 def _fill_groups(step: Group, stream: Stream, seed: int) -> Steps[Grouper]:
-    """Return the groups of the rows of `stream`."""
+    """Group the row batches of `stream` as the GROUPBY `step` asks, and return the `Grouper` that holds the groups."""
     grouper = Grouper(step, seed)
     for batch in stream:
         if isinstance(batch, Batch):
@@ -184,7 +187,11 @@ def _fill_groups(step: Group, stream: Stream, seed: int) -> Steps[Grouper]:
 
 
 def _fill_sorter(step: Arrange, stream: Stream) -> Steps[tuple[Sorter, int]]:
-    """Return the rows of `stream` up to the end of the LIMIT, each as (sort keys, rank, values), and the count of all."""
+    """Sort the row batches of `stream` as the SORTBY and LIMIT `step` asks, and return (sorter, number of input rows).
+
+    The sorter yields the rows up to the end of the LIMIT. Each is a tuple of its sort keys, its tie-breaking rank and its
+    values.
+    """
     sorter, count = Sorter(None if step.count is None else step.offset + step.count), 0
     for batch in stream:
         if not isinstance(batch, Batch):

@@ -111,5 +111,5 @@ class Plan(Struct, frozen=True):
     seed: int
 
     def find_merge_step(self) -> tuple[int, Arrange | Group]:
-        """Return the position of the step whose partial results the coordinator merges, and that step."""
+        """Return (position, step) for the first SORTBY, LIMIT or GROUPBY step, at which the shards' results are merged."""
         return next((position, step) for position, step in enumerate(self.steps) if isinstance(step, Arrange | Group))

@@ -70,7 +70,10 @@ class _Planner:
             self._steps.append(Arrange([SortKey(query.distance_names[0])], 0, query.nearest_count, is_nearest=True))
 
     def add_step(self, step: Load | Apply | Filter | Arrange | Group) -> None:
-        """Check the inputs of `step`, and append it."""
+        """Add one FT.AGGREGATE `step` to the plan, and arrange to load the properties that it reads.
+
+        Raises: CommandError if a property is unavailable, or LOAD follows GROUPBY.
+        """
         if isinstance(step, Load):
             if self._is_grouped:
                 raise CommandError("LOAD cannot be applied after projectors or reducers")

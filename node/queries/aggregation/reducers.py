@@ -29,7 +29,7 @@ def flatten(values: list[Any]) -> Iterator[Any]:
 
 
 def _to_numbers(values: list[Any]) -> list[float]:
-    """Return those of `values` that are numbers, or their text."""
+    """Return `values` as floats, converting numeric strings and leaving out anything else that is not a number."""
     if set(map(type, values)) == {float}:
         return values
     return [number for number in map(to_number, values) if number is not None]
@@ -61,11 +61,14 @@ class Reducer(ABC):
     """Computes one property of each group. Unless a subclass says otherwise, its state is all of the group's inputs."""
 
     def __init__(self, reduction: Reduction, seed: int) -> None:
-        """Create the reducer for `reduction`. `seed` selects random samples."""
+        """Create the object that computes one REDUCE clause, `reduction`. `seed` is the random seed for RANDOM_SAMPLE."""
         self._reduction, self._seed = reduction, seed
 
     def list_inputs(self, columns: Mapping[bytes, list[Any]], ranks: Sequence[Any]) -> Sequence[Any]:
-        """Return this reducer's input for each row: its source property from `columns`, or `ranks` if it has no source."""
+        """Return the column of `columns` that this reducer aggregates, with one value per row.
+
+        A reducer that reads no property, such as COUNT, gets `ranks`, the values that give the order of the rows.
+        """
         return ranks if self._reduction.source is None else columns[self._reduction.source]
 
     def summarize(self, inputs: list[Any]) -> list[Any]:
@@ -73,12 +76,12 @@ class Reducer(ABC):
         return [number for number in _to_numbers(inputs) if number == number]
 
     def merge(self, state: list[Any], other: list[Any]) -> None:
-        """Add the `other` state to `state`."""
+        """Merge `other`, a partial result of this reducer for the same group, into `state` in place."""
         state += other
 
     @abstractmethod
     def compute(self, state: list[Any]) -> Value | Steps[Value]:
-        """Return the result for `state`, or the steps that compute it."""
+        """Return the reducer's final value for a group's accumulated `state`, or a generator that computes it in steps."""
 
 
 class _Count(Reducer):
@@ -135,7 +138,7 @@ class _Deviation(Reducer):
         )
 
     def _add_up(self, numbers: list[float], term: Callable[[float], float]) -> Steps[float]:
-        """Return the sum of `term` over `numbers`."""
+        """Return the sum of `term(number)` over all `numbers`. The query may be suspended between batches."""
         parts: list[float] = []
         for batch in split_batches(numbers):
             parts = _sum_exactly([*parts, *map(term, batch)])

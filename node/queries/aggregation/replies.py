@@ -25,7 +25,10 @@ class ResultRows(RowHolder):
     """The rows that have not been sent yet."""
 
     def __init__(self, plan: Plan, total: int, batches: list[Batch]) -> None:
-        """Hold the `batches` that `plan` has produced. Every reply reports `total`."""
+        """Create the buffer of an FT.AGGREGATE's unsent result rows, from the `batches` that `plan` has produced.
+
+        `total` is the result count that every reply reports.
+        """
         self._names = {column: column.removeprefix(ARRAY_OF) or column for column in plan.names}
         """The name in the reply of each column."""
         self._loaded, self._total = plan.loaded, total

@@ -102,7 +102,7 @@ def _read_alias(reader: ArgumentReader, default: bytes) -> bytes:
 
 
 def _read_load(reader: ArgumentReader) -> Load:
-    """Read what follows LOAD."""
+    """Parse the arguments of FT.AGGREGATE's LOAD, and return a `Load` step that maps each property name to its path."""
     if reader.accept(b"*"):
         return Load({ALL_FIELDS: ALL_FIELDS})
     arguments = reader.take_list("Bad arguments for LOAD: Expected number of fields or `*`")[::-1]
@@ -130,7 +130,10 @@ def _find_arrange(request: AggregateRequest) -> Arrange:
 
 
 def _read_sort(reader: ArgumentReader, request: AggregateRequest) -> None:
-    """Read what follows SORTBY. Without MAX or LIMIT, only ten rows remain, as in Redis."""
+    """Parse the arguments of FT.AGGREGATE's SORTBY from `reader`, and add the sort to `request`.
+
+    Without MAX or LIMIT, only ten rows remain, as in Redis.
+    """
     arrange = _find_arrange(request)
     if arrange.keys:
         raise CommandError("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step")
@@ -151,7 +154,7 @@ def _read_sort(reader: ArgumentReader, request: AggregateRequest) -> None:
 
 
 def _read_limit(reader: ArgumentReader, request: AggregateRequest) -> None:
-    """Read what follows LIMIT."""
+    """Parse the offset and count of FT.AGGREGATE's LIMIT from `reader` into `request`."""
     offset, count = [parse_int(reader.take("LIMIT requires two arguments")) for _ in range(2)]
     if offset is None or count is None or offset < 0 or count < 0:
         raise CommandError("LIMIT needs two numeric arguments")
@@ -162,7 +165,7 @@ def _read_limit(reader: ArgumentReader, request: AggregateRequest) -> None:
 
 
 def _read_cursor_options(reader: ArgumentReader, request: AggregateRequest) -> None:
-    """Read what follows WITHCURSOR."""
+    """Parse the COUNT and MAXIDLE options of FT.AGGREGATE's WITHCURSOR from `reader` into `request`."""
     request.cursor_count = READ_COUNT_DEFAULT
     while (reader.peek() or b"").upper() in (b"COUNT", b"MAXIDLE"):
         if next(reader) == b"COUNT":
@@ -172,7 +175,7 @@ def _read_cursor_options(reader: ArgumentReader, request: AggregateRequest) -> N
 
 
 def _read_group(reader: ArgumentReader) -> Group:
-    """Read what follows GROUPBY, including its REDUCE clauses."""
+    """Parse the arguments of FT.AGGREGATE's GROUPBY, including its REDUCE clauses, and return them as a `Group` step."""
     properties = reader.take_list()
     for name in properties:
         if not name.startswith(b"@"):
@@ -196,7 +199,7 @@ def _read_group(reader: ArgumentReader) -> Group:
 
 
 def _parse_reduction(given_function: str, arguments: list[bytes], name: bytes) -> Reduction:
-    """Return the reduction that computes the property `name` with this function and its `arguments`."""
+    """Parse the clause `REDUCE given_function ... AS name` with its `arguments`, and return it as a `Reduction`."""
     function = given_function.upper()
     if function not in REDUCERS:
         raise CommandError(f"No such reducer: {given_function}")

@@ -26,7 +26,10 @@ class DeleteDocuments(Struct):
     fingerprint: bytes = b""
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[int]:
-        """Delete the documents in the slots of `scope`. A key that MIGRATE is sending waits for the outcome."""
+        """Delete the keys in the slots of `scope` that the search index contains (FT.DROPINDEX DD). Return their number.
+
+        If MIGRATE is sending a key, its deletion waits for the outcome.
+        """
         indexer, database, start, count = shard.search.indexer, shard.core.databases[0], 0, 0
         previous: SearchIndex | None = None
         while indexer is not None and (index := (yield from indexer.catch_up(self.index))) is not None:
@@ -52,7 +55,10 @@ def wait_until_writable(shard: LocalShard) -> Steps[None]:
 
 
 def _must_wait(shard: LocalShard, keys: Sequence[bytes]) -> bool:
-    """Return whether `keys` may not be written now. Raises: CommandError if the node refuses writes."""
+    """Return whether deleting `keys` must wait, because writes are paused or one of the keys is being migrated.
+
+    Raises: CommandError if the node refuses writes.
+    """
     shard.check_writable()
     return shard.core.pause.is_active or any(map(shard.key_transit.is_in_transit, keys))
 

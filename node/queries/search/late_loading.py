@@ -24,5 +24,5 @@ def is_worth_a_phase(candidates: int) -> bool:
 
 
 def restrict_to_keys(query: PreparedQuery, keys: list[bytes]) -> PreparedQuery:
-    """Return `query` for only the documents `keys`, and without scores."""
+    """Return a copy of `query` that is restricted to `keys`, as by INKEYS, and computes no scores."""
     return replace(query, options=replace(query.options, in_keys=keys), needs_scores=False, statistics=None)

@@ -19,7 +19,10 @@ class LoadingBudget:
     __slots__ = ("_count", "_count_max", "_left")
 
     def __init__(self) -> None:
-        """Create a limit on the bytes that one batch of documents may load. Batches shrink only once one exceeds it."""
+        """Create the budget that limits how many bytes a query loads from one batch of documents.
+
+        Batches are made smaller only after a batch has exceeded the budget.
+        """
         self._count, self._count_max, self._left = 0, 1 << 30, 0
 
     def begin_batch(self, wanted: int) -> int:

@@ -83,7 +83,7 @@ class NearestSearch:
         return (yield from self._best.reduce())
 
     def _keep_nearest(self, matches: Matches) -> Steps[None]:
-        """Keep the nearest of `matches`. A document that is found again counts once."""
+        """Add those of `matches` that are nearest to the query vector to the KNN candidates, skipping any added before."""
         documents, clause, by_key, seen = self._filter.index.documents, self._clause, self._ties_by_key, self._seen
         distances = self._table.measure(clause.vector, matches)
         nearest = documents.select_best(distances, clause.count, RankOrder.LOWEST_FIRST, by_key)
@@ -95,7 +95,7 @@ class NearestSearch:
             yield from self._best.reduce()
 
     def _keep_matching(self, candidates: Matches) -> Steps[int]:
-        """Keep the nearest of those `candidates` that match, and return how many match."""
+        """Apply the KNN query's filter to `candidates`, record the nearest documents that pass, and return how many pass."""
         step, total = count_per_step(self._cost + self._root.cost), 0
         for start in range(0, len(candidates), step):
             if start:

@@ -198,7 +198,7 @@ class TagsTask(Struct):
     fingerprint: bytes = b""
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[list[list[bytes]]]:
-        """Return the tags of the documents in `scope`, as sorted runs."""
+        """Return this shard's part of FT.TAGVALS: the tags of the documents in `scope`, as several sorted lists."""
         selection = yield from _select_everything(shard, self.index, self.fingerprint, scope, self.field)
         if (table := selection.index.tags.get(self.field)) is None:
             raise CommandError("Not a tag field" if self.field in selection.index.schema.fields else "No such field")

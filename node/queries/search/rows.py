@@ -42,7 +42,7 @@ class BestRows(RowHolder):
 
     @property
     def is_crowded(self) -> bool:
-        """Whether enough surplus rows have accumulated to call `reduce`."""
+        """Whether the collector holds far more rows than it must keep, so that it is time to call `reduce`."""
         return self._size > 3 * self._count + _MERGED_PER_STEP
 
     def reduce(self) -> Steps[list[Row]]:

@@ -151,7 +151,10 @@ class SearchTask(Struct):
     skipped: int = 0
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[ShardHits]:
-        """Return the matches in `scope` that may be in the reply."""
+        """Run FT.SEARCH on this shard's keys in `scope`, and return the number of matches and the best documents.
+
+        Only documents that may appear in the final reply are returned.
+        """
         prepared, request = self.prepared, self.request
         selection = yield from Selection.start(shard, prepared, scope, is_scored=prepared.needs_scores)
         loader = _HitLoader(selection, request)
@@ -263,7 +266,7 @@ class _HitLoader(RowHolder):
     """Loads what the reply says about documents into `hits`, by key."""
 
     def __init__(self, selection: Selection, request: SearchRequest) -> None:
-        """Prepare to load the matches of `selection` for `request`."""
+        """Create the loader of the fields, scores and sort values that the FT.SEARCH `request` returns for each match."""
         self._selection, self._request, self._size = selection, request, 0
         self._batch_bytes = 0
         self.hits: dict[bytes, SearchHit] = {}
@@ -282,7 +285,10 @@ class _HitLoader(RowHolder):
             raise CommandError("ERR The reply would be larger than 512 MB. Lower LIMIT, or RETURN fewer fields")
 
     def load(self, batch: MatchBatch) -> None:
-        """Add the documents of `batch`. Raises: CommandError if the reply would be too large."""
+        """Load what FT.SEARCH returns for each document of `batch`, such as its fields and score, into `self.hits`.
+
+        Raises: CommandError if the reply would be too large.
+        """
         request, prepared, nothing = self._request, self._selection.prepared, [None] * len(batch)
         self._batch_bytes = 0
         distances = batch.distances if prepared.distance_names else {}
@@ -300,7 +306,10 @@ class _HitLoader(RowHolder):
     def _load_fields(
         self, batch: MatchBatch, distances: dict[bytes, list[float | None]], sort_values: list[Any]
     ) -> list[list[bytes]]:
-        """Return the names and values to return for each document of `batch`. Distances and the sort value come first."""
+        """Return for each document of `batch` the alternating field names and values for the FT.SEARCH reply.
+
+        Vector distances and the SORTBY value come first.
+        """
         request, columns = self._request, {}
         if (
             not (distances or request.sort_by or request.returned or batch.schema.special_fields)
@@ -428,7 +437,7 @@ def _load_page(
 def _find_page(
     shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest
 ) -> Steps[tuple[int, list[SearchHit]]]:
-    """Return the number of matches on all shards, and those that LIMIT selects."""
+    """Run FT.SEARCH on all shards, and return the total number of matches and the documents that LIMIT selects."""
     skipped = 0 if shard.core.clustered or prepared.nearest_count is not None else request.offset
     shards = yield from gather_from_index(shard, index, SearchTask(prepared, request, skipped))
     total, hits = sum([answer.total for answer in shards]), shards[0].hits if len(shards) == 1 else []
@@ -467,7 +476,7 @@ def _format_sort_key(value: Any) -> bytes | None:
 
 
 def _format_hits(hits: list[SearchHit], request: SearchRequest, resp: int) -> list[Reply]:
-    """Return the elements of the reply for `hits`."""
+    """Format the documents `hits` for the FT.SEARCH reply: as one flat list in RESP2, or as one map each in RESP3."""
     columns: dict[str, list[Reply]] = {"id": [hit.key for hit in hits]}
     if request.with_scores:
         columns["score"] = [hit.score for hit in hits]
@@ -483,7 +492,10 @@ def _format_hits(hits: list[SearchHit], request: SearchRequest, resp: int) -> li
 
 
 def _format_reply(total: int, hits: list[SearchHit], request: SearchRequest, resp: int) -> Steps[Reply]:
-    """Return the reply for `hits`. A long one is encoded in slices."""
+    """Build the FT.SEARCH reply from the `total` number of matches and the documents `hits`, in RESP version `resp`.
+
+    A long reply is encoded in batches, between which the query may be suspended.
+    """
     if len(hits) <= _LOADED_PER_STEP:
         results: Reply = _format_hits(hits, request, resp)
         if resp == 2:

@@ -64,7 +64,7 @@ class PreparedQuery(Struct, dict=True):
         return tree
 
     def names_any(self, index: SearchIndex, fields: set[bytes]) -> bool:
-        """Return whether the query on `index` or its options may name one of `fields`."""
+        """Return whether the query on `index`, or one of its options, may refer to any of the schema `fields`."""
         if self.read_fields is None:
             return bool(fields)
         options = self.options
@@ -197,7 +197,10 @@ class Selection:
         is_scored: bool,
         accepts: Accepts,
     ) -> None:
-        """Prepare to plan a query. Use `start` instead."""
+        """Create the object that finds this shard's documents in `index` that match the query `prepared`.
+
+        The query is not planned yet, so callers should use `Selection.start` instead.
+        """
         indexer = shard.search.indexer
         assert indexer is not None
         self._indexer, self._context, self._scope, self._is_scored = indexer, shard.core.context, scope, is_scored
@@ -278,7 +281,7 @@ class Selection:
                 )
 
     def _penalize_spread(self, matches: Matches, ignores_absent: bool) -> Matches:
-        """Divide the score of each of `matches` by how far apart its words are, and return them."""
+        """Divide each document's score by a measure of how far apart the query's words are in it, and return `matches`."""
         text, scores = self.index.text, []
         for number, score in zip(matches.list_numbers(), matches.list_scores(), strict=True):
             positions = [text.list_positions(number, terms, b"") for terms in self._spread_groups]
@@ -293,9 +296,10 @@ class Selection:
         return self._indexer.find_current(self.index.name, self._accepts) is not self.index
 
     def _catch_up(self) -> Steps[None]:
-        """Wait until the index is current.
+        """Wait until the query's index reflects all changes to the keys.
 
-        Raises: TaskRestarted if an index that extends it has taken its place. CommandError if it is gone otherwise.
+        Raises: TaskRestarted if the index has been replaced by one with an extended definition. CommandError if it has been
+        dropped or otherwise replaced.
         """
         current = yield from self._memory.run_uncharged(self._indexer.catch_up(self.index.name, self._accepts))
         if current is not self.index:
@@ -304,7 +308,7 @@ class Selection:
             raise TaskRestarted if is_extended else CommandError(REDEFINED)
 
     def measure_progress(self) -> float:
-        """Return what fraction of the keys the latest definition of the index has scanned."""
+        """Return the progress of building the newest version of the query's index, as the fraction of keys scanned."""
         return self._indexer.measure_progress(self._indexer.indexes[self.index.name])
 
     def pause(self) -> Steps[None]:
@@ -398,7 +402,10 @@ class Selection:
         return total
 
     def visit_batches(self, consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE) -> Steps[int]:
-        """Pass all matches to `consume`, or the nearest if there is a KNN clause, and return their number."""
+        """Pass the documents that match the query to `consume` in batches, and return their number.
+
+        If the query has a KNN clause, only the nearest neighbours are passed.
+        """
         if self._nearest is None:
             return (yield from self.visit(lambda matches: consume(MatchBatch(self, matches)), size))
         was_scored, self._is_scored = self._is_scored, False
@@ -409,7 +416,10 @@ class Selection:
     # Statistics -------------------------------------------------------------------------------------------------------
 
     def collect_statistics(self) -> Steps[TermStatistics]:
-        """Return the statistics of the documents for which this shard answers."""
+        """Return the statistics for relevance scores: document count, total length, and documents with each query term.
+
+        Only the documents in this shard's share of the query are counted.
+        """
         documents, terms = self.index.documents, {(term.field, term.term): term for term in self.planner.terms}
         if self._scope.slots is None and self._excluded is None:
             return TermStatistics(
@@ -427,7 +437,7 @@ class Selection:
         return total
 
     def has_term(self, table: TermTable, term: bytes) -> Steps[bool]:
-        """Return whether a document for which this shard answers has `term`."""
+        """Return whether the inverted index `table` lists `term` for any document in this shard's share of the query."""
         if self._scope.slots is None and self._excluded is None:
             return table.count(term) > 0
         for window in self.split_windows(table.count(term) * KERNEL_COST, KERNEL_COST):
@@ -446,7 +456,7 @@ class Selection:
         return documents
 
     def open_documents(self, keys: list[bytes]) -> list[Document | None]:
-        """Return a reader for each of `keys`."""
+        """Return for each of `keys` an object that reads its hash or JSON fields, or None if it holds no such document."""
         peek, on_json, cutoff_ms = (
             self._indexer.database.data.peek,
             self.index.schema.on_json,
@@ -470,7 +480,7 @@ class MatchBatch:
     __slots__ = ("_documents", "_keys", "_selection", "matches", "schema")
 
     def __init__(self, selection: Selection, matches: Matches) -> None:
-        """Describe the `matches` of `selection`."""
+        """Create a batch that gives access to the keys, scores and fields of `matches`, which `selection` has found."""
         self._selection, self.matches, self.schema = selection, matches, selection.index.schema
         self._keys: list[bytes] | None = None
         self._documents: list[Document | None] | None = None
@@ -501,7 +511,10 @@ class MatchBatch:
 
     @property
     def distances(self) -> dict[bytes, list[float | None]]:
-        """Map each distance alias to one value per match, which is None for a match outside the clause's radius."""
+        """The vector distances of this batch's documents: a list for each name under which the query yields a distance.
+
+        A document outside the radius of a VECTOR_RANGE clause has None.
+        """
         selection, numbers = self._selection, self.matches.list_numbers()
         found: dict[bytes, list[float | None]] = {name: [None] * len(numbers) for name in selection.prepared.distance_names}
         for clause in selection.planner.yielded:
@@ -525,13 +538,15 @@ class MatchBatch:
         return {value: MatchBatch(self._selection, matches) for value, matches in groups.items()}
 
     def _get_documents(self) -> list[Document | None]:
-        """Return a reader for each document."""
+        """Return for each key of this batch an object that reads its hash or JSON fields. The list is cached."""
         if self._documents is None:
             self._documents = self._selection.open_documents(self.keys)
         return self._documents
 
     def load(self, name: bytes, *, first_only: bool = False) -> list[bytes | None]:
-        """Return the values of a field of the schema, a hash field, a JSONPath or `__key`, from the keys.
+        """Read the field `name` from each document of this batch, not from the index, and return the values.
+
+        `name` is a field of the schema, a hash field, a JSONPath or `__key`.
 
         From dialect 3 on, a JSON value is the array of all that the path matches, unless `first_only` is set.
         """

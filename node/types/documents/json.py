@@ -95,7 +95,7 @@ class Json:
     __slots__ = ("__weakref__", "_is_in_use", "_root", "may_close", "text")
 
     def __init__(self, root: Any = None, text: bytes | None = None) -> None:
-        """Create an open document from the parsed `root`, which is not copied, or a closed one from compact `text`."""
+        """Create a JSON document from either the parsed value `root`, which is not copied, or the compact JSON `text`."""
         self._root, self.text = root, text
         self.may_close = self._is_in_use = False
         if text is None:
@@ -103,14 +103,17 @@ class Json:
 
     @classmethod
     def from_parsed(cls, root: Any, size: int) -> Json:
-        """Return a document with the value `root`, which was parsed from `size` bytes. It is closed if it is small."""
+        """Create a JSON document from the Python value `root`, which was parsed from `size` bytes of text.
+
+        A small document is stored as compact text, and a large one stays parsed.
+        """
         return cls(text=_serialize_for_storage(root)) if size <= PACKED_BYTES_MAX else cls(root)
 
     @property
     def root(self) -> Any:
-        """The top-level value: None, a bool, int, float or str, or a list or str-keyed dict of those. Opens the document.
+        """The document as a Python value: None, a bool, int, float or str, or a list or str-keyed dict of those.
 
-        The caller may modify the value until the running command ends.
+        A document that is stored as text is parsed first. The caller may modify the value until the running command ends.
         """
         if self.text is not None:
             self._root, self.text = parse_compact(self.text), None
@@ -124,26 +127,29 @@ class Json:
         self._mark_open()
 
     def _mark_open(self) -> None:
-        """Have the document closed once it is no longer used."""
+        """Mark this parsed document as used, and queue it to be converted back to compact text once it is idle."""
         self._is_in_use = True
         if not self.may_close:
             self.may_close = True
             OPEN_DOCUMENTS.add(self)
 
     def take_use(self) -> bool:
-        """Return whether a command has used the open document since the last call."""
+        """Return whether a command has used the document's parsed values since the last call, and reset that flag."""
         was_used, self._is_in_use = self._is_in_use, False
         return was_used
 
     def close(self, values_max: int = _PACKED_VALUES_MAX) -> None:
-        """Replace the Python values with text, unless there are more than `values_max` or the text is too long."""
+        """Store the document as compact JSON text instead of parsed Python values, to save memory.
+
+        Does nothing if it has more than `values_max` values, or the text would be too long.
+        """
         if self.text is None and count_values_up_to(self._root, values_max) <= values_max:
             text = _serialize_for_storage(self._root)
             if len(text) <= PACKED_BYTES_MAX:
                 self._root, self.text, self.may_close = None, text, False
 
     def serialize(self) -> bytes:
-        """Return the document as compact JSON, without opening it."""
+        """Return the document as compact JSON text. A document that is stored as text is not parsed."""
         return serialize(self._root) if self.text is None else self.text
 
     def encoding(self, limits: object) -> str:
@@ -164,7 +170,7 @@ class OpenDocuments:
     __slots__ = ("_candidates", "_queue")
 
     def __init__(self) -> None:
-        """Create an empty queue."""
+        """Create an empty queue of parsed JSON documents that will be converted back to text once they are idle."""
         self._queue: deque[ref[Json]] = deque()
         self._candidates = 0
         """How many documents at the front of the queue have yet to be checked in this round."""
@@ -174,20 +180,23 @@ class OpenDocuments:
         return len(self._queue)
 
     def add(self, document: Json) -> None:
-        """Queue `document`, without keeping it alive."""
+        """Queue a weak reference to the parsed `document`, so that it is converted back to text once it is idle."""
         self._queue.append(ref(document))
 
     def begin_round(self) -> None:
-        """Make every queued document due for a check."""
+        """Start a new round in which `close_if_idle` checks each queued JSON document once for idleness."""
         self._candidates = len(self._queue)
 
     @property
     def has_candidates(self) -> bool:
-        """Whether a document is due for a check."""
+        """Whether any parsed JSON document has yet to be checked for idleness in the current round."""
         return self._candidates > 0
 
     def close_if_idle(self) -> bool:
-        """Check the next document that is due, and close it unless it was used. Return whether more are due."""
+        """Convert the next queued JSON document back to compact text, unless it has been used since its last check.
+
+        Returns whether more documents have yet to be checked in this round.
+        """
         document = self._queue[0]()
         if document is not None and document.may_close and document.take_use():
             self._queue.rotate(-1)
@@ -197,7 +206,10 @@ class OpenDocuments:
         return self._candidates > 0
 
     def close_oldest(self) -> None:
-        """Close the first document in the queue, in use or not. One that is too large stays open from now on."""
+        """Convert the first parsed JSON document in the queue back to compact text, even if it was used recently.
+
+        A document that is too large stays parsed from now on.
+        """
         document = self._queue.popleft()()
         self._candidates = max(0, self._candidates - 1)
         if document is not None and document.may_close:

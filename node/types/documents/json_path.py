@@ -97,7 +97,10 @@ class PathEvaluation:
             raise PathError(f"the path visits more than {VISITS_MAX} values")
 
     def check_visits(self, visits: int) -> None:
-        """Raise PathError if `visits` more would exceed the limit, before a step does the work that it will count."""
+        """Raise PathError if visiting `visits` more JSON values would exceed the budget of this JSONPath evaluation.
+
+        A path segment calls this before it does the work, and counts the visits afterwards.
+        """
         if visits > self._visits_left:
             self.count_visits(visits)
 

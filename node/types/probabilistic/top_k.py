@@ -190,7 +190,10 @@ class TopK:
             self.heap[position], self.positions[item] = item, position
 
     def _sink(self, item: bytes) -> None:
-        """Move `item` down the heap, past lower counts. Only its first step also passes an equal count."""
+        """Sift `item` down the min-heap of top items, by swapping it with children that have lower counts.
+
+        Only the first swap may also be with a child that has an equal count.
+        """
         start = position = self.positions[item]
         rank = self._get_rank(position)
         while children := range(2 * position + 1, min(2 * position + 3, self.k)):

@@ -58,7 +58,10 @@ def _iter_entries_and_pending(stream: Stream) -> Iterator[tuple[int, list[bytes]
 
 
 def _remove_placeholders(key: bytes, stream: Stream, entry_ids: list[int]) -> Commands:
-    """Yield the commands that delete `entry_ids`. Leading ones are trimmed, because XDEL sets the highest deleted ID."""
+    """Yield the commands that delete the placeholder entries `entry_ids` from the rebuilt stream at `key`.
+
+    Placeholders before the first real entry are removed with XTRIM, because XDEL sets the stream's highest deleted ID.
+    """
     leading = bisect_left(entry_ids, stream.first_valid_id()) if len(stream) else len(entry_ids)
     if leading:
         yield [b"XTRIM", key, b"MAXLEN", b"%d" % (len(stream) + len(entry_ids) - leading)]

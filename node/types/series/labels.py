@@ -26,12 +26,12 @@ class LabelIndex:
     """The series that have each label."""
 
     def __init__(self) -> None:
-        """Create an empty index."""
+        """Create an empty index that maps each label (a name and a value) to the time series that have it."""
         self._entries: dict[Label, set[ref[Any]]] = {}
         self._on_freed = self._remove_freed
 
     def replace(self, series: object, old: Iterable[Label], new: tuple[Label, ...]) -> None:
-        """List `series` under the labels `new` instead of `old`, until it is freed."""
+        """Index `series` by the labels `new` instead of `old`, until the series is garbage collected."""
         self._remove(ref(series), old)
         entry = _Entry(series, self._on_freed)
         entry.labels = new
@@ -43,7 +43,7 @@ class LabelIndex:
         self._remove(entry, entry.labels)
 
     def _remove(self, entry: ref[Any], labels: Iterable[Label]) -> None:
-        """Remove `entry` from the lists of `labels`."""
+        """Remove `entry`, a weak reference to a time series, from the index under each of `labels`."""
         for label in labels:
             if (entries := self._entries.get(label)) is not None:
                 entries.discard(entry)

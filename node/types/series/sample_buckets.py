@@ -57,12 +57,12 @@ def find_bucket_start(timestamp: int, duration: int, alignment: int) -> int:
 
 
 def create_totals() -> array[float]:
-    """Return the totals of an empty bucket."""
+    """Return a new array of running totals (count, sum, minimum and so on) for a time bucket without samples."""
     return _NO_TOTALS[:]
 
 
 def add_to_totals(totals: array[float], value: float) -> None:
-    """Count `value` in a bucket's `totals`."""
+    """Update a time bucket's running `totals` (count, sum, minimum and so on) with a sample's `value`, in place."""
     if not totals[COUNT]:
         totals[FIRST] = value
     totals[COUNT] += 1
@@ -96,9 +96,10 @@ def compute_aggregate(aggregator: int, totals: array[float]) -> float:
 def _fold_samples(
     samples: Samples, aggregator: int, duration: int, alignment: int, start: int, totals: array[float], closed: Samples
 ) -> int:
-    """Add `samples`, in either order, to the open bucket at `start` with `totals`. Return the open bucket's new start.
+    """Aggregate `samples`, which may ascend or descend, into time buckets, and return the start of the unfinished bucket.
 
-    A sample outside the open bucket closes it: its start and its aggregate are appended to `closed`.
+    `start` and `totals` describe the bucket that is unfinished so far; `totals` is updated in place. A sample outside that
+    bucket finishes it: the bucket's start and its aggregate are appended to `closed`.
     """
     for timestamp, value in zip(*samples, strict=True):
         if totals[COUNT] and not start <= timestamp < start + duration:
@@ -146,7 +147,10 @@ class WeightedAverage:
     __slots__ = ("area", "last", "since")
 
     def __init__(self, start: int, before: Sample | None, first: Sample) -> None:
-        """Open the bucket at `start` with its `first` sample. `before` is the previous sample, in an earlier bucket."""
+        """Create the time-weighted average of the bucket that begins at the timestamp `start`, with its `first` sample.
+
+        `before` is the previous sample, in an earlier bucket, or None.
+        """
         self.area = 0.0
         self.since = first[0] if before is None else start
         self.last = first if before is None else (start, interpolate(before, first, start))
@@ -154,19 +158,22 @@ class WeightedAverage:
             self.add(first)
 
     def add(self, sample: Sample) -> None:
-        """Extend the area to the bucket's next `sample`."""
+        """Add the bucket's next `sample` to the time-weighted average, by the trapezoidal rule."""
         self.area += (self.last[1] + sample[1]) * (sample[0] - self.last[0]) / 2
         self.last = sample
 
     def extend(self, samples: Samples, start: int, end: int) -> None:
-        """Extend the area over the bucket's next `samples`, from the index `start` to before `end`."""
+        """Add the bucket's next `samples`, those with indexes in `range(start, end)`, to the time-weighted average."""
         if start < end:
             self.add((samples[0][start], samples[1][start]))
             self.area = integrate_samples(samples, start, end, self.area)
             self.last = samples[0][end - 1], samples[1][end - 1]
 
     def compute(self, end: int, after: Sample | None) -> float:
-        """Return the average of the bucket that ends at `end`. `after` is the next sample, in a later bucket."""
+        """Return the time-weighted average of this bucket, which ends at the timestamp `end`.
+
+        `after` is the next sample, in a later bucket. If it is None, the average ends at the bucket's last sample.
+        """
         area, (until, value) = self.area, self.last
         if after is not None:
             area += (value + interpolate(self.last, after, end)) * (end - until) / 2

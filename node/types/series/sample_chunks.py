@@ -93,7 +93,10 @@ def _append_sample(chunk: bytearray, timestamp: int, value: float, bits_max: int
 
 
 def _encode_chunk(timestamps: array[int], values: array[float], start: int, bits_max: int, count_max: int) -> bytes:
-    """Return a chunk of as many of the ascending samples, from the index `start` on, as fit within the two limits."""
+    """Encode the ascending samples from the index `start` on as one chunk, and return it.
+
+    The chunk takes as many samples as fit within `bits_max` bits and `count_max` samples.
+    """
     chunk = create_chunk(timestamps[start], values[start])
     for index in range(start + 1, len(timestamps)):
         if not _append_sample(chunk, timestamps[index], values[index], bits_max, count_max):

@@ -58,7 +58,7 @@ class DuplicatePolicy(IntEnum):
     SUM = 6
 
     def resolve(self, old: float, new: float) -> float | None:
-        """Return the value to keep, or None if the `new` one is refused."""
+        """Return the value to store when a timestamp with the value `old` gets the value `new`, or None to refuse it."""
         return (None, None, new, old, min(old, new), max(old, new), old + new)[self]
 
 
@@ -78,9 +78,10 @@ def _find_overlap(chunks: Sequence[Chunk], start: int, end: int) -> tuple[int, i
 
 
 def read_samples(chunks: Sequence[Chunk], start: int, end: int, is_reverse: bool = False) -> Iterator[Samples]:
-    """Yield the samples of `chunks` from `start` to `end`, inclusive, in runs. No run is empty.
+    """Yield the samples of `chunks` from timestamp `start` to `end`, inclusive, in non-empty (timestamps, values) batches.
 
-    The first run is of one chunk, because many callers need no more. Later ones grow, to a few thousand samples.
+    The first batch comes from one chunk, because many callers need no more. Unless `is_reverse`, later batches grow to a
+    few thousand samples.
     """
     low, high = _find_overlap(chunks, start, end)
     wanted_count = 0
@@ -122,7 +123,10 @@ class Rule:
     __slots__ = ("aggregator", "alignment", "bucket_start", "destination", "duration", "totals", "weighted")
 
     def __init__(self, destination: bytes, aggregator: Aggregator, duration: int, alignment: int) -> None:
-        """Create a rule without an open bucket."""
+        """Create a compaction rule that aggregates each time bucket into one sample of the series at `destination`.
+
+        The rule has no current bucket until a sample arrives.
+        """
         self.destination, self.aggregator, self.duration, self.alignment = destination, aggregator, duration, alignment
         self.bucket_start: int | None = None
         self.totals = create_totals()
@@ -150,7 +154,10 @@ class Rule:
         return closed
 
     def compute(self, after: Sample | None = None) -> Sample | None:
-        """Return the destination's sample for the open bucket, if there is one. `after` is the source's next sample."""
+        """Return (timestamp, aggregate) for this compaction rule's current bucket, or None if it has no current bucket.
+
+        `after` is the source series' next sample, which only a time-weighted average uses.
+        """
         start = self.bucket_start
         if start is None:
             return None
@@ -235,7 +242,10 @@ class TimeSeries:
         self.labels = labels
 
     def adopt_key(self, key: bytes) -> None:
-        """Record that this series is stored at `key`. If the key differs, as after COPY, drop its rules and its source."""
+        """Record that this series is stored at `key`.
+
+        If it had another key before, as after COPY, it loses its compaction rules and the link to its source series.
+        """
         if key != self.key:
             self.key, self.rules, self.source = key, (), None
 
@@ -277,7 +287,10 @@ class TimeSeries:
         return chunks
 
     def append(self, timestamp: int, value: float) -> None:
-        """Add a sample that is later than the last. If that takes a new chunk, free those past the retention period."""
+        """Append a sample whose `timestamp` is later than that of the series' last sample.
+
+        If the sample starts a new chunk, the chunks that are older than the retention period are freed.
+        """
         chunks = self.chunks
         self.count += 1
         if chunks:
@@ -334,7 +347,10 @@ class TimeSeries:
         return count - self.count
 
     def encode(self, timestamps: array[int], values: array[float], *, is_whole: bool = False) -> list[Chunk]:
-        """Return ascending samples as chunks of this series' size, or if `is_whole` as few chunks as possible."""
+        """Encode samples with ascending `timestamps` as chunks of this series' chunk size, and return the chunks.
+
+        With `is_whole`, the chunk size is ignored, and as few chunks as possible are used.
+        """
         chunks: list[Chunk] = []
         start, limits = 0, (_NO_BIT_LIMIT, CHUNK_SAMPLES_MAX) if is_whole else self._chunk_limits
         while start < len(timestamps):
@@ -343,11 +359,14 @@ class TimeSeries:
         return chunks
 
     def extend(self, chunks: list[Chunk]) -> None:
-        """Give an empty series its `chunks`."""
+        """Fill this series, which must be empty, with the encoded `chunks` of samples."""
         self._replace_chunks(0, 0, chunks)
 
     def insert_chunks(self, chunks: list[Chunk]) -> bool:
-        """Insert `chunks` before the last chunk. Return False, and change nothing, unless they fit into a gap."""
+        """Insert `chunks` of samples at their place in time, and return True.
+
+        Returns False, and changes nothing, if they overlap an existing chunk or do not come before the last one.
+        """
         low, high = _find_overlap(self.chunks, _get_first_timestamp(chunks[0]), _get_last_timestamp(chunks[-1]))
         if not low == high < len(self.chunks):
             return False

@@ -69,7 +69,7 @@ class DictPendingEntries:
     __slots__ = ("_entries", "_sorted_ids", "_start")
 
     def __init__(self) -> None:
-        """Create an empty list."""
+        """Create an empty pending entries list that is stored in a Python dict."""
         self._entries: dict[int, Delivery | None] = {}
         self._sorted_ids: list[int] = []
         self._start = 0
@@ -137,5 +137,5 @@ def set_pending_class(pending_class: Callable[[], PendingEntries]) -> None:
 
 
 def create_pending_entries() -> PendingEntries:
-    """Return an empty pending entries list of the engine's class."""
+    """Return an empty pending entries list, in the implementation of the engine in use (native or Python)."""
     return _pending_class()

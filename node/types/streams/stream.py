@@ -140,7 +140,7 @@ class Stream:
         return self._nodes[self._start :]
 
     def share_nodes(self) -> list[StreamNode]:
-        """Return the stream's nodes like `nodes`, and never modify those objects again."""
+        """Return the stream's nodes (listpacks of entries) as a snapshot. Later writes copy a node before they modify it."""
         self._generation += 1
         return self.nodes()
 

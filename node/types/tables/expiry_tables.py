@@ -23,7 +23,7 @@ class NativeExpiryTable(ZsetTable, MutableMapping[bytes, int]):
     __slots__ = ("_snapshots",)
 
     def __init__(self, by_field: dict[bytes, int]) -> None:
-        """Create a table with a copy of `by_field`."""
+        """Create the native table of a hash's field expiry times, from a copy of `by_field` (field to Unix ms)."""
         self._snapshots: list[ref[_ExpirySnapshot]] = []
         for field, expiry_ms in by_field.items():
             self.put(field, expiry_ms, _TIME.pack(expiry_ms))
@@ -55,7 +55,7 @@ class NativeExpiryTable(ZsetTable, MutableMapping[bytes, int]):
             raise KeyError(field)
 
     def _save_for_snapshots(self, field: bytes) -> None:
-        """Give each running snapshot the time of `field`, which is about to change."""
+        """Save the current expiry time of `field` in each live snapshot, because that time is about to change."""
         for reference in self._snapshots:
             if (snapshot := reference()) is not None:
                 snapshot.replaced.setdefault(field, self.get(field))
@@ -84,7 +84,7 @@ class _ExpirySnapshot(Mapping[bytes, int]):
     __slots__ = ("__weakref__", "_table", "replaced")
 
     def __init__(self, table: NativeExpiryTable) -> None:
-        """Start with no changes."""
+        """Create a snapshot of a hash's field expiry times in `table`. An old time is copied only when it changes."""
         self._table = table
         self.replaced: dict[bytes, int | None] = {}
 

@@ -29,7 +29,7 @@ class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
     __slots__ = ()
 
     def __init__(self, scores: dict[bytes, float]) -> None:
-        """Create a table with a copy of `scores`."""
+        """Create the native storage of a large sorted set, from a copy of the member-to-score mapping `scores`."""
         self.load_batch(scores, True)
 
     def __getitem__(self, member: bytes) -> float:
@@ -94,7 +94,7 @@ class _NativeScoreSnapshot:
     detach = None
 
     def __init__(self, table: NativeScoreTable) -> None:
-        """Start at the highest score of `table`."""
+        """Create a snapshot that reads the sorted set members in the native `table` from the highest score down."""
         self._snapshot = ZsetTableSnapshot(table, -1)
         self.retained = table
 

@@ -24,7 +24,7 @@ class PagedDict(MutableMapping[K, V]):
     __slots__ = ("_count", "_pages", "_shared")
 
     def __init__(self) -> None:
-        """Create an empty mapping."""
+        """Create an empty mapping that is stored in pages, which copies of it can share."""
         self._pages: dict[int, dict[K, V]] = {}
         """The pages by number. None of them is empty."""
         self._count = 0

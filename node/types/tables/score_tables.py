@@ -20,14 +20,20 @@ class ScoreSnapshot(Protocol):
 
     @property
     def retained(self) -> object:
-        """Data that the snapshot keeps alive while the table changes, which its reader must free incrementally, or None."""
+        """The data, if any, that this snapshot keeps alive while the sorted set changes, or else None.
+
+        The code that reads the snapshot must free this data incrementally.
+        """
 
     def take(self, count: int) -> Iterable[tuple[bytes, float]] | None:
         """Return about `count` more (member, score) pairs, or None at the end. Changed members may be out of order."""
 
     @property
     def detach(self) -> Callable[[], None] | None:
-        """The function to call before the table changes, or None if the table saves unread members itself."""
+        """The callback that must be called before the sorted set's table changes, to keep this snapshot intact.
+
+        It is None if the table itself preserves the members that the snapshot has not read yet.
+        """
 
 
 class ScoreTable(Protocol):
@@ -45,13 +51,13 @@ class ScoreTable(Protocol):
         """Remove `member`. Return False if it was not present."""
 
     def remove_ranks(self, start: int, stop: int, /) -> None:
-        """Remove a range of members."""
+        """Remove the members from rank `start` up to but not including `stop`."""
 
     def rank(self, member: bytes, /) -> int | None:
         """Return the rank of `member`, or None if it is absent."""
 
     def slice(self, start: int, stop: int, /) -> tuple[list[bytes], list[float]]:
-        """Return a range of members, and their scores."""
+        """Return the members from rank `start` up to but not including `stop`, and their scores."""
 
     def count_below_score(self, score: float, or_equal: bool, /) -> int:
         """Return the number of members whose score is below `score`, or also equal to it if `or_equal`."""
@@ -75,7 +81,7 @@ class ScoreTable(Protocol):
         """Start a snapshot of the current members."""
 
     def load_batch(self, scores: dict[bytes, float], is_last: bool, /) -> None:
-        """Add members from an RDB file. Before the last batch, only `len` may be used."""
+        """Add a batch of members and `scores` from an RDB file. Until the last batch, the table supports only `len`."""
 
 
 class DictScoreTable:
@@ -89,7 +95,7 @@ class DictScoreTable:
     __slots__ = ("_builder", "_index", "_scores")
 
     def __init__(self, scores: dict[bytes, float]) -> None:
-        """Create a table that takes ownership of `scores`."""
+        """Create the Python storage of a sorted set, which takes ownership of the member-to-score dict `scores`."""
         self._scores = scores
         self._index = SortedIndex(scores) if len(scores) > INDEXED_ABOVE else None
         self._builder: SortedIndexBuilder | None = None
@@ -171,7 +177,7 @@ class _IndexSnapshot:
     retained = None
 
     def __init__(self, index: SortedIndex) -> None:
-        """Start at the highest score of `index`."""
+        """Create a snapshot that reads the sorted set members in `index` from the highest score down."""
         self._index: SortedIndex | None = index
         self._count = index.size
         self._blocks: list[tuple[list[bytes], array[float]]] = []
@@ -203,5 +209,8 @@ def set_table_class(table_class: Callable[[dict[bytes, float]], ScoreTable]) -> 
 
 
 def create_score_table(scores: dict[bytes, float]) -> ScoreTable:
-    """Return a table of the engine's class with these `scores`, of which it may take ownership."""
+    """Create the storage of a large sorted set from the member-to-score mapping `scores`, which it may take ownership of.
+
+    The table's class depends on whether the native or the Python engine is in use.
+    """
     return _table_class(scores)
