@@ -40,7 +40,7 @@ class Catalog(Struct, frozen=True):
 
     @property
     def stamp(self) -> Stamp:
-        """The value by which nodes compare their catalogs without sending them."""
+        """The (version, checksum) pair by which nodes compare their search index definitions without sending them."""
         return self.version, _compute_checksum(self.data)
 
     @property
@@ -49,7 +49,7 @@ class Catalog(Struct, frozen=True):
         return not self.version and bool(self.data)
 
     def is_newer_than(self, other: Catalog) -> bool:
-        """Return whether a node that has `other` should adopt this catalog."""
+        """Return whether these search index definitions supersede `other`, comparing versions and then checksums."""
         return self.stamp > other.stamp
 
     def accepts_offer(self, offer: Catalog) -> bool:
@@ -78,7 +78,7 @@ def admit_loaded_catalog(loaded: Catalog, recorded: Stamp | None, shard_has_slot
 
 
 def choose_catalog_without_slots(own: Catalog, *, is_alone: bool, is_joining_empty: bool) -> Catalog:
-    """Return the catalog that a primary without slots should use in place of its current catalog `own`.
+    """Return the search index definitions (catalog) that a primary without slots should use instead of its `own`.
 
     `is_alone` means that the node may still join any cluster, so its definitions get version 0. `is_joining_empty` means
     that it has no keys and knows nodes with slots, so it drops definitions that the cluster has not committed.
@@ -121,7 +121,7 @@ class CatalogRound:
         self._answers[node] = answer
 
     def on_failure(self, node: NodeId, now_ms: int) -> None:
-        """Record that `node` is unreachable, or cannot answer now."""
+        """Record that `node` has not answered the request for its search index catalog, and schedule a retry."""
         self._awaited.remove(node)
         self._retry_ms[node] = now_ms + RETRY_DELAY_MS
 
@@ -130,13 +130,14 @@ class CatalogRound:
         return [node for node in voters if node not in self._answers]
 
     def is_disputed(self, node: NodeId) -> bool:
-        """Return whether `node` is missing from the voters that some answer lists, a sign that it has been replaced."""
+        """Return whether some node's answer omits `node` from its list of voters, a sign that `node` has been replaced."""
         return any(answer.voters and node not in answer.voters for answer in self._answers.values())
 
     def choose_newest(self, voters: Collection[NodeId]) -> Catalog | None:
-        """Return the newest catalog among the answers of `voters`.
+        """Return the newest search index catalog that any of `voters` has sent.
 
-        Returns None if only disputed nodes (`is_disputed`) have sent that catalog, because they may have been replaced.
+        Returns None if each node that has sent it is missing from some answer's list of voters, and so may have been
+        replaced.
         """
         catalogs = {node: answer.catalog for node, answer in self._answers.items() if node in voters}
         newest = max(catalogs.values(), key=lambda catalog: catalog.stamp, default=Catalog())

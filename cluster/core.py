@@ -225,7 +225,10 @@ class ClusterCore:
 
     @staticmethod
     def rank_primary(primary: Member) -> tuple[bool, int]:
-        """Return a key that is greater for the more recent of two nodes that appear as the primary of one shard."""
+        """Return a sort key for choosing the current primary if several nodes appear to lead the same shard.
+
+        The greatest key wins: that of a node that owns slots, and then that with the higher config epoch.
+        """
         return primary.slot_count > 0, primary.config_epoch
 
     # Changes ------------------------------------------------------------------------------------------------------

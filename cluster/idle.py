@@ -60,7 +60,10 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
 
 
 def find_steady_tick_ms(core: ClusterCore, now_ms: int) -> int:
-    """Return the time of an idle node's next tick while gossip is steady: the next round of heartbeats at the latest."""
+    """Return when an idle node must tick next, in a cluster that is healthy enough to exchange only heartbeats.
+
+    That is no later than the next round of heartbeats.
+    """
     gossip = core.gossip
     return min(gossip.next_round_ms, now_ms + STEADY_MAX_IDLE_MS, now_ms + gossip.timeout_ms // STEADY_TIMEOUT_DIVISOR)
 

@@ -295,7 +295,7 @@ class ClusterMachine(ClusterCore):
         return self.idle_until_ms > 0 and not self.sync.is_in_use
 
     def _finish_routine_step(self, now_ms: int) -> list[Effect]:
-        """Complete the step for a new offset, an acknowledgement or an unchanged ping, and return the effects.
+        """Finish handling a new offset, a replica's acknowledgement or an unchanged ping, and return the effects.
 
         On an idle node, such an event only affects write confirmation, and `step_count` stays the same. On any other node,
         the full `_finish_step` runs.
@@ -568,13 +568,13 @@ class ClusterMachine(ClusterCore):
         return sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
 
     def get_handover_digest(self) -> int:
-        """Return the checksum of this node's handover numbers."""
+        """Return a checksum with which two nodes can check that they know of the same slot handovers."""
         return self.handovers.digest
 
     def build_handover_status(
         self, receiver: Member | None, known_digest: int | None, *, is_notice: bool = False
     ) -> HandoverStatus:
-        """Return the handover status to include in a ping to `receiver`.
+        """Return the part of a ping to `receiver` that reports which slots have been handed over between shards.
 
         `known_digest` is the checksum of the receiver's handover numbers, if known. If it differs from this node's, the
         status includes all handover records.

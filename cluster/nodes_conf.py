@@ -371,7 +371,10 @@ def _parse_sync(values: Mapping[str, str]) -> SavedSync:
 
 
 def _parse_voters(parts: list[str]) -> VoterList:
-    """Parse the text of `_format_voters`, split at its colons. Raises: _LineError if it is malformed."""
+    """Parse a saved voter list, `generation:number:shard,shard`, from its colon-separated `parts`.
+
+    Raises: _LineError if it is malformed.
+    """
     if len(parts) != 3:
         raise _LineError(f"a list of voters is not generation:number:shards: {':'.join(parts)!r}")
     generation, number = (_parse_number(part, "a number of the voters", _SYNC_EPOCH_MAX) for part in parts[:2])
@@ -386,7 +389,10 @@ def _parse_ballot(parts: list[str]) -> Ballot:
 
 
 def _parse_records(text: str) -> tuple[Record, ...]:
-    """Parse the texts of `_format_records`, joined by semicolons. Raises: _LineError if they are malformed."""
+    """Parse slot handover records from nodes.conf: `shard:0-99=2,100=5` for each shard, joined by semicolons.
+
+    Raises: _LineError if they are malformed.
+    """
     records = []
     for shard, _, runs in (part.partition(":") for part in text.split(";") if text):
         for slots, _, number in (run.partition("=") for run in runs.split(",")):

@@ -77,7 +77,10 @@ class ClusterOperations:
             raise ClusterError(_STILL_VOTING_ERROR.format(member.id))
 
     def should_wait_for_voters(self, node: str) -> bool:
-        """Return whether FORGET of `node`, or REPLICATE or RESET on it, should wait for a change of the voters to end."""
+        """Return whether CLUSTER FORGET, REPLICATE or RESET for `node` should wait until the voter list has settled.
+
+        That applies only to a node without slots: if its shard still votes, or if a new list is still spreading.
+        """
         member = self._core.members.get(NodeId(node))
         if member is None or member.slot_count:
             return False
@@ -266,7 +269,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def _assign(self, bits: int, member: Member | None) -> None:
-        """Assign the slots `bits` to `member` for an operator. Raises: ClusterError if this node must keep its slots."""
+        """Assign the slot bitmask `bits` to `member`, or unassign the slots if it is None, for an operator's command.
+
+        Raises: ClusterError if that changes this node's slots while it may still lack keys that one of its replicas has.
+        """
         core = self._core
         if member is core.myself or bits & core.slotmap.bits(core.myself.id):
             setslot.require_confirmed(core)
@@ -301,14 +307,21 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def apply_replicated_claim(self, claimant: NodeId, epoch: int, records: Sequence[Record], now_ms: int) -> list[Effect]:
-        """On a replica, apply a claim from the replication stream (`claims.on_replicated_claim`), and return the effects."""
+        """On a replica, assign the slots in `records` to its primary `claimant`, and return the effects.
+
+        The primary has claimed them in the replication stream. `claims.on_replicated_claim` has the conditions.
+        """
         claims.on_replicated_claim(self._core, claimant, epoch, records, now_ms)
         return self._finish_step(now_ms)
 
     # Atomic migrations ----------------------------------------------------------------------------------------------
 
     def choose_grant_number(self, bits: int, target: NodeId) -> int:
-        """Return the handover number for a migration of the slots `bits` to `target`, or 0 if it cannot have one."""
+        """Return the next handover number for an atomic migration of the slot bitmask `bits` to `target`.
+
+        A slot's handover number rises each time its shard gives it away. The result is 0 if `target` is unknown, or if the
+        two shards cannot use such numbers.
+        """
         core = self._core
         is_numbered = target in core.members and handovers.is_numbered_move(core, core.members[target])
         return core.handovers.table.choose_number(bits, is_grant=True) if is_numbered else 0
@@ -347,7 +360,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def request_cancellation(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """On the target of an atomic migration, ask the slots' owner never to issue `grant`. Return the effects.
+        """Ask the source of the atomic migration `grant` never to hand its slots to this node. Return the effects.
 
         The request is repeated until `end_migration` is called.
         """
@@ -377,7 +390,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def ownership_status(self, job: MigrationJob, now_ms: int) -> OwnershipStatus:
-        """Return the event that notifies the migration `job` of the owner of its slots, and of this node's role."""
+        """Return an input event for the migration `job` that says who owns its slots now, and what role this node has."""
         core, slotmap, is_import = self._core, self._core.slotmap, job.peer == job.source
         owners = [core.members[node] for node in slotmap.owners() if slotmap.bits(node) & job.bits]
         owner = owners[0] if owners and not job.bits & ~slotmap.bits(owners[0].id) else None

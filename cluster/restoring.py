@@ -13,7 +13,10 @@ from hashslot.gossip.sync_status import SyncStage
 
 
 def restore_sync(core: ClusterCore, saved: SavedState, now_ms: int) -> None:
-    """Load from `saved` where the data was stored, and the state of synchronous replication."""
+    """Restore the state of synchronous replication from `saved`, the parsed nodes.conf.
+
+    Also restores the record of which files held this node's data.
+    """
     sync = core.sync
     sync.storage = saved.storage
     core.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and core.myself.owns_slots

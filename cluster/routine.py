@@ -28,7 +28,7 @@ _PING, _PONG = MessageType.PING, MessageType.PONG
 
 
 def can_begin(core: ClusterCore) -> bool:
-    """Return whether a `Routine` may begin: this node's only work is to exchange heartbeats and extend its lease.
+    """Return whether this node may use the fast path (`Routine`), because it only sends heartbeats and renews its lease.
 
     Call this after a full tick that has left the node idle.
     """
@@ -84,7 +84,7 @@ class Routine:
         """For each link, a heartbeat that has passed through all the rules without consequence."""
 
     def _get_data_state(self) -> tuple[bool, ...]:
-        """Return the flags about loading and replication that must stay the same for this routine to remain valid."""
+        """Return the loading and replication flags that must not change while the heartbeat fast path is in use."""
         core = self._core
         return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0
 
@@ -112,7 +112,7 @@ class Routine:
         return has_changed_extensions(sender, extensions)
 
     def expect(self, link: BusLink, ping: Ping, effects: list[Effect]) -> None:
-        """Remember `ping`, which had no news, so that `receive` can take the shortcut when it is repeated on `link`.
+        """Remember `ping`, which changed nothing, so that `receive` can handle its repeats on `link` on the fast path.
 
         Only a plain heartbeat is remembered. It must have no gossip entries and come from the sender's known address. The
         `effects` of processing it must be one reply for a PING, and nothing for a PONG.
@@ -176,7 +176,10 @@ class Routine:
         return SendMessage(link.id, ping)
 
     def can_tick(self, now_ms: int) -> bool:
-        """Return whether `tick` may replace a full tick: it is on time, and no member is late or reported as failing."""
+        """Return whether this timer tick may take the fast path (`tick`) instead of running the full state machine.
+
+        The tick must be on time, and no member may be late in answering or be reported as failing.
+        """
         gossip, late_ms = self._gossip, now_ms - self._period_ms // 2
         if now_ms - gossip.ticked_ms > gossip.timeout_ms // 2 or not self.is_current() or idle.is_waiting(self._core):
             return False

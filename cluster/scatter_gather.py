@@ -78,10 +78,10 @@ class ShardAnswer(Struct, Generic[T], frozen=True):
 
 
 def select_slots(slotmap: SlotMap, request: ShardRequest) -> int:
-    """Return the bitmask of the requested slots that `request.node` can answer for, according to its `slotmap`.
+    """Return the bitmask of the slots in a cluster-wide query that `request.node` can answer for, given its `slotmap`.
 
-    An OWNER answers for its slots that are not migrating, and a SOURCE for those that are migrating to `request.peer`. A
-    TARGET or CONFIRM request is answered for all its slots or for none.
+    That depends on `request.role`. An OWNER answers for its slots that are not migrating, and a SOURCE for those that are
+    migrating to `request.peer`. A TARGET or CONFIRM request is answered for all its slots or for none.
     """
     owned = slotmap.bits(request.node)
     if request.role is Role.SOURCE:
@@ -120,7 +120,7 @@ class Gathering(Generic[T]):
     """
 
     def __init__(self, slots: int, now_ms: int) -> None:
-        """Begin a query over `slots`, a bitmask."""
+        """Create the state of a cluster-wide query that needs an answer for each slot in the bitmask `slots`."""
         self.results: list[T] = []
         self.missing = self._unassigned = slots
         self.progress_ms = self._retry_ms = now_ms
@@ -172,10 +172,10 @@ class Gathering(Generic[T]):
         return requests
 
     def _continue_migrating_slots(self, request: ShardRequest, answer: ShardAnswer[T], now_ms: int) -> list[ShardRequest]:
-        """Handle the `answer` to a TARGET or CONFIRM `request`, and return the next requests.
+        """Continue a cluster-wide query of migrating slots with the `answer` to `request`. Return the next requests.
 
-        A TARGET answer leads to the CONFIRM request, whose answer completes the slots. If an answer leaves out any slot,
-        all slots of the request start again later.
+        After the migration's target has answered (TARGET), the source is asked to confirm that it holds no other keys
+        (CONFIRM), which completes the slots. If an answer leaves out any slot, all slots of the request start again later.
         """
         assert request.peer is not None
         results = self._partial_results.pop(request.slots)
@@ -195,7 +195,7 @@ class Gathering(Generic[T]):
         self.progress_ms = now_ms
 
     def _retry_later(self, slots: int, now_ms: int) -> None:
-        """Have `assign_slots` assign `slots` again, after a delay."""
+        """Schedule another query of the slots in the bitmask `slots`, which `assign_slots` makes after a delay."""
         if slots and not self._unassigned:
             self._retry_ms = now_ms + RETRY_DELAY_MS
         self._unassigned |= slots

@@ -56,7 +56,7 @@ class MachineSettings(Struct, frozen=True):
     """How long a node is banned after CLUSTER FORGET."""
 
     def __post_init__(self) -> None:
-        """Raise the node timeout to `MIN_NODE_TIMEOUT_MS`."""
+        """Raise the node timeout to `MIN_NODE_TIMEOUT_MS` if it is lower."""
         force_setattr(self, "node_timeout_ms", max(self.node_timeout_ms, MIN_NODE_TIMEOUT_MS))
 
     @property

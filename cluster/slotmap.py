@@ -199,7 +199,7 @@ class SlotMap:
         return self._bits.get(node, 0) & ~self.unclaimed
 
     def unclaimed_bits(self, node: NodeId) -> int:
-        """Return the bitmask of the slots assigned to `node` that it is not known to advertise."""
+        """Return the bitmask of the slots that this map assigns to `node`, but that `node` is not known to claim."""
         return self._bits.get(node, 0) & self.unclaimed
 
     def bits_of_all(self, nodes: Iterable[NodeId]) -> int:

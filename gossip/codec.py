@@ -181,7 +181,7 @@ class LinkDecoder:
     __slots__ = ("_frame", "_ping")
 
     def __init__(self) -> None:
-        """Create a decoder that has seen no frame."""
+        """Create the decoder for one bus link. It caches a ping in order to recognize repeats, and has none yet."""
         self._frame = b""
         self._ping: Ping | None = None
 
@@ -217,7 +217,7 @@ class LinkEncoder:
     __slots__ = ("_frame", "_ping")
 
     def __init__(self) -> None:
-        """Create an encoder that has seen no ping."""
+        """Create the encoder for one bus link. It caches the last ping that it has encoded, and has none yet."""
         self._frame = b""
         self._ping: Ping | None = None
 

@@ -121,7 +121,7 @@ class GossipCore:
         """When a heartbeat last asked for gossip."""
 
     def disturb(self, now_ms: int) -> None:
-        """End the steady state, so that all members are pinged at the full rate and with gossip for a while."""
+        """Leave the low-traffic heartbeat mode, so that for a while all members get full-rate pings with gossip."""
         self.is_steady, self.disturbed_ms, self.next_round_ms = False, now_ms, 0
 
     @property
@@ -203,7 +203,7 @@ class GossipCore:
         self.outbox.send(link.id, Ping(kind, self.cluster.build_header(), gossip, extensions))
 
     def build_extensions(self, link: BusLink, now_ms: int, *, is_notice: bool = False) -> Extensions:
-        """Return the extensions of a ping on `link`."""
+        """Return the optional fields of a ping on `link`, such as this node's hostname and its slot handover status."""
         receiver = link.member
         extensions = NO_EXTENSIONS
         if link.supports_extensions or (receiver is not None and receiver.flags & EXTENSIONS):

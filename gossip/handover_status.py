@@ -70,7 +70,7 @@ def encode_handover_status(status: HandoverStatus) -> bytes:
 
 
 def _pack(records: Iterable[Record]) -> _Packed:
-    """Return the slots and numbers of `records` as one string of bytes for each shard."""
+    """Encode the slot ranges and handover numbers of `records` as bytes, and return them by shard ID."""
     runs: dict[str, list[bytes]] = {}
     for first, last, number, shard in records:
         runs.setdefault(shard, []).append(_RUN.pack(first, last, number))
@@ -92,7 +92,10 @@ def decode_handover_status(data: bytes) -> HandoverStatus:
 
 
 def _unpack(packed: _Packed) -> tuple[Record, ...]:
-    """Return the records that `_pack` has encoded. Raises: ValueError or struct.error if they are malformed."""
+    """Decode the slot handover records in `packed`, which maps shard IDs to bytes, and sort them by slot.
+
+    Raises: ValueError or struct.error if they are malformed.
+    """
     if sum(map(len, packed.values())) > _RUN.size * (_LAST_SLOT + 1):
         raise ValueError("more records than slots")
     runs = ((*run, shard) for shard, data in packed.items() for run in _RUN.iter_unpack(data))
@@ -100,7 +103,10 @@ def _unpack(packed: _Packed) -> tuple[Record, ...]:
 
 
 def sort_records(records: Iterable[Record]) -> tuple[Record, ...]:
-    """Return `records` in the order of their slots. Raises: ValueError if they overlap, or have an invalid field."""
+    """Validate the slot handover `records`, and return them sorted by slot.
+
+    Raises: ValueError if their slot ranges overlap, or a field is invalid.
+    """
     ordered = tuple(sorted(records))
     if not all(0 <= each.first <= each.last <= _LAST_SLOT and each.number <= MAX_NUMBER for each in ordered):
         raise ValueError("a slot or a number is out of range")

@@ -61,7 +61,7 @@ def is_watched(myself: Member, member: Member) -> bool:
 
 
 def find_watched(gossip: GossipCore) -> set[Member]:
-    """Return the members that this node pings in every round."""
+    """Return the members that get a ping in every round of heartbeats, as `is_watched` decides."""
     return {member for member in gossip.members.others() if is_watched(gossip.myself, member)}
 
 

@@ -18,19 +18,22 @@ class ClusterLayer(Protocol):
         """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots."""
 
     def build_sync_status(self, receiver: Member) -> SyncStatus | None:
-        """Return this node's sync status for a ping to `receiver`, or None if the ping needs none."""
+        """Return this node's synchronous replication status for a ping to `receiver`, or None if the ping needs none."""
 
     def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId) -> None:
         """Handle the `shard_id` in a trusted ping of `primary`, before it is recorded for that node and its replicas."""
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
-        """Act on the sync `status` in a trusted ping from `sender`. Called before `on_verified_ping`."""
+        """Process the synchronous replication `status` that `sender` reports in a trusted ping.
+
+        Called before `on_verified_ping`.
+        """
 
     def get_handover_digest(self) -> int:
-        """Return the checksum of this node's handover numbers."""
+        """Return a checksum with which two nodes can check that they know of the same slot handovers."""
 
     def build_handover_status(self, receiver: Member | None, known_digest: int | None, *, is_notice: bool) -> HandoverStatus:
-        """Return the handover status to include in a ping to `receiver`.
+        """Return the part of a ping to `receiver` that reports which slots have been handed over between shards.
 
         `known_digest` is the checksum of the receiver's handover numbers, if known. If it differs from this node's, the
         status includes all handover records.

@@ -43,9 +43,9 @@ def run_server() -> None:
 
 @contextmanager
 def start_process() -> Iterator[None]:
-    """Hide the passwords in the command line before the block runs. Exit with status 130 on Ctrl-C during startup.
+    """Wrap a program's main code: hide the passwords in its command line first, and handle errors during startup.
 
-    Exit with a one-line message if the block needs a package that is not installed.
+    Exits with status 130 on Ctrl-C, and with a one-line message if a required package is not installed.
     """
     try:
         from hashslot.node.base.hidden_passwords import restore_hidden_arguments

@@ -169,7 +169,9 @@ def read_target_option(config: pytest.Config) -> str:
 
 
 def _resolve_shards(config: pytest.Config, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the "nodes" that pytest's option for shards asks for, given the cluster's other `options`, or else {}.
+    """Convert pytest's `--hashslot-cluster-shards` option to `{"nodes": count}`, or return {} if it does not apply.
+
+    `options` are the cluster's other options, which include the number of replicas.
 
     Raises: pytest.UsageError if the size is invalid, or is given twice.
     """
@@ -429,7 +431,10 @@ def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any
 
 
 def _make_async_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
-    """Like `_make_client_fixture`, for an asyncio client."""
+    """Create a fixture that returns a new asyncio client for the servers of the fixture named `process`.
+
+    `options` are passed to the client, and `doc` is shown by `pytest --fixtures`.
+    """
 
     def client(request: pytest.FixtureRequest) -> Any:
         async_client = _get_clean_servers(request, process).get_async_client(**options)
@@ -478,7 +483,7 @@ def _check_setting_names(
 
 
 def _get_session(config: pytest.Config) -> SessionServers:
-    """Return the servers of the pytest session with `config`."""
+    """Return the registry of test servers for the pytest session of `config`, creating it on first use."""
     from hashslot.testing.isolation import SessionServers
 
     if config not in SESSIONS:

@@ -141,7 +141,7 @@ def _check_target(config: pytest.Config) -> None:
 
 
 def _configure_exploration(config: pytest.Config) -> None:
-    """Check the options of `--hashslot-explore`, and register the plugin for those that concern the whole session."""
+    """Validate the `--hashslot-explore` options, and register the session-wide `ExploredSuite` plugin if it is needed."""
     if config.getoption("hashslot_explore_budget", None):
         config.option.hashslot_explore = True
     if config.getoption("hashslot_explore", False):
@@ -162,7 +162,7 @@ def _set_environment(config: pytest.Config, flags: argparse.Namespace) -> None:
     """
 
     def read(name: str) -> Any:
-        """Return the flag or ini setting `name`."""
+        """Return the value of the pytest option `name` from the command line or, failing that, from the ini file."""
         return getattr(flags, name, None) or config.getini(name)
 
     if config in factories.ENVIRONMENTS or not read("hashslot_env"):
@@ -215,24 +215,24 @@ def add_released_options(parser: pytest.Parser, given_flags: Container[str] | No
 
 
 def _list_released_options() -> Iterator[tuple[str, str]]:
-    """Yield the ini name of each option of earlier versions, with the name of the factory's argument."""
+    """Yield (ini setting name, fixture factory argument) for each pytest option kept from earlier hashslot versions."""
     for fixture, names in factories.RELEASED_OPTIONS.items():
         yield from ((f"{fixture}_{name}", name) for name in names)
 
 
 def _format_flag(dest: str) -> str:
-    """Return the command-line flag for the ini setting `dest`. The repeatable one is in the singular."""
+    """Return the command-line flag for the ini setting `dest`, with hyphens, and with "settings" as "setting"."""
     return "--" + dest.replace("_settings", "_setting").replace("_", "-")
 
 
 def _add_flag(parser: pytest.Parser, dest: str, name: str, help_text: str) -> None:
-    """Register the flag that sets the factories' argument `name`."""
+    """Register the pytest command-line flag for `dest`, which supplies the argument `name` of the fixture factories."""
     action = "append" if name == "settings" else "store_true" if name in factories.SWITCHES else "store"
     parser.getgroup(*_GROUP).addoption(_format_flag(dest), dest=dest, action=action, default=None, help=help_text)
 
 
 def _add_ini(parser: pytest.Parser, dest: str, name: str, help_text: str) -> None:
-    """Register the ini setting that sets the factories' argument `name`."""
+    """Register the pytest ini setting `dest`, which supplies the argument `name` of the fixture factories."""
     if name == "settings":
         parser.addini(dest, help_text, type="linelist")
     else:
@@ -241,7 +241,10 @@ def _add_ini(parser: pytest.Parser, dest: str, name: str, help_text: str) -> Non
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser, args: list[str]) -> Iterator[None]:
-    """Set the variables of `--hashslot-env` before the conftest.py files load, and add the released options afterwards."""
+    """Set the environment variables of `--hashslot-env` before pytest loads the conftest.py files.
+
+    After they have loaded, register the `--redis-*` options of earlier hashslot versions.
+    """
     # So far, pytest has taken the value of an unknown flag for a path, which would hide the conftest.py of `testpaths`.
     released = {_format_flag(dest) for dest, _ in _list_released_options()}
     paths = early_config.known_args_namespace.file_or_dir
@@ -256,7 +259,10 @@ def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Pa
 
 
 def pytest_plugin_registered(plugin: object, manager: pytest.PytestPluginManager) -> None:
-    """Register the released options if a conftest.py has loaded this plugin, when the hook above comes too late."""
+    """Register the `--redis-*` options of earlier hashslot versions if a conftest.py has loaded this plugin.
+
+    In that case it is too late for `pytest_load_initial_conftests`, which normally registers them.
+    """
     if getattr(plugin, "__name__", "") == __name__ and any(
         name.endswith("conftest.py") for name, _ in manager.list_name_plugin()
     ):
@@ -296,7 +302,10 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
-    """Complete the test's exploration, or add the servers' faults, commands and log lines to the report of a failure."""
+    """Before pytest reports on a test that explores faults, rerun the test with those faults and attach the outcome.
+
+    For any other failed test, add the servers' faults, commands and log lines to the report.
+    """
     explored, summary, is_repeat = _EXPLORED.get(item), None, False
     if explored is not None and item in _CALLED:
         explored.record(call)
@@ -328,7 +337,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 def _get_exploration(item: pytest.Item) -> ExploredTest:
-    """Return the exploration of `item`, which begins with the first call."""
+    """Return the `ExploredTest` that reruns the test `item` with faults, creating it on first use."""
     from hashslot.testing.exploration.pytest_runs import ExploredTest
 
     if item not in _EXPLORED:
@@ -339,14 +348,20 @@ def _get_exploration(item: pytest.Item) -> ExploredTest:
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
-    """Note the limit of pytest-timeout. An exploration applies it to further runs itself, and survives a hang."""
+    """Store pytest-timeout's `settings` for the test `item`, so that its reruns with faults get the same limit.
+
+    The fault exploration enforces that limit itself, so that it can continue after a run has hung.
+    """
     item.stash[_TIMEOUT] = settings
     return True if settings.func_only and item in _EXPLORED and _EXPLORED[item].is_finishing else None
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """Let `explore()` find the test that is running. With --hashslot-explore, make its whole body a block."""
+    """Register `item` as the running test while pytest calls it, so that `explore()` can find it.
+
+    With --hashslot-explore, the test's whole body is treated as if it were inside `with explore():`.
+    """
     from hashslot.testing.exploration.current import RUN_GETTERS
 
     if item.config.getoption("hashslot_explore", False) and (session := factories.SESSIONS.get(item.config)):
@@ -365,7 +380,10 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
-    """Show an exploration that lacks runs as incomplete. It counts as skipped. Hide the subtests of later runs."""
+    """Show a test as INCOMPLETE, and count it as skipped, if some of its runs with faults are missing.
+
+    The reports of subtests from reruns are hidden.
+    """
     if hasattr(report, "hashslot_is_repeat"):
         return "", "", ""
     return ("skipped", "I", "INCOMPLETE") if getattr(report, "hashslot_exploration", {}).get("is_incomplete") else None
@@ -387,7 +405,10 @@ def _has_missed_replay(config: pytest.Config) -> bool:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Clean up after an interrupted exploration. Fail a replay without a fault, which may have used another server."""
+    """Tear down the fixtures if a fault exploration was interrupted, and check the result of `--hashslot-replay`.
+
+    The session fails if the fault to replay was never injected, because the test may have used another server.
+    """
     config: Any = session.config
     is_exploring = _INTERRUPTED in config.stash or config.getoption("hashslot_explore", False)
     if is_exploring and session.exitstatus == pytest.ExitCode.INTERRUPTED:
@@ -402,14 +423,14 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """Take over the report of an interrupted worker of pytest-xdist."""
+    """Copy the report of an interrupted fault exploration from the pytest-xdist worker `node`, for the summary."""
     if report := getattr(node, "workeroutput", {}).get(__name__):
         node.config.stash[_INTERRUPTED] = report
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_terminal_summary(terminalreporter: Any) -> Iterator[None]:
-    """Report each finding once, and what has not been checked."""
+    """Print the "fault exploration" section of pytest's summary: each finding once, and what was not checked."""
     config, reports = terminalreporter.config, _list_explored_reports(terminalreporter)
     for report in reports:
         if report.failed and report.hashslot_exploration["is_whole_body"] and report.hashslot_exploration["entries"]:

@@ -98,7 +98,7 @@ class DataHistory(Struct):
     """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
 
     def set_origin(self, origin: DataOrigin) -> None:
-        """Record that the data now comes from `origin`."""
+        """Record where this node's data now comes from, after checking that the change to `origin` is allowed."""
         self.origin = checked_transition(_ORIGIN_TRANSITIONS, self.origin, origin)
         if origin is not DataOrigin.LIVE:
             self.synced_with = None

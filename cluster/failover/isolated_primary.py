@@ -47,7 +47,10 @@ def find_stalled_primary(replica: Member) -> str:
 
 
 def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether this replica has been better connected than its stalled `primary` for long enough to replace it."""
+    """Return whether this replica should start a failover because it reaches a majority while `primary` cannot serve.
+
+    That must have been true without interruption for a fraction of the node timeout.
+    """
     health = core.primary_health
     if primary.flags & PFAIL:  # From then on, this replica also asks the voters whether its shard is still synchronous.
         is_better_connected = _is_reported_as_stalled(core, primary, now_ms)
@@ -70,12 +73,12 @@ def _reaches_majority(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _is_reported_as_stalled(core: ClusterCore, primary: Member, now_ms: int) -> bool:
-    """Return whether a voter reports `primary` as stalled, and this replica reaches a majority of the voters.
+    """Return whether a voter reports that `primary` cannot serve, while this replica reaches a majority of the voters.
 
     Always false in an asynchronous shard.
 
-    Only established voters count for the majority. Without them, this replica could stall as well after its election, and
-    the two nodes would replace each other for as long as the partition lasts.
+    Only established voters, which can vote alone for their shards, count for the majority. Without them, this replica could
+    stall as well after its election, and the two nodes would replace each other for as long as the partition lasts.
     """
     if not sync_queries.get_required_epoch(core, core.myself):
         return False

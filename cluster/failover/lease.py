@@ -138,9 +138,10 @@ def is_lost(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _is_valid_but_for_recent_votes(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this primary's lease would be valid had it not just voted to replace some other primaries.
+    """Return whether this primary's lease would be valid if its most recent failover votes were ignored.
 
-    Their answers to its pings normally stop counting toward the lease after such a vote.
+    Once it has voted to replace another primary, that primary's PONGs normally stop counting toward the lease. This check
+    still counts them.
     """
     timeout_ms = core.settings.node_timeout_ms
     recent_ms = now_ms - timeout_ms // SUCCESSOR_WAIT_DIVISOR
@@ -428,7 +429,10 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _end_revalidation(lease: Lease, until_ms: int | None) -> None:
-    """Stop holding clients after a suspension of the process, and let the lease last `until_ms`."""
+    """End the check of whether this primary still owns its slots after its process was suspended.
+
+    Clients are no longer held, and `lease` now expires at `until_ms`.
+    """
     lease.revalidating_since_ms = lease.round_started_ms = 0
     lease.in_second_round, lease.until_ms = False, until_ms
     lease.alleged_owners.clear()

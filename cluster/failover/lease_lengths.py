@@ -59,9 +59,9 @@ def on_timeout_changed(core: ClusterCore, previous_ms: int, now_ms: int) -> None
 
 
 def end_longer_leases(core: ClusterCore, now_ms: int) -> None:
-    """Stop allowing for a primary's lease that is longer than this node's own node timeout, once that is safe.
+    """Go back to assuming that no primary's lease is longer than this node's node timeout, once that is safe.
 
-    It is safe when that lease has expired, or every other primary has reported a timeout no longer than this node's.
+    It is safe when the longer lease has expired, or every other primary has reported a timeout no longer than this node's.
     """
     lease = core.lease
     primaries = [member for member in core.gossip.members.others() if member.is_primary]

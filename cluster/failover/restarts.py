@@ -152,7 +152,7 @@ def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _start_waiting(core: ClusterCore, reason: str, now_ms: int) -> None:
-    """Log `reason`, and tell this primary's replicas that it waits for one of them to take over."""
+    """Make this restarted primary wait for a replica to take over. Log `reason`, and notify the replicas."""
     core.recovery.enter_stage(RecoveryStage.WAITING, now_ms)
     core.outbox.log(Level.WARNING, reason)
     for replica in core.myself.replicas:
@@ -385,7 +385,7 @@ def is_waiting_for_former_primary(core: ClusterCore, now_ms: int) -> bool:
 
 
 def find_earlier_primary(core: ClusterCore) -> NodeId | None:
-    """Return another node of this new primary's shard that may still serve as an earlier primary."""
+    """Return the ID of a former primary of this newly promoted node's shard that may still be serving, or None."""
     shard = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
     return next((member.id for member in shard if _may_still_serve(core, member)), None)
 

@@ -273,9 +273,10 @@ def _extend_open_votes(core: ClusterCore, now_ms: int) -> None:
 
 
 def _update_lease_withholding(core: ClusterCore, now_ms: int) -> None:
-    """Decide whether this voter refuses to renew any primary's lease, and announce a change of that decision.
+    """Update whether this voter's PONGs renew other primaries' leases, and announce any change.
 
-    It refuses while the silent candidates for which it has voted could have a majority behind a partition.
+    They renew none while the replicas that this node has voted for are silent, and could have a majority behind a
+    partition.
     """
     primaries = [
         primary
@@ -382,7 +383,10 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
 
 
 def _could_create_second_majority(core: ClusterCore, candidate: Member, now_ms: int) -> bool:
-    """Return whether a vote for `candidate` must wait for the outcome of this node's votes for other replicas."""
+    """Return whether voting for `candidate` could let the nodes beyond a partition form a majority of their own.
+
+    If so, the vote must wait until this node knows the outcome of its votes for other replicas.
+    """
     others = [each for each in _list_maybe_replaced(core, now_ms) if core.votes[each.id].candidate != candidate.id]
     return hidden_majority.is_possible(core, others, now_ms)
 

@@ -171,9 +171,10 @@ def _voter_fallback_ms(core: ClusterCore) -> int:
 
 
 def find_probe_terms(core: ClusterCore, now_ms: int) -> ProbeTerms | None:
-    """Return the replicas and time limits with which the caller may send GETACKs and confirm writes by itself.
+    """Return what the caller needs to confirm writes with REPLCONF GETACK without running the state machine.
 
-    None means that the caller must report its writes to `on_writes` instead.
+    That is the replicas to ask and the time limits. None means that the caller must report its writes to `on_writes`
+    instead.
     """
     confirmation = core.confirmation
     if confirmation.required_offset is not None or confirmation.stalled or idle.is_waiting(core):
@@ -191,7 +192,7 @@ def find_probe_terms(core: ClusterCore, now_ms: int) -> ProbeTerms | None:
 
 
 def delegate(core: ClusterCore) -> tuple[int, int]:
-    """Hand the confirmation of writes over to the caller, until `end_delegation`.
+    """Let the caller track which writes the replicas have acknowledged, until it calls `end_delegation`.
 
     Returns the time of the oldest unconfirmed write, or 0 if there is none, and the time of the last GETACK.
     """
@@ -201,7 +202,7 @@ def delegate(core: ClusterCore) -> tuple[int, int]:
 
 
 def end_delegation(core: ClusterCore, oldest_ms: int, getack_sent_ms: int, now_ms: int) -> None:
-    """Make the state machine track unconfirmed writes again. Since `delegate`, the caller has tracked them.
+    """Resume tracking the writes that replicas have yet to acknowledge, a job that `delegate` gave to the caller.
 
     `oldest_ms` is the time of the oldest unacknowledged write, or 0 if there is none. `getack_sent_ms` is the time of the
     caller's last GETACK.

@@ -59,7 +59,7 @@ def _is_valid_claim(core: ClusterCore, sender: Member, header: BusHeader) -> boo
 
 
 def _is_empty_and_current(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
-    """Return whether `sender` neither owns nor claims a slot, and has this node's handover numbers."""
+    """Return whether `sender` neither owns nor claims a slot, and knows of the same slot handovers as this node."""
     if sender.slot_count or header.slots != NO_SLOTS:
         return False
     return sender.handovers is not None and sender.handovers.digest == core.handovers.digest
@@ -103,7 +103,7 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
 
 
 def _send_claim_of_unreachable_owner(core: ClusterCore, receiver: Member, link: BusLink) -> None:
-    """Send `receiver` an UPDATE about one of the owners that it has reported as unreachable, chosen at random."""
+    """Pick a random slot owner that `receiver` reports as unreachable, and send `receiver` an UPDATE with its slots."""
     unreachable = [node for node in core.slotmap.owners() if receiver.id in core.members[node].failure_reports]
     if unreachable:
         chosen = unreachable[int(core.random.random() * len(unreachable))]
@@ -163,7 +163,10 @@ def _may_have_left_shard(core: ClusterCore, sender: Member, subject: Member, cla
 
 
 def _has_other_numbers(core: ClusterCore, sender: Member, link: BusLink) -> bool:
-    """Return whether the last ping of `sender` on `link` showed handover numbers that differ from this node's."""
+    """Return whether `sender` and this node know of different slot handovers, judging by the last ping on `link`.
+
+    The checksums of their handover numbers are compared. The result is False if `sender` does not support such numbers.
+    """
     return not sender.lacks_numbers and (link.peer_digest or 0) != core.handovers.digest
 
 
@@ -230,8 +233,8 @@ def on_replicated_claim(core: ClusterCore, claimant: NodeId, epoch: int, records
 def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
     """Make this primary the owner of the slots in the bitmask `bits`, which `sender` says belong to this node.
 
-    Otherwise the two nodes would redirect clients to each other, as after a missed override. Only a confirmed primary that
-    already owns slots does this.
+    Otherwise the two nodes would redirect clients to each other, as when this node has missed that it won the slots without
+    a handover. This is done only if it already owns slots, and is sure that it lacks no data that a replica has.
     """
     if bits and core.myself.owns_slots and core.is_confirmed:
         core.outbox.log(Level.NOTICE, f"Taking {bits.bit_count()} slot(s) that {sender.display_name} has lost to this shard")
@@ -320,7 +323,7 @@ def _update_claimed_flags(core: ClusterCore, claimant: Member, claimed: int, cur
 
 
 def _find_bits_claimed_since(core: ClusterCore, epoch: int) -> int:
-    """Return the bitmask of the slots that their owners claim in `epoch` or a higher one."""
+    """Return the bitmask of the slots whose owners still claim them and have a config epoch of at least `epoch`."""
     slotmap = core.slotmap
     owners = [node for node in slotmap.owners() if core.members[node].config_epoch >= epoch]
     return slotmap.bits_of_all(owners) & ~slotmap.unclaimed
@@ -401,9 +404,10 @@ def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, l
 
 
 def _ask_to_adopt_slots(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink) -> None:
-    """Send `sender` an UPDATE about itself, with the slots that this primary assigns to it and that it does not claim.
+    """Ask `sender` to claim the slots that this primary thinks it owns, but that are missing from `claimed`.
 
-    Of two primaries that redirect to each other, the one with the higher epoch takes the slots (`_adopt_slots`).
+    The request is an UPDATE about `sender` itself. Of two primaries that redirect clients to each other, the one with the
+    higher epoch takes the slots (`_adopt_slots`).
     """
     if not core.myself.is_primary or epoch <= core.myself.config_epoch:
         return

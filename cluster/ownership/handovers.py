@@ -36,9 +36,10 @@ REPLICA_WAIT_MS = 1000
 
 
 def is_numbered_move(core: ClusterCore, peer: Member) -> bool:
-    """Return whether slots move between this node's shard and that of `peer` by a handover.
+    """Return whether slots can move between this shard and that of `peer` by hashslot's own handover protocol.
 
-    Otherwise they move as in Redis: one of the shards has a node without numbers, or shares its ID with another shard.
+    Otherwise they move as in Redis. That happens if one of the shards has a node that does not support per-slot handover
+    numbers, or shares its ID with another shard.
     """
     shards = {core.shard_name, core.get_shard_name(peer)}
     if len(shards) == 1:
@@ -89,10 +90,10 @@ def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms
 
 
 def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record], current: int, now_ms: int) -> None:
-    """Act on the `requests` of `sender`: hand it empty slots, or cancel the grants of atomic migrations.
+    """Serve the `requests` in which `sender` asks this primary to hand over empty slots or to cancel atomic migrations.
 
-    A request without a number asks for slots. A request with a number cancels the grant with that number. Only the slots in
-    the bitmask `current` are affected, for which `sender` has this node's handover numbers.
+    A request with a handover number cancels the migration with that number, and any other asks for slots. Only the slots in
+    the bitmask `current` are affected, for which both nodes have the same handover numbers.
     """
     # A sender that has just changed shard repeats its request when this node has learned that.
     requests = [request for request in requests if request.shard == core.get_shard_name(sender)]
@@ -131,10 +132,11 @@ def _can_give_slot(core: ClusterCore, slot: int, target: Member) -> bool:
 
 
 def _rule_out_grant(core: ClusterCore, bits: int, grant_number: int, now_ms: int) -> None:
-    """Prevent the atomic migration with the handover number `grant_number` from ever moving the slots in `bits`.
+    """Make sure that a cancelled atomic migration can never move the slots in the bitmask `bits`.
 
-    This node hands the slots to its own shard under the next number. Slots that it does not own, or that have a pending
-    handover, are left alone.
+    The migration has the handover number `grant_number`, and the highest number decides a slot's owner. So this node hands
+    the slots to its own shard under the next number. Slots that it does not own, or that have a pending handover, are left
+    alone.
     """
     bits &= core.slotmap.bits(core.myself.id) & ~core.handovers.pending_bits
     if bits and may_hand_over(core, bits, grant_number + 1):
@@ -178,10 +180,10 @@ def _may_commit(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _classify_pending(core: ClusterCore, now_ms: int) -> tuple[list[Record], list[Record]]:
-    """Return two lists of the pending handovers that can proceed.
+    """Return (ready to commit, done waiting for replicas): the pending slot handovers that can proceed.
 
-    The handovers in the first list are ready to be committed. Those in the second still lack a replica's acknowledgement,
-    but need not wait for it any longer (`_may_skip`).
+    The handovers in the second list still lack a replica's acknowledgement, but need not wait for it any longer
+    (`_may_skip`).
     """
     state = core.handovers
     uninformed = _find_uninformed_replicas(core, now_ms)
@@ -232,9 +234,10 @@ def _commit(core: ClusterCore, records: list[Record], now_ms: int) -> None:
 
 
 def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
-    """Return whether this node knows no primary of `shard`, but cannot be sure that the shard has left the cluster.
+    """Return whether it is unclear if `shard`, the target of a slot handover, is still in the cluster.
 
-    It cannot be sure while some node may belong to the shard, or a live voter has other handover records.
+    That is the case if this node knows no primary of the shard, but some node may belong to the shard, or a live voter has
+    other handover records.
     """
     if core.find_shard_primary(shard) is not None:
         return False
@@ -272,7 +275,7 @@ def _list_possible_successors(core: ClusterCore, now_ms: int) -> Sequence[Member
 
 
 def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: int) -> bool:
-    """Return whether a handover may proceed without the acknowledgement of `replicas`. It began at `since_ms`.
+    """Return whether a slot handover begun at `since_ms` may proceed although `replicas` have not acknowledged it.
 
     In a synchronous shard it never may. Otherwise the replicas must be disconnected or have had `REPLICA_WAIT_MS` to
     answer, and a majority must have answered a later ping. This function sends those pings if necessary.
@@ -390,7 +393,7 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
 
 
 def _select_newer_records(core: ClusterCore, records: Iterable[Record], bits: int) -> list[Record]:
-    """Return the parts of `records` that lie in the slot bitmask `bits` and have a greater number than this node knows.
+    """Return the slot handovers in `records` that are new to this node, restricted to the slot bitmask `bits`.
 
     A record is left out until this node knows a primary of its shard. Applying it earlier would leave its slots without an
     owner, so that an outdated claim could take them.
@@ -402,7 +405,7 @@ def _select_newer_records(core: ClusterCore, records: Iterable[Record], bits: in
 
 
 def _keep_as_pending(core: ClusterCore, postponed: list[Record], allowed: int, now_ms: int) -> None:
-    """On a replica, store the records that it cannot apply yet (`postponed`) as pending handovers of its shard.
+    """On a replica, mark slots as being handed over if it cannot yet apply their handover records (`postponed`).
 
     Only its primary's slots in the bitmask `allowed` are affected. A replica that missed a handover may not know the target
     yet, but must not serve the slots if it is elected.
@@ -427,7 +430,9 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
 
 
 def _mirror_pending(core: ClusterCore, primary: Member, stated: Sequence[Record], current: int, now_ms: int) -> None:
-    """Copy `stated`, the pending handovers of `primary`, to this replica. Save and acknowledge any new handover.
+    """Update this replica's copy of the slot handovers that its `primary` has begun but not committed.
+
+    `stated` lists them as the primary reports them. Any new handover is saved and acknowledged.
 
     A handover that is no longer stated is dropped once its slots are in `current`, the bitmask of the slots for which both
     nodes have the same handover numbers.
@@ -471,7 +476,7 @@ def _accept_offers(core: ClusterCore, source: Member, offers: Sequence[Record], 
 
 
 def apply_newer_records(core: ClusterCore, records: Iterable[Record], now_ms: int) -> None:
-    """Apply the committed handover `records` to the slots for which this node has a lower handover number."""
+    """Reassign slots according to the committed handover `records`, where those are newer than this node's own."""
     _apply_records(core, _select_newer_records(core, records, ALL_SLOTS), now_ms)
 
 

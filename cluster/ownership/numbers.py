@@ -25,7 +25,7 @@ def make_records(bits: int, number: int, shard: str) -> list[Record]:
 
 
 def records_to_bits(records: Iterable[Record]) -> int:
-    """Return the bitmask of the slots of `records`."""
+    """Return the bitmask of all slots that the slot handover `records` cover."""
     bits = 0
     for record in records:
         bits |= record.bits
@@ -64,7 +64,7 @@ class HandoverTable:
             yield Record(first, last, 0, "")
 
     def get_number(self, slot: int) -> int:
-        """Return the handover number of `slot`."""
+        """Return the number of the latest handover of `slot` between shards, or 0 if it was never handed over."""
         return next(self.split(slot, slot)).number
 
     def select(self, bits: int) -> list[Record]:
@@ -72,7 +72,7 @@ class HandoverTable:
         return [part for first, last in bits_to_ranges(bits) for part in self.split(first, last)]
 
     def list_news(self, records: Iterable[Record]) -> list[Record]:
-        """Return `records` cut down to the slots for which they have a higher handover number than this table."""
+        """Return the parts of the slot handover `records` that are newer (have a higher number) than this table's."""
         return [
             Record(part.first, part.last, record.number, record.shard)
             for record in records
@@ -81,7 +81,7 @@ class HandoverTable:
         ]
 
     def list_current(self, records: Iterable[Record]) -> list[Record]:
-        """Return `records` cut down to the slots for which they have the same handover number as this table."""
+        """Return the parts of the slot handover `records` that have the same number as this table's entries."""
         return [
             Record(part.first, part.last, record.number, record.shard)
             for record in records

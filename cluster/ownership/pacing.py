@@ -63,7 +63,7 @@ def record_foreign_move(core: ClusterCore, bits: int, new_owner: Member, now_ms:
 
 
 def is_expected_move(core: ClusterCore, bits: int, new_owner: Member) -> bool:
-    """Return whether this node may delay saving that its shard has given or received the slots `bits`.
+    """Return whether this node may delay saving nodes.conf after its shard has given or received the slots `bits`.
 
     It may if it expects the key-by-key handover to `new_owner` (`_get_expected_bits`), the voters stay the same, and it has
     no atomic import. After a crash, the source's primary would send the record again. Until then, a restarted target keeps
@@ -143,7 +143,7 @@ def announce_if_due(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_announcement_due(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this node's moves must be announced now, instead of together with later ones."""
+    """Return whether this node must announce its slot moves to the cluster now, instead of batching them."""
     news = core.slotmap.news
     if core.myself.config_epoch != news.announced_epoch or now_ms - news.announced_ms >= PERIOD_MS:
         return True
@@ -151,7 +151,7 @@ def _is_announcement_due(core: ClusterCore, now_ms: int) -> bool:
 
 
 def save_if_due(core: ClusterCore, now_ms: int) -> None:
-    """Save the changes that have waited for `SAVE_PERIOD_MS`. Called on every tick."""
+    """Request a save of nodes.conf if a change has been left unsaved for `SAVE_PERIOD_MS`. Called on every tick."""
     news = core.slotmap.news
     if news.unsaved_since_ms and now_ms - news.unsaved_since_ms >= SAVE_PERIOD_MS:
         news.unsaved_since_ms = 0

@@ -44,7 +44,7 @@ class SetSlotRequest(Struct, frozen=True):
     """The reply can wait for another node. That is not so in a transaction."""
 
     def encode(self) -> list[bytes]:
-        """Return the command and its arguments."""
+        """Return this request as the arguments of a CLUSTER SETSLOT command, including the command's name."""
         node = [self.node.encode()] if self.node else []
         return [b"CLUSTER", b"SETSLOT", b"%d" % self.slot, self.action.name.encode(), *node]
 

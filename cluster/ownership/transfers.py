@@ -41,7 +41,10 @@ def _must_keep_voting(core: ClusterCore, primary: Member) -> bool:
 
 
 def _choose_primary_to_follow(core: ClusterCore, new_owner: Member, *, is_failover: bool) -> Member | None:
-    """Return the node to replicate now that `new_owner` has the last slot of this shard's primary, or None to stay."""
+    """Choose the node to replicate now that this shard's primary has lost its last slot to `new_owner`.
+
+    Returns None if this node should keep its current role.
+    """
     successor = core.find_shard_primary(core.shard_name)
     if successor is not None and successor is not core.myself and successor.slot_count:
         return successor
@@ -63,11 +66,12 @@ def outbid(core: ClusterCore, epoch: int, reason: str, now_ms: int) -> None:
 
 
 def get_protected_bits(core: ClusterCore, sender: Member) -> int:
-    """Return the bitmask of the slots that `sender` may not take from their owners. It is 0 except for a newcomer.
+    """Return the bitmask of the slots that `sender` may not take from their owners because it is new to this cluster.
 
-    A newcomer's shard owns no slots, and it has neither been promoted nor been seen to join empty. So its epoch and its
-    numbers prove nothing, and may be those of another cluster. It can only get slots that are unowned, that their owner
-    has stopped claiming or is migrating to it, or whose owner has failed.
+    `sender` counts as new if its shard owns no slots, and it has neither been promoted nor been seen to join empty. For any
+    other node the result is 0. A new node's epoch and handover numbers prove nothing, and may be those of another cluster.
+    It can only get slots that are unowned, that their owner has stopped claiming or is migrating to it, or whose owner has
+    failed.
     """
     if not _is_newcomer(core, sender):
         return 0

@@ -79,7 +79,7 @@ class ExportJob(MigrationJob):
         self._pause_ends_ms = 0
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Advance the export on one `event`, and queue the resulting effects."""
+        """Advance the source's side of an atomic slot migration by one `event`, and queue the resulting effects."""
         match event:
             case OwnershipStatus(taken_bits=taken_bits) if taken_bits:
                 self._finish_and_resume(Stage.SUCCESS, "", now_ms)
@@ -214,7 +214,7 @@ class ImportJob(MigrationJob):
         return effects
 
     def _step(self, event: Event, now_ms: int) -> None:
-        """Advance the import on one `event`, and queue the resulting effects."""
+        """Advance the target's side of an atomic slot migration by one `event`, and queue the resulting effects."""
         match event:
             case KeysRemoved() if self.stage is Stage.CLEANING_UP:
                 self._finish(self._final_stage, self.message, now_ms)
@@ -268,7 +268,10 @@ class ImportJob(MigrationJob):
             self._enter_stage(Stage.FAILOVER_REQUESTED, now_ms)
 
     def _on_ownership(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Follow this node's changes of role, and end the import once `status` shows its outcome."""
+        """Update this slot import from `status`, which has this node's role and the slots' current owner.
+
+        On a replica, the job only mirrors its primary's import. The job ends once `status` shows its outcome.
+        """
         self._may_claim = status.may_claim
         if not status.is_primary:
             if not self.tracking:
@@ -318,10 +321,10 @@ class ImportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _give_up(self, stage: Stage, message: str, now_ms: int) -> None:
-        """Abort the import, so that it ends in `stage` with `message` as the reason.
+        """Abort this slot import, so that it ends in `stage` with `message` as the reason.
 
-        If a numbered grant has been requested already, the keys stay until the owner rules it out. The grant may still
-        arrive.
+        The imported keys are normally deleted. But if this node has already asked for the slots under a handover number, it
+        may still receive them, so the keys stay until the owner has ruled that out.
         """
         self._final_stage = stage
         if self.stage is Stage.FAILOVER_REQUESTED and self.grant.number:

@@ -50,7 +50,10 @@ def list_in_sync_replicas(core: ClusterCore, primary: Member) -> tuple[str, ...]
 
 
 def has_leaving_replica(core: ClusterCore) -> bool:
-    """Return whether this primary waits for a replica that only a new sync epoch can remove."""
+    """Return whether a replica is being removed from this primary's set of in-sync replicas.
+
+    Replies keep waiting for that replica until a majority has confirmed a new version of the set (a sync epoch).
+    """
     return any(replica.membership is Membership.LEAVING for replica in core.sync.counted.values())
 
 
@@ -112,9 +115,10 @@ def tick(core: ClusterCore) -> None:
 
 
 def update_members(core: ClusterCore) -> None:
-    """Start adding or removing replicas of this primary. `core.stream_end` must be up to date.
+    """Start adding replicas that have caught up to this primary's in-sync set, and removing those that cannot stay.
 
-    The replica of a manual failover needs no free place, because it can be elected only as a member.
+    The in-sync set has the replicas that a synchronous primary waits for. `core.stream_end` must be up to date. The replica
+    of a manual failover is exempt from `target-sync-replicas`, because only a member of the set can be elected.
     """
     sync, successor = core.sync, core.manual_failover.replica
     if sync.stage is not SyncStage.ACTIVE:
@@ -196,7 +200,10 @@ def on_epoch_won(core: ClusterCore) -> None:
 
 
 def on_epoch_confirmed(core: ClusterCore) -> None:
-    """Stop waiting for the replicas that cannot be elected in the sync epoch that a majority has just confirmed."""
+    """Finish removing replicas from this primary's in-sync set, now that a majority has confirmed the new set.
+
+    These replicas cannot be elected in the new sync epoch, so replies stop waiting for them.
+    """
     sync = core.sync
     if sync.stage is SyncStage.OFF:
         sync.counted.clear()
@@ -214,7 +221,10 @@ def on_epoch_confirmed(core: ClusterCore) -> None:
 
 
 def may_sync_from_primary(core: ClusterCore) -> bool:
-    """Return whether this replica may take its primary's data. It may not if that primary is known to be deposed."""
+    """Return whether this replica may sync from its primary. In a synchronous shard, an outdated primary is refused.
+
+    There, the primary must report that it has won the shard's latest sync epoch known to this replica, or a later one.
+    """
     primary = core.myself.primary
     if primary is None or not sync_queries.get_required_epoch(core, core.myself):
         return True

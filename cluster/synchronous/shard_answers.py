@@ -79,7 +79,10 @@ def _has_shard_agreed(shard: str, nodes: list[Member], answers: Mapping[NodeId, 
 
 
 def speaks_for_shard(answer: SyncStatus) -> bool:
-    """Return whether `answer` counts for its sender's shard without the answers of the shard's other nodes."""
+    """Return whether the vote in `answer` counts for the sender's whole shard, without the votes of its other nodes.
+
+    It does if the sender is the shard's established primary, which knows what its predecessors have promised.
+    """
     return answer.is_established
 
 

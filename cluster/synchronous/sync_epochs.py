@@ -130,14 +130,16 @@ def _answer_request(core: ClusterCore, sender: Member, status: SyncStatus) -> No
 
 
 def _may_confirm(record: ShardRecord, epoch: int) -> bool:
-    """Return whether a node with `record` may confirm the sync `epoch`: it has promised no higher one."""
+    """Return whether a voter may accept the sync `epoch`: as in Paxos, its `record` must have no higher promise."""
     return epoch >= record.promised
 
 
 def _passes_fence(record: ShardRecord, held: int) -> bool:
-    """Return whether a node that holds the sync epoch `held` may lead the shard of `record`.
+    """Return whether a node is up to date enough to lead the shard of `record`, given the sync epoch `held` by it.
 
-    In a synchronous shard it must hold the last accepted epoch or a later one, or it could lack acknowledged writes.
+    A sync epoch is a version of a shard's set of in-sync replicas, which its primary wins by a majority vote.
+
+    In a synchronous shard, the node must hold the last accepted epoch or a later one, or it could lack acknowledged writes.
     """
     return not is_synchronous_epoch(record.accepted) or held >= record.accepted
 
@@ -209,16 +211,19 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 
 def _may_ignore_fence(core: ClusterCore) -> bool:
-    """Return whether this primary may take a sync epoch without holding the previous one.
+    """Return whether this primary may lead its synchronous shard without proof that it has all acknowledged writes.
 
-    It may if an operator has forced it. It also may if no writes can be lost: this node neither owns nor imports slots, and
-    no other node may have succeeded it.
+    That proof would be to hold the shard's previous sync epoch. It is waived if an operator has forced this node. It is
+    also waived if no writes can be lost: this node neither owns nor imports slots, and no other node may have succeeded it.
     """
     return core.sync.is_forced or not (sync_queries.may_have_keys(core) or _may_have_successor(core))
 
 
 def _may_have_successor(core: ClusterCore) -> bool:
-    """Return whether another node has won this shard's latest sync epoch, and may still have the data of that epoch."""
+    """Return whether another node may have succeeded this one as the primary of its synchronous shard.
+
+    That is so if the other node has won the shard's latest sync epoch, and may still have the data of that epoch.
+    """
     accepted = core.sync.get_record(core.shard_name).accepted
     if accepted <= core.sync.won:
         return False
@@ -265,7 +270,9 @@ def _update_stage(core: ClusterCore) -> None:
 
 
 def _is_first_round_blocked(core: ClusterCore) -> bool:
-    """Return whether the cluster's very first round for a sync epoch is waiting only for nodes that are down.
+    """Return whether the cluster's very first vote on a sync epoch is waiting only for nodes that are down.
+
+    A sync epoch is a version of a shard's set of in-sync replicas, which its primary wins by a majority vote.
 
     A first round needs all nodes of a majority of the shards. So if nodes from a majority have answered, and none knows of
     a sync epoch, no round has ever completed. No write has then been acknowledged synchronously, and waiting protects none.
@@ -288,7 +295,10 @@ def _knows_of_epoch(core: ClusterCore) -> bool:
 
 
 def _needs_round(core: ClusterCore) -> bool:
-    """Return whether this primary needs a new sync epoch: to serve, to vote, to change its mode or to remove a replica."""
+    """Return whether this primary must ask the voters for a new version of its in-sync replica set (a sync epoch).
+
+    It needs one in order to serve, to vote, to turn synchronous replication on or off, or to remove a replica.
+    """
     sync = core.sync
     return (
         not sync.confirmed
@@ -312,7 +322,11 @@ def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
 
 
 def _open_round(core: ClusterCore) -> None:
-    """Start an election for a new sync epoch, above all known epochs of this shard, and record this node's own promise."""
+    """Start asking the voters for a new sync epoch, higher than all known epochs of this shard.
+
+    A sync epoch is a version of a shard's set of in-sync replicas, which its primary wins by a majority vote. This node
+    records its own promise at once.
+    """
     sync, shard = core.sync, core.shard_name
     assert sync.is_loaded and not sync.asked and not sync.answers, "a round starts with the data loaded, and no answers"
     above = max(sync.get_record(shard).promised, sync.won, sync.held)
@@ -507,10 +521,10 @@ def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
 
 
 def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
-    """Return whether this primary directly follows the primary that won the sync `epoch`.
+    """Return whether no other primary has led this shard between the winner of the sync `epoch` and this node.
 
-    It does if it knows of no later epoch of its shard, apart from one that it has just won itself. A node that has already
-    inherited in `epoch` does not count again, because it may have passed the standing on since.
+    That holds if this node knows of no later epoch of its shard, apart from one that it has just won itself. A node that
+    has already inherited its shard's vote in `epoch` does not count again, because it may have passed that vote on since.
     """
     sync, accepted = core.sync, core.sync.get_record(core.shard_name).accepted
     if sync.preceding and accepted == sync.won:
@@ -550,9 +564,10 @@ def force(core: ClusterCore) -> None:
 
 
 def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
-    """Give up the sync epoch that this node held before it restarted, if the loaded data may lack writes of that epoch.
+    """After a restart, stop claiming to be in sync if the loaded data may lack acknowledged writes.
 
-    The node keeps the epoch if the storage that nodes.conf names is among the `sources` of the data, or if it had no keys.
+    To do so, the node gives up the sync epoch that it held. It keeps the epoch if the storage that nodes.conf names is
+    among the `sources` of the data, or if it had no keys.
     """
     sync = core.sync
     has_lost_storage = set(sync.storage.split()).isdisjoint(sources)

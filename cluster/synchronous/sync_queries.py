@@ -18,9 +18,9 @@ def may_have_keys(core: ClusterCore) -> bool:
 
 
 def needs_confirmation(core: ClusterCore) -> bool:
-    """Return whether this node needs a confirmed sync epoch before it serves as a primary.
+    """Return whether a majority must confirm this node's in-sync replica set before it may serve as a primary.
 
-    It does if its settings ask for synchronous replication, or if its shard's last sync epoch was synchronous.
+    That is so if its settings ask for synchronous replication, or if its shard's last sync epoch was synchronous.
     """
     return is_wanted(core) or is_synchronous_epoch(core.sync.get_record(core.shard_name).accepted)
 
@@ -31,7 +31,10 @@ def is_foreign(member: Member) -> bool:
 
 
 def get_required_epoch(core: ClusterCore, member: Member) -> int:
-    """Return the sync epoch that `member` must hold to lead its shard, or 0 if the shard is not known to be synchronous."""
+    """Return the sync epoch that `member` must hold to lead its shard, or 0 if the shard is not known to be synchronous.
+
+    A sync epoch is a version of a shard's set of in-sync replicas, which its primary wins by a majority vote.
+    """
     if not core.sync.records or is_foreign(core.shard_primary(member)):
         return 0
     accepted = core.sync.get_record(core.get_shard_name(member)).accepted

@@ -33,17 +33,20 @@ _STAGE_TRANSITIONS = {
 
 
 def next_sync_epoch(above: int, node: NodeId, *, is_synchronous: bool) -> int:
-    """Return the sync epoch that `node` takes next, which is higher than `above`."""
+    """Return a new sync epoch (a version number for a shard's in-sync replica set) that is higher than `above`.
+
+    It combines the next counter value, the start of the ID of `node`, and the flag `is_synchronous`.
+    """
     return get_epoch_number(above) + 1 << _COUNTER_SHIFT | int(node[:_TAG_DIGITS], 16) << 1 | is_synchronous
 
 
 def get_epoch_number(epoch: int) -> int:
-    """Return the counter of the sync `epoch`, which is how logs and INFO show it."""
+    """Extract the counter from the packed sync `epoch`, without its node ID and mode bits, as logs and INFO show it."""
     return epoch >> _COUNTER_SHIFT
 
 
 def is_synchronous_epoch(epoch: int) -> bool:
-    """Return whether a shard replicates synchronously in the sync `epoch`."""
+    """Return the flag in the lowest bit of a shard's sync `epoch`: whether the shard replicates synchronously."""
     return bool(epoch & 1)
 
 

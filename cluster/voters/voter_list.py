@@ -123,7 +123,7 @@ def take(core: ClusterCore, voters: VoterList, now_ms: int) -> None:
 
 
 def start_generation(core: ClusterCore, shards: tuple[str, ...], now_ms: int) -> None:
-    """Force the voter list to be `shards`, without a vote, by giving it a generation above all known lists."""
+    """Make `shards` the list of voting shards without a vote, in a new generation that outranks all known lists."""
     take(core, create_generation(core, shards), now_ms)
 
 
@@ -268,7 +268,7 @@ def unlist_abandoned_shards(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_other_node_a_majority(core: ClusterCore) -> bool:
-    """Return whether a working node that has this node's list reports the cluster state ok.
+    """Return whether another working node that has this node's voter list reports `cluster_state:ok`.
 
     This node then lacks a majority only in its own view, as just after a partition, and the list can change by agreement.
     """
@@ -277,7 +277,10 @@ def _has_other_node_a_majority(core: ClusterCore) -> bool:
 
 
 def force(core: ClusterCore, now_ms: int) -> bool:
-    """Replace the voter list with the shards that own slots, if the list is stuck (`is_stuck`). Return whether it was."""
+    """Make the shards that own slots the voters without a vote, if too few voters are left to agree on that.
+
+    Returns whether the voter list was replaced. `is_stuck` has the exact condition.
+    """
     if not is_stuck(core):
         return False
     _override(core, core.voters.owners, now_ms)

@@ -69,7 +69,10 @@ class Balancer:
         move_options: MoveOptions | None = None,
         dry_run: bool = False,
     ) -> None:
-        """Prepare the balancer without connecting. With `dry_run`, it reports its plans and moves nothing."""
+        """Create a balancer that moves slots to even out the metric `by` in the cluster of the node `seed`.
+
+        It does not connect yet. `on_event` receives its reports. With `dry_run`, it reports its plans and moves nothing.
+        """
         self._seed = seed
         self._connect_options = connect_options
         self._on_event = on_event
@@ -86,7 +89,7 @@ class Balancer:
 
     @property
     def command(self) -> str:
-        """The command line that does the same, apart from weights and the migration method."""
+        """The equivalent `hashslot cluster rebalance --watch` command, without weights and the migration method."""
         settings, defaults = self._settings, WatchSettings()
         args = ["hashslot", "cluster", "rebalance", str(self._seed), "--by", self._by, "--watch"]
         for option, value, default in (
@@ -172,7 +175,7 @@ class Balancer:
         return self._policy.check_health(observed, time.monotonic())
 
     def _pause(self, reason: str, sampler: LoadSampler) -> None:
-        """Report that nothing is moved because of `reason`."""
+        """Report that balancing is paused for `reason`, and make `sampler` forget its last reading."""
         sampler.reset()
         self._report_state(BalanceEvent("paused", f"Paused: {reason}."))
 
@@ -187,9 +190,9 @@ class Balancer:
             self._report(event)
 
     def _act(self, cluster: RemoteCluster, sampler: LoadSampler, decision: WatchDecision) -> None:
-        """Report `decision`, and perform its moves.
+        """Report the balancing `decision` to the listener, and move slots if the decision calls for that.
 
-        Raises: AdminError if a move fails, or Interrupted if the balancer is stopped during one.
+        Raises: AdminError if a move fails, or Interrupted if the balancer is stopped during a move.
         """
         noun, plan = METRIC_NOUNS[self._by], decision.plan
         for slot, share in decision.hot_slots.items():
@@ -261,9 +264,9 @@ class _MoveLog:
         self.slots_moved = 0
 
     def advance(self, slots: int, keys: int) -> None:
-        """Count `slots` more moved slots."""
+        """Add `slots` to the number of slots that the balancer has moved. `keys` is ignored."""
         self.slots_moved += slots
 
     def print_line(self, text: str) -> None:
-        """Report `text`, such as that an atomic move is repeated key by key."""
+        """Pass the slot mover's message `text` to the balancer's listener as a "moving" event."""
         self._on_event(BalanceEvent("moving", text))

@@ -117,7 +117,7 @@ def dismiss_discarded(
 
 
 def _print_sets(remote: RemoteCluster, listing: DiscardedListing, sets: Sequence[StoredSet]) -> None:
-    """Print a line for each of `sets`, and for each node that is missing from `listing`."""
+    """Print a line for each of these `sets` of discarded keys, and for each node that has failed to list its sets."""
     from hashslot.admin import display
     from hashslot.admin.planning.discarded import describe_set
 
@@ -130,7 +130,7 @@ def _print_sets(remote: RemoteCluster, listing: DiscardedListing, sets: Sequence
 
 
 def _require_finished(sets: Sequence[StoredSet]) -> None:
-    """Raise AdminError if one of `sets` is still being saved."""
+    """Raise AdminError if a node is still writing one of these `sets` of discarded keys to disk."""
     from hashslot.admin.connection import AdminError
     from hashslot.cluster.discarded_keys import DiscardState
 

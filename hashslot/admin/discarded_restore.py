@@ -32,7 +32,10 @@ class SetRestorer:
         self.is_intact = False
 
     def check(self, survey: KeySurvey) -> None:
-        """Set `is_intact` if the file's size and checksum are right, and then add its keys to `survey`."""
+        """Verify the size and checksum of the file of discarded keys, and store the result in `is_intact`.
+
+        If the file is intact, its keys are added to `survey`, the dry run of the restore.
+        """
         record = self.stored.record
         with show_progress(f"Checking {record.name}", 2 * record.size) as advance:
             crc, tail, size = 0, b"", 0
@@ -47,7 +50,7 @@ class SetRestorer:
                     self._inspector.add_to_survey(records, survey)
 
     def run(self) -> RestoreTally:
-        """Restore the keys that do not exist, and return the outcome."""
+        """Write this set of discarded keys back to the cluster, skipping keys that exist. Return a tally of the results."""
         writer = KeyWriter(self._inspector)
         with show_progress(f"Restoring {self.stored.record.name}", self.stored.record.size) as advance:
             writer.write_all(self._read_batches(advance))

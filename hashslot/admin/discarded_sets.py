@@ -40,14 +40,20 @@ def list_sets(cluster: RemoteCluster) -> DiscardedListing:
 
 
 def select_sets(listing: DiscardedListing, names: Sequence[str]) -> list[StoredSet]:
-    """Return the sets called `names`, or all if there are no names. Raises: AdminError if a name is unknown."""
+    """Return the sets of discarded keys in `listing` that have these `names`, or all sets if `names` is empty.
+
+    Raises: AdminError if a name is unknown.
+    """
     if unknown := set(names) - {each.record.name for each in listing.sets}:
         raise AdminError(f"no node that answers has the set {min(unknown)}: see `list-discarded`")
     return [each for each in listing.sets if not names or each.record.name in names]
 
 
 def read_file(cluster: RemoteCluster, stored: StoredSet, size: int) -> Iterator[bytes]:
-    """Yield the first `size` bytes of the file of `stored` in pieces, or fewer if it is shorter. Raises: AdminError."""
+    """Download the first `size` bytes of the file of discarded keys `stored` from its node, and yield them in pieces.
+
+    Stops early if the file is shorter. Raises: AdminError if a request fails.
+    """
     offset = 0
     while offset < size and (data := cluster.execute(stored.node, "DISCARDED", "READ", stored.record.name, offset)):
         yield data[: size - offset]
@@ -55,5 +61,5 @@ def read_file(cluster: RemoteCluster, stored: StoredSet, size: int) -> Iterator[
 
 
 def listing_to_json(listing: DiscardedListing) -> list[dict[str, Any]]:
-    """Return the sets of `listing` as `--json` prints them: the fields of each record, and the ID of its node."""
+    """Return a dict for each set of discarded keys in `listing`, with its fields and its node's ID, for `--json`."""
     return [{"node": each.node, **msgspec.to_builtins(each.record)} for each in listing.sets]

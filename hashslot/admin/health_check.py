@@ -11,7 +11,9 @@ from hashslot.gossip.ids import NodeId
 
 
 def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays: bool = False) -> ClusterVerdict:
-    """Return the verdict on `cluster`, as last observed, whose nodes keep the `discarded` sets.
+    """Return the health and the problems of `cluster`, based on its last observed state and its nodes' settings.
+
+    `discarded` lists the keys that nodes have saved to disk and dropped.
 
     With `strays`, also search all slots for keys outside their owner.
 
@@ -22,7 +24,10 @@ def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays
 
 
 def _fetch_settings(cluster: RemoteCluster) -> dict[NodeId, dict[str, str]]:
-    """Return those of `SAFETY_SETTINGS` that each node has and reveals."""
+    """Run CONFIG GET for each of `SAFETY_SETTINGS`, and return the values by node ID and setting name.
+
+    A setting is omitted if the node lacks it or refuses the request.
+    """
     # Before Redis 7, CONFIG GET takes one name.
     asked = [member.id for member in cluster.observed.reachable_nodes if not member.may_hold_replies]
     requests = [("CONFIG", "GET", name) for name in SAFETY_SETTINGS]

@@ -38,7 +38,10 @@ class HotSlotReport(Struct, frozen=True):
 
 
 def explain_hot_slot(cluster: RemoteCluster, slot: int, share: float, by: str) -> HotSlotReport:
-    """Describe `slot`, which has `share` of the metric `by`. If its owner refuses a query, the report says less."""
+    """Return a report on the overloaded `slot`: the keys that cause its load, and advice on reducing it.
+
+    `share` is the slot's fraction of the metric `by`. If the slot's owner refuses a query, the report has fewer details.
+    """
     owner = cluster.observed.owners[slot]
     assert owner is not None
     keys: list[bytes] = []

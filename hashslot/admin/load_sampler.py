@@ -72,7 +72,9 @@ def _parse_slot_metrics(reply: Any) -> SlotMetrics:
 
 
 def merge_slot_metrics(cluster: RemoteCluster, by_node: dict[NodeId, SlotMetrics]) -> SlotMetrics:
-    """Return the metrics that all nodes in `by_node` report, for the whole cluster. `key-count` is always among them.
+    """Merge each node's per-slot metrics in `by_node` into one table for the whole cluster.
+
+    Only the metrics that all nodes report are kept, but `key-count` is always included.
 
     Raises: AdminError if keys must be counted and a primary does not answer.
     """
@@ -124,7 +126,10 @@ class LoadSampler:
     """Takes successive samples of the metric `by`: "cpu", "requests", "memory" or "keys"."""
 
     def __init__(self, cluster: RemoteCluster, by: str) -> None:
-        """Prepare to sample the primaries in `cluster.observed`, which the caller keeps up to date."""
+        """Create a sampler that measures the load metric `by` for each slot of `cluster`.
+
+        It queries the primaries in `cluster.observed`, which the caller must keep up to date.
+        """
         self._cluster = cluster
         self._by = by
         self._previous: _Reading | None = None
@@ -199,7 +204,10 @@ class LoadSampler:
             )
 
     def _explain_missing_metric(self, node: NodeId, by_node: dict[NodeId, SlotMetrics]) -> str:
-        """Return the error message for a `node` whose metrics in `by_node` lack the chosen one."""
+        """Return an error message, with a remedy, for a `node` whose CLUSTER SLOT-STATS lacks the metric of `--by`.
+
+        `by_node` has the metrics that each node reports.
+        """
         members = self._cluster.observed.members
         member = members[node]
         if not by_node[node]:

@@ -89,7 +89,7 @@ def choose_primary_for_replica(observed: ObservedCluster, zone: str, exclude: No
 
 
 def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode, zone: str) -> ObservedNode:
-    """Return a new primary for a replica in `zone` of the node `leaving`, which is being removed.
+    """Choose a new primary for a replica whose primary, `leaving`, is being removed. `zone` is the replica's zone.
 
     If `leaving` has itself become a replica of a reachable node, the result is that node. Otherwise it is the primary
     that most needs the replica.
@@ -209,9 +209,10 @@ def check_removable(cluster: RemoteCluster, member: ObservedNode, *, evacuate: b
 
 
 def _require_no_last_copy(cluster: RemoteCluster, member: ObservedNode) -> None:
-    """Check that `member` keeps no discarded set, and is not a replica whose primary is missing or lacks data.
+    """Check that removing `member` would not remove the only copy of some data.
 
-    Raises: AdminError otherwise, or if it does not list its sets.
+    Raises: AdminError if `member` is a replica whose primary is missing or lacks data, if it still has files of keys that
+    it has dropped (discarded sets), or if it does not list those files.
     """
     observed = cluster.observed
     primary = observed.members.get(member.entry.primary) if member.entry.primary else None

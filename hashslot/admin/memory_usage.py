@@ -37,7 +37,7 @@ def measure_keys(connection: AdminConnection, keys: Sequence[bytes], database: i
 
 
 def choose_keys_per_slot(key_counts: Sequence[int], total: int = SAMPLE_KEYS) -> int:
-    """Return how many keys to measure in each of the slots that have `key_counts` keys, for about `total` in all."""
+    """Return how many keys to sample per slot so that about `total` are sampled. `key_counts` has each slot's count."""
     per_slot = max(key_counts, default=0)
     while per_slot > _MIN_KEYS_PER_SLOT and sum(min(count, per_slot) for count in key_counts) > total:
         per_slot = max(_MIN_KEYS_PER_SLOT, per_slot // 2)
@@ -87,7 +87,9 @@ def query_memory(connection: AdminConnection) -> NodeMemory:
 
 
 def predict_overflows(cluster: RemoteCluster, moves: Sequence[Move], margin: float = 1.0) -> list[Overflow]:
-    """Return the targets on which the keys of `moves`, times `margin`, will not fit.
+    """Return the target nodes of the slot `moves` that would exceed their `maxmemory`.
+
+    The estimated size of the moved keys is multiplied by `margin`.
 
     Raises: NodeUnreachable if a source or a target does not answer.
     """
@@ -109,14 +111,16 @@ def predict_overflows(cluster: RemoteCluster, moves: Sequence[Move], margin: flo
 
 
 def describe_overflows(cluster: RemoteCluster, overflows: Sequence[Overflow]) -> tuple[str, ...]:
-    """Return a line of warning for each of `overflows`."""
+    """Return a warning for each of `overflows`, which describe nodes whose `maxmemory` the keys would exceed."""
     return tuple(f"Warning: {each.describe(cluster.observed.display_name(each.node))}." for each in overflows)
 
 
 def require_room(cluster: RemoteCluster, overflows: Sequence[Overflow]) -> None:
-    """Check that none of the `overflows` is on a node that would refuse writes.
+    """Refuse to move slots if a target would run out of memory and reject writes instead of evicting keys.
 
-    Raises: AdminError that names the first such node.
+    `overflows` describes the targets whose `maxmemory` would be exceeded.
+
+    Raises: AdminError that names the first target that would reject writes.
     """
     for overflow in overflows:
         if overflow.memory.refuses_writes_when_full:

@@ -36,7 +36,10 @@ def require_moved(cluster: RemoteCluster, moves: Sequence[Move]) -> None:
     """
 
     def is_settled(observed: ObservedCluster) -> bool:
-        """Return whether all nodes agree. Raises: AdminError if a target has failed, after which they may never agree."""
+        """Return whether all nodes in `observed` agree on the slot owners after the moves.
+
+        Raises: AdminError if the target of a move has failed, because the nodes may then never agree.
+        """
         require_working(observed, [move.target for move in moves], "has received slots")
         return all_nodes_agree(observed)
 

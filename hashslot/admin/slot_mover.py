@@ -221,7 +221,10 @@ class SlotMover:
                 time.sleep(_POLL_S)
 
     def _find_cause(self, move: Move, export: dict[str, str]) -> str:
-        """Return why the job `export` has failed. If its target ended it, the source knows only of a lost connection."""
+        """Return the error message of a failed atomic migration, given the source's status of it, `export`.
+
+        If the target ended the migration, the source reports only a lost connection, so the target is asked for the cause.
+        """
         cause = export.get("message", "")
         with suppress(AdminError):
             for job in self._list_migrations(move.target) if "Connection lost" in cause else ():

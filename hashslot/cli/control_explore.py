@@ -36,7 +36,7 @@ class ExploreCommands:
     """The exploration that a client of the control port has started."""
 
     def __init__(self, servers: ManagedServers) -> None:
-        """Start without an exploration of `servers`."""
+        """Create the handler of the REHEARSE EXPLORE commands for `servers`, with no exploration in progress."""
         self._servers, self._options = servers, ExploreOptions()
         self._explorer: Explorer | None = None
         self._run: Run | None = None
@@ -80,7 +80,7 @@ class ExploreCommands:
         return resp.OK
 
     def poll(self) -> bool:
-        """Inject a fault that is due, and return whether to call this again soon."""
+        """Inject the next planned fault if its request has reached the breakpoint. Return whether to poll again soon."""
         try:
             return self._block is not None and self._block.poll()
         except Exception as error:  # It must not take the supervisor, and so the cluster, down.
@@ -88,12 +88,15 @@ class ExploreCommands:
             return False
 
     def cancel(self) -> None:
-        """Abandon the exploration, and heal its faults."""
+        """Abandon the running REHEARSE EXPLORE session, and undo the faults that it has injected."""
         self._explorer = self._run = None
         self._end_block()
 
     def _start_next_run(self, explorer: Explorer) -> bool:
-        """End the current run, and reset the servers. Return whether there is another run."""
+        """Report the finished test run to `explorer`, reset the servers, and begin the next run that it plans.
+
+        Returns False if there is no next run.
+        """
         self._end_block()
         run, self._run = self._run, None
         if run is not None:
@@ -103,7 +106,7 @@ class ExploreCommands:
         return self._run is not None
 
     def _end_block(self) -> None:
-        """End the open block, if there is one."""
+        """End the block of requests that is being explored, if any: stop recording it, and undo its faults."""
         block, self._block = self._block, None
         if block is not None:
             block.end()

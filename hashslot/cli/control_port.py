@@ -89,16 +89,16 @@ class _OwnLauncher:
         self._launcher: Launcher | None = launcher
 
     def start(self) -> LauncherReply:
-        """Describe the running nodes."""
+        """Return the launcher's description of its nodes. Nothing is started, because they are already running."""
         return self.execute(LauncherCommand("status"))
 
     def execute(self, request: LauncherCommand) -> LauncherReply:
-        """Execute `request`, and return the reply."""
+        """Have the launcher in this process perform `request`, such as killing a node, and return its reply."""
         assert self._launcher is not None
         return control.execute_command(self._launcher, request)
 
     def close(self) -> None:
-        """Let go of the launcher, which stops its nodes itself."""
+        """Drop the reference to the launcher. The nodes are not stopped here, because the launcher stops them itself."""
         self._launcher = None
 
 
@@ -106,7 +106,10 @@ class RehearseCommands:
     """Runs the REHEARSE subcommands of the control port on a `Cluster` or `Server`."""
 
     def __init__(self, servers: ManagedServers, is_persistent: bool) -> None:
-        """Control `servers`. With `is_persistent`, the subcommands that would delete their data are refused."""
+        """Create the handler of the control port's REHEARSE subcommands, which inject faults into `servers`.
+
+        With `is_persistent`, the subcommands that would delete the servers' data are refused.
+        """
         self._servers = servers
         self._is_persistent = is_persistent
         self.exploration = ExploreCommands(servers)
@@ -126,7 +129,10 @@ class RehearseCommands:
         return reply
 
     def _run_failure(self, name: bytes, arguments: Args) -> str | None:
-        """Run a subcommand that takes nodes down or brings them back, and return OK. Return None for any other."""
+        """Run the REHEARSE subcommand `name` if it injects or heals a node failure, such as KILL or HEAL, and return OK.
+
+        Returns None for any other subcommand.
+        """
         servers, names, flags = self._servers, list(arguments), set()
         while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE", *_OWN_FLAGS.get(name, ())):
             flags.add(names.pop().upper())
@@ -183,7 +189,7 @@ class RehearseCommands:
         return resp.OK
 
     def _run_other(self, name: bytes, args: Args) -> resp.Reply:
-        """Run any other subcommand, and return its reply."""
+        """Run REHEARSE HELP, NODES, REPORT, CLOCK, FIRED, ANSWER, CHECKPOINT, KEEP, EXPLORE or RESET. Return the reply."""
         servers = self._servers
         match name, args[2:]:
             case b"HELP", []:

@@ -67,7 +67,10 @@ def describe_cluster(setup: ClusterSetup, statuses: dict[str, dict[str, str]], c
 
 
 def build_cluster_record(setup: ClusterSetup, description: dict[str, Any]) -> dict[str, Any]:
-    """Return the run directory's record of the cluster that has `description`, a result of `describe_cluster`."""
+    """Return the record under which the cluster is listed as running: `description` plus its kind and log paths.
+
+    `description` is a result of `describe_cluster`.
+    """
     has_logfile = "logfile" in list_option_names(setup.manifest.options)
     nodes = [
         node | {"log": resolve_log_path(child.directory, setup.settings.logfile) if has_logfile else child.log_path}

@@ -50,7 +50,7 @@ def _select_servers(address: ServerAddress | None, port: int | None, directory: 
 
 
 def _explain_several(servers: Sequence[RunningServer]) -> str:
-    """Return the request to choose one of `servers`, without a full stop."""
+    """Return a message, without a full stop, that lists the running `servers` and asks the user to choose one."""
     return f"Several are running: {', '.join(server.url for server in servers)}. Choose one with --port or by its URL"
 
 

@@ -171,7 +171,7 @@ def _run_detached(
 
 
 def _print_background_cluster(description: dict[str, Any], as_json: bool) -> None:
-    """Print `description`, or how to look at that background cluster and how to stop it."""
+    """Print how to inspect and stop a background cluster or, with `as_json`, print its `description` as JSON."""
     if as_json:
         click.echo(json.dumps(description))
     else:
@@ -238,7 +238,10 @@ def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], deta
 
 
 def _find_record(setup: ClusterSetup) -> dict[str, Any]:
-    """Return the run directory's record of the cluster, or {} if its launcher uses another run directory or none."""
+    """Return the record that the running `hashslot up` of the cluster `setup` has written about itself.
+
+    Returns {} if this user's run directory has no such record, because that process uses another directory or none.
+    """
     with suppress(LocalServerError):
         for record in read_records():
             if record["command"] == "up" and os.path.realpath(record["directory"]) == os.path.realpath(setup.directory):

@@ -34,7 +34,7 @@ class ReplyReader:
     """Collects the RESP2 replies of one connection. An error reply becomes a `NodeReplyError` object."""
 
     def __init__(self) -> None:
-        """Start with no input."""
+        """Create a RESP parser for one connection's replies, with an empty buffer."""
         self._parser = hiredis.Reader(replyError=NodeReplyError)
         self._replies: list[Any] = []
 

@@ -79,11 +79,14 @@ class RetryingClient(ABC, Generic[UnitT]):
 
     @abstractmethod
     def _handle_replies(self, unit: UnitT, replies: Sequence[Any], sender: Address) -> None:
-        """Finish `unit`, or pass it to `_follow_redirect` or `_handle_failure`, depending on its `replies`."""
+        """Process the `replies` of the node `sender` to the group of requests `unit`.
+
+        A subclass must either finish `unit`, or pass it to `_follow_redirect` or `_handle_failure`.
+        """
 
     @abstractmethod
     def _give_up(self, unit: UnitT) -> None:
-        """Finish `unit`, which no node has served in time."""
+        """Stop retrying the requests in `unit`, which no node has served in time. Subclasses implement this."""
 
     def set_slot_owners(self, owners: Mapping[tuple[int, int], Address]) -> None:
         """Update the cached slot map from `owners`, which maps inclusive slot ranges to node addresses."""
@@ -92,7 +95,10 @@ class RetryingClient(ABC, Generic[UnitT]):
             self._pool.get_connection(address)  # From now on, it may be asked for the map too.
 
     def _send(self, units: Iterable[UnitT]) -> None:
-        """Queue each of `units` for the owner of its slot. One without a slot goes to the owner of a random one."""
+        """Queue each group of requests in `units` for the node that owns its slot.
+
+        A group without a slot goes to the owner of a random slot.
+        """
         for unit in units:
             slot = random.randrange(SLOT_COUNT) if unit.slot is None else unit.slot
             address = unit.ask_target or self._owners[slot] or self._pool.get_random_connection().address
@@ -103,7 +109,7 @@ class RetryingClient(ABC, Generic[UnitT]):
             lane.queue.append(unit)
 
     async def _drain_lane(self, lane: _Lane[UnitT], address: Address) -> None:
-        """Send the units of `lane` to `address` in pipelines, one at a time, until none is left."""
+        """Send the requests queued in `lane` to the node at `address`, one pipeline at a time, until the queue is empty."""
         while lane.queue:
             size = len(lane.queue) if self._pipelines > 1 else min(len(lane.queue), _MAX_BATCH)
             batch = [lane.queue.popleft() for _ in range(size)]
@@ -143,7 +149,7 @@ class RetryingClient(ABC, Generic[UnitT]):
             self._retry_later(unit)
 
     def _handle_failure(self, unit: UnitT, address: Address) -> None:
-        """Retry `unit`, which the node at `address` has not answered or cannot serve at the moment."""
+        """Schedule a retry of the requests in `unit`, which the node at `address` has not answered or cannot serve now."""
         self._lanes[address].loaded.clear()
         unit.has_failed = True
         self._retry_later(unit)
@@ -164,13 +170,13 @@ class RetryingClient(ABC, Generic[UnitT]):
         self._retries.append(unit)
 
     async def _send_retries(self) -> None:
-        """Wait for the next round of retries, and send all units that have failed by then."""
+        """Sleep for the retry interval, and then resend all requests that are waiting for a retry."""
         await asyncio.sleep(self._retry_interval_s)
         retries, self._retries = self._retries, []
         self._send(retries)
 
     def _request_slot_map(self, address: Address | None = None) -> None:
-        """Start `_refresh_slot_map`, unless that was just done."""
+        """Start refreshing the slot map in the background, unless a refresh began within half a retry interval."""
         if (now_s := time.monotonic()) >= self._next_refresh_s:
             self._next_refresh_s = now_s + self._retry_interval_s / 2
             self._spawn(self._refresh_slot_map(address))

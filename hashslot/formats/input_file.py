@@ -33,7 +33,7 @@ class _PeekedFile(io.RawIOBase):
     """A file or pipe whose first bytes, `head`, can be seen before it is read."""
 
     def __init__(self, file: IO[bytes]) -> None:
-        """Read the first bytes of `file`."""
+        """Wrap `file`, and read its first bytes into `head` so that they can be inspected without being lost."""
         self._file = file
         self.head = self._unread = file.read(_HEAD_BYTES)
         self.bytes_read = 0
@@ -57,7 +57,7 @@ class InputFile:
     """
 
     def __init__(self, name: str) -> None:
-        """Prepare to read the file `name`, or `STANDARD_INPUT`."""
+        """Create a reader for the possibly compressed file `name`, which may be `STANDARD_INPUT`. Nothing is opened yet."""
         self._name = name
         self.compression = ""
         self.size = self.bytes_read = 0

@@ -22,7 +22,10 @@ class OptionType(_ParamType):
     """A kind of value, which the help calls `name`."""
 
     def __init__(self, name: str, parse: Callable[[str], object]) -> None:
-        """Convert values with `parse`, which raises ValueError with a message for the user."""
+        """Create a click parameter type called `name` that converts values with `parse`.
+
+        For an invalid value, `parse` must raise ValueError with a message for the user.
+        """
         self.name, self._parse = name, parse
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:

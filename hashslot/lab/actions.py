@@ -56,9 +56,10 @@ class LabActions:
         self, monitor: ClusterMonitor, generator: LoadGenerator, balancer: BalancerSwitch, access: ConnectOptions,
         own_nodes: OwnNodes | None, *, may_change: bool,
     ) -> None:  # fmt: skip
-        """Set up the actions on the cluster that `monitor` observes. `access` holds the credentials.
+        """Create the actions, such as kill or rebalance, that the lab's user can run on the cluster of `monitor`.
 
-        Without `own_nodes`, the cluster's topology can be changed only if `may_change`.
+        `access` holds the credentials. `own_nodes` is None if the lab did not start the cluster, whose topology can then be
+        changed only if `may_change` is true.
         """
         self._monitor = monitor
         self._load_generator = generator
@@ -305,7 +306,7 @@ class LabActions:
 
 
 def _get_verb(action: str) -> str:
-    """Return the timeline's words for `action`, such as "add shard"."""
+    """Return the text with which the lab's event timeline names `action`, such as "add shard"."""
     return _VERBS.get(action, action.replace("-", " "))
 
 

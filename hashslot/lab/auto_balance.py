@@ -27,7 +27,10 @@ class BalancerSwitch:
     """
 
     def __init__(self, access: ConnectOptions, add_event: Callable[[str, str], None]) -> None:
-        """Start with no balancer running. It will log in with `access`, and report its work to `add_event(kind, text)`."""
+        """Create the lab's on/off switch for automatic slot balancing, initially off.
+
+        The balancer will log in with `access`, and report its work to `add_event(kind, text)`.
+        """
         self._access = access
         self._add_event = add_event
         self._balancer: Balancer | None = None

@@ -84,7 +84,10 @@ class CacheTracker:
         """The number of keys that all nodes have evicted since they were first polled."""
 
     def on_node_stats(self, at_s: float, node: str, before: NodeStats, after: NodeStats) -> None:
-        """Record two consecutive polls of the node with ID `node`, the second at `at_s`."""
+        """Record the cache hits, misses and evictions of `node` between its INFO polls `before` and `after`.
+
+        `at_s` is the time of the second poll.
+        """
         (self._limited.add if after.can_evict else self._limited.discard)(node)
         counts = after.hits - before.hits, after.misses - before.misses, after.evictions - before.evictions
         if after.requests < before.requests or min(counts) < 0:  # The counters have started again.

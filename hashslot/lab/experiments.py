@@ -137,7 +137,7 @@ class ExperimentRunner:
         self._monitor.add_event("result", f"experiment: {text}")
 
     async def _prepare(self) -> None:
-        """Bring the cluster into a healthy state with a load and without a balancer, whatever was done to it before."""
+        """Get ready for an experiment: stop the balancer, start a load, undo all faults and wait for a healthy cluster."""
         self._status.text = "Preparing a healthy cluster."
         if self._balancer.is_on:
             await self._perform("balance", state="off")
@@ -255,7 +255,10 @@ class ExperimentRunner:
                 await self._nodes.set_memory_limit(node["maxmemory"], node["maxmemory_policy"])
 
     async def _compare_hit_rates(self, conditions: str) -> str:
-        """Measure the hit rate, add a shard, and measure it again. Return the result, which names the `conditions`."""
+        """Measure the cache's hit rate before and after adding a shard, and return a summary for the user.
+
+        `conditions` is a phrase for the summary that describes how the cache was set up.
+        """
         before = await self._measure_cache("")
         self._status.text = f"The hit rate is {before}. A shard is added, and gets its share of the slots."
         await self._perform("add-shard")
@@ -303,11 +306,11 @@ class ExperimentRunner:
     # Steps ------------------------------------------------------------------------------------------------------------
 
     async def _perform(self, action: str, **arguments: str) -> None:
-        """Perform a lab action, and publish its equivalent command."""
+        """Perform the lab action `action`, such as "kill", and show the equivalent shell command in the status."""
         self._status.command = await self._actions.perform(action, arguments, actor="experiment")
 
     async def _set_synchronous(self, is_synchronous: bool) -> None:
-        """Switch the replication mode unless it is set already."""
+        """Turn synchronous replication on or off according to `is_synchronous`, unless it is already in that mode."""
         if self._nodes.is_synchronous != is_synchronous:
             await self._perform("sync", state="on" if is_synchronous else "off")
 
@@ -318,7 +321,7 @@ class ExperimentRunner:
             await self._perform("heal")
 
     async def _kill_primary(self, primary: str, mode: str) -> None:
-        """Kill the node with ID `primary`. `mode` is a prefix for the step's description."""
+        """Kill the node with ID `primary`, and show a status message about that, prefixed with the text `mode`."""
         text = f"the primary is killed. The others notice after the node timeout of {self._node_timeout_s:g} s."
         self._status.text = mode + text if mode else text[0].upper() + text[1:]
         await self._perform("kill", node=primary)
@@ -391,7 +394,7 @@ class ExperimentRunner:
         await self._wait_until(has_settled, "all nodes to be up and all replicas to be in sync")
 
     async def _show(self, text: str) -> None:
-        """Describe the current state with `text`, and give the viewer time to look at it."""
+        """Show `text` as the experiment's status, and pause so that the user can look at the cluster."""
         self._status.text = text
         await self._sleep(_VIEWING_S)
 

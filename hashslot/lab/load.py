@@ -229,7 +229,10 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         )
 
     def _handle_replies(self, unit: RequestUnit, replies: Sequence[Any], sender: Address) -> None:
-        """Count `unit` as served, redirected or failed. Any error but a redirect is retried."""
+        """Count the request in `unit` as served, redirected or failed, according to the `replies` of `sender`.
+
+        A redirect is followed, and the request is retried after any other error.
+        """
         stats = self._intervals[-1]
         if not isinstance(replies[0], NodeReplyError):
             self.served_s[sender] = time.monotonic()
@@ -252,7 +255,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
             self.send_requests([self._sampler.build_write(key)])
 
     def _handle_failure(self, unit: RequestUnit, address: Address) -> None:
-        """Count `unit` as an error unless it has failed before, and retry it."""
+        """Retry the request in `unit`, which has failed on the node at `address`. Only its first failure is counted."""
         self._count(errors=not unit.has_failed)
         super()._handle_failure(unit, address)
 
@@ -262,7 +265,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         self._finish(unit)
 
     def _finish(self, unit: RequestUnit) -> None:
-        """Record the latency of `unit`, which was served or is given up."""
+        """Mark the request in `unit` as finished, whether it was served or abandoned, and record its latency."""
         self._pending_count -= 1
         self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
 

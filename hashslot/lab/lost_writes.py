@@ -77,7 +77,7 @@ class CheckedWriter:
         return self._lost_in_deleted_lists + sum(item.lost for item in self._lists)
 
     async def append(self) -> bool:
-        """Attempt one append, and return whether it was acknowledged."""
+        """Try once to RPUSH a new value to the current test list, and return whether the write was acknowledged."""
         if not self._lists or len(self._lists[-1].appends) == LIST_LENGTH:
             if len(self._lists) == RETAINED_LISTS:
                 await self._delete_oldest_list()
@@ -128,7 +128,10 @@ class LostWriteCounter:
     """Runs the writers, and sums up their results."""
 
     def __init__(self, access: ConnectOptions) -> None:
-        """Prepare the writers, which log in with `access`. They start with `run`, after `set_members`."""
+        """Create the clients that detect lost writes by reading their writes back. They log in with `access`.
+
+        Call `set_members` and then `run` to start them.
+        """
         self._addresses: list[Address] = []
         self._lost_in_abandoned_lists = 0
         run_id = secrets.token_hex(4)  # Another lab may use the same cluster.
@@ -158,7 +161,7 @@ class LostWriteCounter:
 
     @property
     def checked_s(self) -> float:
-        """The monotonic time of the oldest of the writers' latest checks. Every list has been read back since then."""
+        """The monotonic time since which every writer has read its lists back to check for lost writes."""
         return min(writer.checked_s for writer in self._writers)
 
     def get_served_s(self, address: Address) -> float:
@@ -170,7 +173,7 @@ class LostWriteCounter:
         self._addresses[:] = addresses
 
     async def run(self, is_enabled: Callable[[], bool]) -> None:
-        """Write and check whenever `is_enabled()` is true, until cancelled."""
+        """Detect lost writes by appending values and reading them back while `is_enabled()` is true, until cancelled."""
         await asyncio.gather(*(self._run_writer(writer, is_enabled) for writer in self._writers))
 
     async def _run_writer(self, writer: CheckedWriter, is_enabled: Callable[[], bool]) -> None:

@@ -186,7 +186,7 @@ class SlotHeatMap:
     """
 
     def __init__(self) -> None:
-        """Start with no keys and no requests in any slot."""
+        """Create a heat map of the activity in each slot, with all key and traffic counts at zero."""
         self.keys = [0] * SLOT_COUNT
         self._recent_bytes = [0] * SLOT_COUNT
         self._total_bytes: dict[int, int] = {}
@@ -198,7 +198,7 @@ class SlotHeatMap:
 
     @property
     def values(self) -> list[int]:
-        """The heat of each slot, in `unit`."""
+        """Each slot's value in the heat map: its recent request bytes if those are measured, or else its key count."""
         return self._recent_bytes if self._total_bytes else self.keys
 
     def update(self, slot: int, keys: int, request_bytes: int | None) -> None:

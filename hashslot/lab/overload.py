@@ -27,7 +27,10 @@ class OverloadWatch:
         self._ends_s = 0.0
 
     def on_check(self, now_s: float, lateness_s: float, load_per_core: float) -> None:
-        """Update the warning after a timer that was late by `lateness_s`."""
+        """Set or expire the warning that this machine is overloaded, from one measurement.
+
+        `lateness_s` is how late a timer has fired, and `load_per_core` is the system's load average per core.
+        """
         if evidence := _describe_overload(lateness_s, load_per_core):
             self._ends_s = now_s + _WARNING_LASTS_S
             self._warning = (
@@ -42,7 +45,7 @@ class OverloadWatch:
         return {"overload": self._warning}
 
     async def run(self) -> None:
-        """Check the machine until cancelled."""
+        """Check periodically whether this machine is overloaded, and update the warning, until cancelled."""
         while True:
             due_s = time.monotonic() + _CHECK_INTERVAL_S
             await asyncio.sleep(_CHECK_INTERVAL_S)
@@ -51,7 +54,7 @@ class OverloadWatch:
 
 
 def _describe_overload(lateness_s: float, load_per_core: float) -> str:
-    """Return the evidence of an overload, or "" if there is none."""
+    """Return a phrase that says why this machine seems overloaded (a late timer or a high load average), or ""."""
     if lateness_s > _MAX_LATENESS_S:
         return f"the lab stood still for {lateness_s:.1f} s"
     if load_per_core > _MAX_LOAD_PER_CORE:

@@ -44,7 +44,10 @@ class OwnNodes:
     def __init__(
         self, monitor: ClusterMonitor, cluster: LocalCluster, access: ConnectOptions, settings: Mapping[str, str]
     ) -> None:
-        """Control `cluster`, which `monitor` observes and which was started with `settings`. `access` has the login."""
+        """Create the controller that injects faults into the nodes of `cluster`, which the lab has started itself.
+
+        `monitor` observes the cluster, `access` has the login, and `settings` are those that the nodes were started with.
+        """
         self._monitor = monitor
         self._cluster = cluster
         own_access = replace(access, user=CONTROL_USER, password=cluster.secret) if cluster.secret else access
@@ -93,7 +96,10 @@ class OwnNodes:
     # Processes --------------------------------------------------------------------------------------------------------
 
     async def kill(self, node: str) -> str:
-        """Kill `node` with SIGKILL. That ends a lag, which would keep the next process from syncing."""
+        """Kill `node`, a node ID or a zone, with SIGKILL, and return the equivalent shell commands.
+
+        Any injected replication lag ends too, because it would keep the restarted node from syncing.
+        """
         killed = self.list_faults()["killed"]
         nodes = [member for member in self._find_nodes(node) if member not in killed]
         self.faults.lagging.difference_update(nodes)
@@ -136,7 +142,9 @@ class OwnNodes:
         return address, f"{command} &"
 
     async def _configure_started_node(self, address: Address, node: str) -> None:
-        """Wait until the node at `address` responds, and send it its whole state. `node` is its ID, or "" if it is new.
+        """Wait until the node at `address` responds, and then send it all the lab's settings and injected faults.
+
+        `node` is its ID, or "" if it is new.
 
         Raises: NoReplyError if it does not respond in time.
         """
@@ -191,7 +199,9 @@ class OwnNodes:
         return await self._set_slowness(node, ms, clients=False)
 
     async def _set_slowness(self, target: str, ms: str, *, clients: bool) -> str:
-        """Replace the delay of the nodes of `target`.
+        """Set the injected latency of `target`, a node ID or a zone, to `ms`. Return the equivalent shell commands.
+
+        Input from other nodes is always delayed, and input from clients only if `clients` is true.
 
         Raises: ActionError if `ms` is out of range.
         """
@@ -269,7 +279,9 @@ class OwnNodes:
         return await pool.get_connection(address).execute_all(requests, _REQUEST_TIMEOUT_S)
 
     async def _update_running_nodes(self) -> str:
-        """Bring all running nodes up to date, and return the shell commands. The others catch up when they are started.
+        """Send the lab's current settings and faults to all running nodes. Return the equivalent shell commands.
+
+        Killed and paused nodes get them when they are brought back.
 
         Raises: NoReplyError or NodeReplyError if a node fails, after all others have been updated. A dead node is ignored.
         """

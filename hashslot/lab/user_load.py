@@ -87,7 +87,7 @@ class LabReplay:
     def __init__(
         self, spec: ReplaySpec, addresses: Collection[Address], access: ConnectOptions, add_event: AddEvent
     ) -> None:
-        """Prepare to replay `spec` on the cluster with nodes at `addresses`, logging in with `access`.
+        """Create a replay of the request log that `spec` names, for the nodes at `addresses` and the login `access`.
 
         Raises: InvalidLoadError if a file cannot be replayed.
         """

@@ -176,7 +176,10 @@ def _is_set_aside(node_dir: Path, state: SavedState, manifest: ClusterManifest) 
 
 
 def list_all_as_lost(directory: Path, manifest: ClusterManifest) -> StoredMembership:
-    """Return the members in `manifest`, for a `directory` in which no node has a nodes.conf."""
+    """Return the membership that `manifest` lists, with every node marked as having lost its files.
+
+    This is for a cluster `directory` in which no node has a nodes.conf.
+    """
     local = tuple(
         StoredMember(each["id"], Address(each["ip"], each["port"], each["bus_port"]), directory / str(each["port"]))
         for each in manifest.members

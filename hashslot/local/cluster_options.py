@@ -59,7 +59,10 @@ class CommandWithSettings(click.Command):
     """A command that reads `--maxmemory 1mb` as `--setting maxmemory=1mb`, unless it has an option of that name."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse `args` into `ctx`. Raises: click.UsageError, with a suggestion, if an option is no setting either."""
+        """Parse `args` into `ctx`, treating an unknown option that names a redis.conf setting as `--setting`.
+
+        Raises: click.UsageError, with a suggestion, for any other unknown option.
+        """
         try:
             return super().parse_args(ctx, list(args))
         except click.NoSuchOption as error:

@@ -108,11 +108,11 @@ class ClusterSetup:
 
     @property
     def login(self) -> list[str]:
-        """The arguments of AUTH for `credentials`."""
+        """The arguments of AUTH for logging in to the nodes: the user name and the password, each only if it is set."""
         return list(filter(None, self.credentials))
 
     def open_probe(self, address: Address) -> StatusProbe:
-        """Return a probe of the node at `address`."""
+        """Return a `StatusProbe` that queries the node at `address` with this cluster's login and TLS settings."""
         return StatusProbe(address.ip, address.port, self.login, self.tls_context)
 
     # Preparation ------------------------------------------------------------------------------------------------------
@@ -232,7 +232,7 @@ class ClusterSetup:
         )
 
     def _read_secret(self) -> None:
-        """Adopt the secret with which the running nodes were started, if they need one."""
+        """Read the launcher's password for the running nodes from the cluster directory, if they require that login."""
         if needs_launcher_login(self.settings):
             with suppress(FileNotFoundError):
                 self.secret = (self.directory / SECRET_FILE).read_text(encoding="utf-8")
@@ -249,7 +249,9 @@ class ClusterSetup:
         cluster_dir.write_manifest(self.directory, self.manifest)
 
     def _count_requested_nodes(self, stored: ClusterManifest | None) -> int | None:
-        """Return the number of nodes that was asked for, if any. The shards of a `stored` cluster keep their size.
+        """Return the number of nodes that `--nodes` or `--shards` asks for, or None if neither was given.
+
+        If the cluster already exists (`stored`), its number of replicas per shard is used to convert shards to nodes.
 
         Raises: LaunchError if the requested size is invalid.
         """
@@ -326,7 +328,10 @@ class ClusterSetup:
         self._create_tls_context()
 
     def _create_tls_context(self) -> None:
-        """Set `tls_context`. Raises: LaunchError if the TLS files cannot be loaded."""
+        """Create the TLS context for connecting to the nodes, and store it in `tls_context`.
+
+        Raises: LaunchError if the TLS files cannot be loaded.
+        """
         try:
             self.tls_context = tls_setup.create_client_context(self.settings)
         except CertificateError as error:
@@ -451,7 +456,7 @@ class ClusterSetup:
         return notices
 
     def _add_members(self, members: StoredMembership) -> None:
-        """Add the local `members` to `children`, and remember the others."""
+        """Add a `ChildNode` for each of `members` that runs locally, and store the rest in `external_members`."""
         self.external_members = members.external
         for member in members.local:
             assert member.directory is not None

@@ -96,7 +96,7 @@ def _open_reply_channel() -> Callable[[object], None]:
 
 
 def _describe_cluster(launcher: Launcher, command: str = "") -> LauncherReply:
-    """Return the reply to a request that has succeeded."""
+    """Return the launcher's reply to a successful request: the cluster's nodes, files and login details."""
     return LauncherReply(
         nodes=[
             NodeHandle(number, child.id, child.address.ip, child.address.port, child.pid, launcher.setup.get_zone(child))
@@ -129,7 +129,7 @@ def _read_commands(launcher: Launcher) -> Iterator[LauncherCommand]:
 
 
 def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherReply:
-    """Execute `request`, and return the reply.
+    """Make `launcher` perform `request`, such as adding, killing or starting a node. Return the cluster's description.
 
     Raises: LaunchError if the command is unknown or fails.
     """

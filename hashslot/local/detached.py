@@ -39,7 +39,7 @@ class DetachedCluster:
     """The files of one background cluster."""
 
     def __init__(self, directory: Path) -> None:
-        """Use the files in `directory`."""
+        """Create a handle for the background cluster whose log and lock files are in `directory`."""
         self._directory = directory
         self.log_path, self.lock_path = directory / "up.log", directory / "lock"
 
@@ -117,7 +117,7 @@ class DetachedCluster:
         return output.strip() or "Its launcher has not confirmed that the nodes have shut down cleanly. See their logs."
 
     def remove(self) -> None:
-        """Delete these files."""
+        """Delete the directory that holds this background cluster's log and lock files."""
         shutil.rmtree(self._directory, ignore_errors=True)
 
 

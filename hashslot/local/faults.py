@@ -26,7 +26,7 @@ class InjectedFaults:
     """
 
     def __init__(self) -> None:
-        """Start without any fault."""
+        """Create an empty record of the partitions, replication lag and latency injected into a local cluster."""
         self._partitions: list[frozenset[str]] = []
         """Groups of nodes that reach each other, but no other node."""
         self.without_clients: set[str] = set()
@@ -42,7 +42,7 @@ class InjectedFaults:
         self.without_clients.update(nodes if clients else ())
 
     def reconnect(self, nodes: Collection[str]) -> None:
-        """Undo `partition` for `nodes`. The rest of their groups stay partitioned."""
+        """Remove `nodes` from the recorded partitions. Other nodes that were partitioned with them stay partitioned."""
         self._partitions = [rest for group in self._partitions if (rest := group.difference(nodes))]
         self.without_clients.difference_update(nodes)
         self.vanished.difference_update(nodes)
@@ -71,7 +71,10 @@ class InjectedFaults:
         return "REHEARSE", "CUT", scope, *(other for other in members if not self.can_reach(node, other))
 
     def build_delays(self, node: str, *, lags: bool = False) -> list[tuple[str, ...]]:
-        """Return the requests that set the current lag and latency of `node`. `lags` forces the lag on."""
+        """Return the REHEARSE LAG and REHEARSE SLOW commands that give `node` its injected replication lag and latency.
+
+        If `lags` is true, the lag is turned on even if none has been injected.
+        """
         slowness = self.slow.get(node, Slowness(0, clients=True))
         return [
             ("REHEARSE", "LAG", "1" if lags or node in self.lagging else "0"),

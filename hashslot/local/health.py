@@ -42,12 +42,12 @@ def parse_status(replies: Sequence[Any]) -> StatusFields:
 
 
 def parse_members(nodes: str) -> dict[str, NodeEntry]:
-    """Return the lines of the CLUSTER NODES text `nodes`, which is empty for a standalone server, by node ID."""
+    """Parse the CLUSTER NODES text `nodes` into entries by node ID. A standalone server's empty text gives {}."""
     return {entry.id: entry for entry in parse_nodes_reply(nodes).nodes.values()} if nodes else {}
 
 
 def get_layout(members: Mapping[str, NodeEntry]) -> Layout:
-    """Return the slot owners and roles of `members`."""
+    """Return (slot ranges, ID of its primary) for each of the CLUSTER NODES entries `members`, by node ID."""
     return {node: (entry.slots, entry.primary) for node, entry in members.items()}
 
 
@@ -88,7 +88,10 @@ def explain_not_ready(name: str, status: StatusFields, target: int = 0) -> str:
 
 
 def _explain_unconfirmed(name: str, status: StatusFields, *states: str) -> str:
-    """Return a message that the primary `name` is unconfirmed if its `sync_state` is in `states`, and otherwise ""."""
+    """Return a message that the node `name` has yet to be confirmed as a synchronous primary.
+
+    Returns "" unless the `sync_state` in its INFO fields `status` is one of `states`.
+    """
     state = status.get("sync_state")
     return f"{name} has not been confirmed as a synchronous primary (sync_state:{state})" if state in states else ""
 
@@ -126,7 +129,10 @@ def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:
 
 
 def find_stranded_shards(statuses: Mapping[str, StatusFields]) -> dict[str, str]:
-    """Return the fenced primaries in `statuses` that no node can replace, each with its shard's node with the most data."""
+    """Find the synchronous shards that cannot serve, because no node is known to have all acknowledged writes.
+
+    Returns a dict from the name of each such shard's primary to the name of the shard's node with the most data.
+    """
     stranded = {}
     for name, status in statuses.items():
         if status.get("sync_state") == "fenced" and status.get("sync_waiting_for") == "":

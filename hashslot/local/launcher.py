@@ -237,7 +237,7 @@ class Launcher(NodeSupervisor):
             self._start_lock.close()
 
     def abandon_start(self) -> None:
-        """Shut down after a failed start. Nodes that were running before it keep running."""
+        """Shut down after a failed start, but leave the nodes running that were already running before the attempt."""
         for child in self.children:
             if child.is_adopted:
                 child.pid = 0
@@ -269,7 +269,7 @@ class Launcher(NodeSupervisor):
         self.start_node(node)
 
     def wait(self, timeout_s: float) -> None:
-        """Pass the time between two checks of the nodes, serving the control port if there is one."""
+        """Wait for `timeout_s` between two checks of the nodes. If there is a control port, serve it meanwhile."""
         (self.serve_control_port or super().wait)(timeout_s)
 
     def has_live_nodes(self) -> bool:

@@ -30,7 +30,7 @@ class LauncherProcess:
     """The launcher, running as a subprocess so that the caller's process is never forked. Threads may share it."""
 
     def __init__(self, options: LaunchOptions) -> None:
-        """Start the subprocess; `start` then makes it launch the cluster that `options` describe."""
+        """Start a launcher subprocess, which will run the nodes that `options` describe once `start` is called."""
         self._options = options
         self._lock = threading.Lock()
         command, environment = build_python_command(PYTHON_ARGS)
@@ -39,7 +39,10 @@ class LauncherProcess:
         self._requests, self._replies = self._process.stdin, self._process.stdout
 
     def start(self) -> LauncherReply:
-        """Start the nodes, and wait until they are usable. Fails as `execute` does."""
+        """Start the nodes, wait until they are usable, and return the launcher's description of them.
+
+        Raises: NotStarted if the launcher reports an error or has exited.
+        """
         return self.execute(self._options)
 
     def execute(self, request: LaunchOptions | LauncherCommand) -> LauncherReply:

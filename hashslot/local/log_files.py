@@ -18,7 +18,10 @@ class LogReader:
     """Reads a log file that may grow, be rotated or disappear."""
 
     def __init__(self, name: str, path: str, tail: int) -> None:
-        """Start at the last `tail` lines of the file at `path`. `name` labels its lines."""
+        """Create a reader that follows the log file at `path`, starting with its last `tail` lines.
+
+        The lines are labelled with `name`.
+        """
         self.name, self._path, self._tail = name, path, tail
         self._inode: int | None = None
         self._offset = 0

@@ -31,7 +31,7 @@ def _bind_socket(ip: str, port: int) -> socket.socket:
 
 
 def _explain_airplay(port: int) -> str:
-    """Return a parenthesis about AirPlay if that may be the program on `port`, or else ""."""
+    """Return a hint, in parentheses, that macOS's AirPlay may be using `port`, or "" if that does not apply."""
     if sys.platform == "darwin" and port in _AIRPLAY:
         return " (macOS uses this port for AirPlay, which you can turn off in System Settings > AirDrop & Handoff)"
     return ""

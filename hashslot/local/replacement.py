@@ -47,7 +47,7 @@ class ReplacementStep(Struct, frozen=True):
 
 
 def plan_replacement(lost: Collection[NodeId], observed: ObservedCluster, state: SavedState) -> ReplacementStep:
-    """Return the next step for one of the `lost` nodes. Those that own slots come first.
+    """Decide the next step in replacing one of the `lost` nodes, whose files are gone. Slot owners are replaced first.
 
     `observed` is what the running members report, and `state` the most recent nodes.conf.
     """
@@ -74,7 +74,10 @@ def plan_replacement(lost: Collection[NodeId], observed: ObservedCluster, state:
 def _plan_succession(
     node: NodeId, survivors: Sequence[ObservedNode], lost: Collection[NodeId], observed: ObservedCluster, state: SavedState
 ) -> ReplacementStep:
-    """Return the next step for the lost primary `node`, which still owns slots. `survivors` are the rest of its shard."""
+    """Decide how to replace the primary `node`, which has lost its files but still owns slots.
+
+    The result is to promote one of `survivors` (the rest of its shard), to wait for them, or to start `node` empty.
+    """
     name, slots = observed.display_name(node), format_slots(observed.slots[node])
     if not survivors:
         loss = f"no copy of {slots} is left"

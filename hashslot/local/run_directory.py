@@ -31,9 +31,9 @@ class LocalServerError(Exception):
 
 
 def open_run_directory() -> Path:
-    """Return this user's run directory, creating it if necessary.
+    """Return the directory in which this user's running clusters and servers are recorded, creating it if necessary.
 
-    Raises: LocalServerError if it is unusable or others can write to it, or the system has no sessions.
+    Raises: LocalServerError if it is unusable or others can write to it, or the system lacks `os.setsid`.
     """
     if not hasattr(os, "setsid"):
         raise LocalServerError(
@@ -49,7 +49,9 @@ def open_run_directory() -> Path:
 
 
 def list_run_files() -> list[Path]:
-    """Return the entries of the run directory, and of those that another environment or an earlier version has used.
+    """Return the files in the run directory, where this user's running clusters and servers are recorded.
+
+    Includes the run directories that another environment or an earlier version has used.
 
     Raises: LocalServerError if there is no usable run directory.
     """
@@ -117,9 +119,10 @@ def _find_temporary_directory() -> str:
 
 @contextmanager
 def record_running(record: Mapping[str, Any], *, survives_exec: bool = False) -> Iterator[None]:
-    """Keep `record`, the fields of a `RunningServer`, in the run directory during the block.
+    """List this process as a running cluster or server for the duration of the `with` block.
 
-    Without a usable run directory, as in a read-only container, the block runs unrecorded.
+    `record`, the fields of a `RunningServer`, is kept in a file in the user's run directory. If that directory is unusable,
+    as in a read-only container, the block runs without being listed.
     """
     from hashslot.node.base.files import acquire_lock  # It imports logging, which would delay `hashslot cli`.
 
@@ -142,7 +145,7 @@ def _remove_file(path: Path) -> None:
 
 
 def read_records() -> list[dict[str, Any]]:
-    """Return the records of the running processes, and delete the others.
+    """Return the records that describe this user's running clusters and servers. Delete those of exited processes.
 
     Raises: LocalServerError if there is no usable run directory.
     """
@@ -189,7 +192,10 @@ def resolve_log_path(directory: Path, logfile: str) -> str | None:
 
 
 def build_node_record(config: Config) -> dict[str, Any]:
-    """Return the record of this process, which is about to run one node with `config`."""
+    """Return the URL, directory, PID and other details under which this process is listed as a running node.
+
+    `config` is the configuration of the node that the process is about to run.
+    """
     directory = Path(config.dir)
     with suppress(OSError):  # The working directory may have been deleted.
         directory = directory.absolute()

@@ -82,7 +82,10 @@ def find_running(host: str | None = None, port: int | None = None, directory: Pa
 
 
 def explain_conflict(host: str | None = None, port: int | None = None, directory: Path | None = None) -> str:
-    """Return which of this user's clusters or servers has the address or `directory`, with a remedy, or "" if none does."""
+    """Return an error message if one of this user's running clusters or servers uses the address or `directory`.
+
+    The message names it and suggests a remedy. Returns "" if there is no conflict.
+    """
     with suppress(LocalServerError):
         for server in find_running(host, port, directory):
             place, option = (f"in {directory}", "--dir") if directory else (f"on port {port}", "--port")

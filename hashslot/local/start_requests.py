@@ -29,7 +29,7 @@ _POLL_INTERVAL_S = 0.01
 
 
 def lock_starts(directory: Path) -> IO[str]:
-    """Take the right to start the nodes in `directory`, until the returned file is closed.
+    """Take the lock that lets only one process start the nodes in `directory`. Closing the returned file releases it.
 
     Raises: LaunchError if another process has it; OSError if the directory is not writable.
     """
@@ -46,7 +46,7 @@ class RunningLauncher:
     """The launcher, in another process, of the cluster that `setup` has loaded. `pid` is known after a request."""
 
     def __init__(self, setup: ClusterSetup) -> None:
-        """Prepare requests to the launcher. Nothing is sent yet."""
+        """Create a client for the running `hashslot up` process of the cluster `setup`. Nothing is sent yet."""
         self._setup = setup
         self.pid = 0
 

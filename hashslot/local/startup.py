@@ -46,7 +46,7 @@ class ClusterStartup:
         should_stop: Callable[[], bool],
         report: Callable[[str], None],
     ) -> None:
-        """Prepare to complete the start of the cluster `setup`.
+        """Create the helper that starts any remaining nodes of the cluster `setup`, and waits until all are ready.
 
         `start_node` starts a node and sets its `pid`. `should_stop` returns whether to give up, and `report` is called with
         messages for the user.
@@ -147,7 +147,7 @@ class ClusterStartup:
             self._pause(step.text, _SLOW_POLL_INTERVAL_S, has_limit=not is_loading)
 
     def _fetch_statuses(self) -> Iterator[tuple[tuple[str, int], StatusFields]]:
-        """Yield the address and status of each member that is not lost."""
+        """Query each cluster member, except those that are joining or have lost their files. Yield (address, status)."""
         setup = self._setup
         local = [child.address for child in setup.children if not child.is_lost and not child.is_joining]
         for address in (*local, *(member.address for member in setup.external_members)):
@@ -155,7 +155,10 @@ class ClusterStartup:
                 yield (address.ip, address.port), probe.fetch_status()
 
     def _start_empty(self, child: ChildNode, state: SavedState, role: str) -> None:
-        """Start the lost node `child` with `state` as its view of the cluster. `role` describes its role there."""
+        """Start the node `child`, whose directory was lost, without data and with `state` as its nodes.conf.
+
+        `role` describes the node's role in the message to the user.
+        """
         try:
             cluster_dir.write_nodes_conf(child.directory, state, NodeId(child.id))
         except OSError as error:
@@ -196,7 +199,9 @@ class ClusterStartup:
         return readiness.statuses
 
     def _resolve_stranded_shards(self, readiness: ReadinessCheck, stranded: dict[str, str]) -> None:
-        """Make the best node of each shard in `stranded`, a result of `find_stranded_shards`, serve what it has.
+        """Force each synchronous shard in `stranded` to serve, although no node is known to have all its writes.
+
+        `stranded` maps each such shard's primary to the node with the most data, which takes over.
 
         Raises: LaunchError unless the user has accepted that this may lose acknowledged writes.
         """

@@ -25,9 +25,10 @@ _NO_SETS = DiscardedListing((), {})
 def summarize_health(
     statuses: Mapping[tuple[str, int], StatusFields], discarded: DiscardedListing = _NO_SETS
 ) -> tuple[str, str]:
-    """Return the health of the nodes that have `statuses`, by address, and the reason unless it is "healthy".
+    """Return the cluster's health and, unless it is "healthy", the reason. `statuses` has each node's status by address.
 
-    It is a value of `Health`, or "unknown" if a node refuses the queries. A member without a status counts as missing.
+    The health is a value of `Health`, or "unknown" if a node refuses the queries. A member without a status counts as
+    missing.
     """
     if any("refusal" in status for status in statuses.values()):
         return "unknown", "it needs a login. Give it with --user and -a, or in HASHSLOT_AUTH"
@@ -39,7 +40,10 @@ def summarize_health(
 
 
 def build_observed_cluster(statuses: Mapping[tuple[str, int], StatusFields]) -> ObservedCluster:
-    """Return the cluster of the node in `statuses` that knows the most members. Nodes that have left it are omitted."""
+    """Build an `ObservedCluster` from the nodes' `statuses`, which are keyed by address.
+
+    Its members are those of the longest CLUSTER NODES reply, so nodes that have left the cluster are omitted.
+    """
     answering: dict[NodeId, ObservedNode] = {}
     for address, status in statuses.items():
         if status.get("nodes"):
@@ -54,7 +58,7 @@ def build_observed_cluster(statuses: Mapping[tuple[str, int], StatusFields]) -> 
 
 
 def _explain_causes(observed: ObservedCluster, causes: Sequence[Problem]) -> str:
-    """Return the `causes` of a verdict in one line, or "" if there are none.
+    """Return one line that explains why the cluster is unhealthy, given the problems in `causes`; "" if there are none.
 
     Missing members, waiting shards and lost data are always named. Other problems usually follow from those.
     """
@@ -66,7 +70,7 @@ def _explain_causes(observed: ObservedCluster, causes: Sequence[Problem]) -> str
 
 
 def _summarize_without_cluster(statuses: Mapping[str, StatusFields]) -> tuple[str, str]:
-    """Return the result of `summarize_health` for a standalone server, or for nodes of which none answers."""
+    """Return (health, reason) for a standalone server, or for a cluster in which no node answers."""
     if silent := [name for name, status in statuses.items() if not status]:
         return Health.DOWN, f"no answer from {', '.join(silent)}"
     for name, status in statuses.items():

@@ -236,7 +236,7 @@ class NodeSupervisor:
         return f"To start this one manually: {node.command}"
 
     def wait(self, timeout_s: float) -> None:
-        """Pass the time between two checks of the nodes."""
+        """Sleep for `timeout_s` seconds. The supervisor calls this between two checks of the nodes."""
         time.sleep(timeout_s)
 
     def has_live_nodes(self) -> bool:

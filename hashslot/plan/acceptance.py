@@ -32,7 +32,10 @@ class AcceptedProblems:
     """Rules such as `single-node:KEYS`, and what they have matched."""
 
     def __init__(self, rules: Iterable[str] = ()) -> None:
-        """Parse `rules`. Raises: PlanError if one does not start with a kind of problem."""
+        """Parse the `rules` with which the user accepts known problems, such as "single-node:KEYS".
+
+        Raises: PlanError if a rule does not start with a kind of problem.
+        """
         self._rules = {text: _parse_rule(text) for text in rules}
 
     def __bool__(self) -> bool:

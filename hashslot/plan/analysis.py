@@ -77,11 +77,11 @@ def _format_path(name: str) -> str:
 def build_report(
     workload: WorkloadTotals, sources: list[SourceSummary], shards: Sequence[int], doubts: Sequence[str] = ()
 ) -> PlanReport:
-    """Return the report of `workload`, which was read from `sources`, for each number of `shards`.
+    """Analyze `workload` and return the `hashslot plan` report, comparing each of the shard counts in `shards`.
 
-    `doubts` say what the caller knows to be missing from the workload.
+    `sources` describes its inputs, and `doubts` says what the caller knows to be missing from it.
 
-    Raises: PlanError if it has neither requests nor keys.
+    Raises: PlanError if the workload has neither requests nor keys.
     """
     table, tags = workload.keys, workload.tags
     named = table.sum_slots()

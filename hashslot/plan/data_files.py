@@ -47,7 +47,7 @@ def parse_rdb(blocks: Iterator[bytes]) -> Generator[StoredKey | FunctionRecord, 
 
 
 def _measure_key(database: Database, record: KeyRecord) -> int:
-    """Return the MEMORY USAGE of `record`, which is stored in the empty `database` for a moment."""
+    """Return the MEMORY USAGE of the RDB key `record`, measured by briefly storing it in the empty `database`."""
     keys = database.get_mapping(record.key)
     keys[record.key] = record.value
     memory = estimate_key_size(database, record.key)
@@ -56,7 +56,9 @@ def _measure_key(database: Database, record: KeyRecord) -> int:
 
 
 def parse_aof(blocks: Iterable[bytes], notes: list[str]) -> Iterator[LoggedRequest]:
-    """Yield the commands in `blocks`, except SELECT, which only the file needs. If the last is cut off, say so in `notes`.
+    """Parse the AOF data in `blocks`, and yield each command with its database. SELECT itself is not yielded.
+
+    If the last command is truncated, a note is appended to `notes`.
 
     Raises: PlanError if the data is corrupt.
     """
@@ -90,7 +92,10 @@ def parse_rdb_and_aof(blocks: Iterator[bytes], notes: list[str]) -> Iterator[Sou
 
 
 def convert_to_stored_keys(requests: Iterable[LoggedRequest]) -> Iterator[StoredKey]:
-    """Yield the keys that `requests` create. They are the base file of an AOF, and so are data and not traffic."""
+    """Yield a `StoredKey`, with an estimated size, for the key that each of `requests` creates.
+
+    The requests come from the base file of an AOF, so they count as stored data and not as traffic.
+    """
     for request in requests:
         command = find_command(request.args)
         if command is not None and len(request.args) >= command.min_args:

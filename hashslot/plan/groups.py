@@ -90,7 +90,7 @@ class OperationGroups:
     def _start_group(
         self, name: _GroupName, operation: LoggedOperation | None, keys: Sequence[bytes], source: str
     ) -> OperationGroup:
-        """Create and return the group `name`, with `operation` as its example.
+        """Create and return the group `name` for operations with the same problem, with `operation` as its example.
 
         If there are too many groups, a shared group without key patterns is used instead.
         """

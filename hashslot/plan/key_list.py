@@ -66,9 +66,9 @@ def remove_separator_hint(sample: list[bytes]) -> list[bytes]:
 
 
 def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
-    """Return the form of the key list whose first lines are `sample`. At least one is not blank.
+    """Detect the format of a file that lists keys, from its first lines `sample`, which must not all be blank.
 
-    Raises: PlanError if they look like something else, or AmbiguousKeysError if they may still be keys.
+    Raises: PlanError if the lines are not a key list, or AmbiguousKeysError if that is uncertain.
     """
     lines = [line for line in sample if line.strip()]
     if form := _detect_header(lines):
@@ -230,7 +230,7 @@ class _Columns:
     database: int | None = None
 
     def can_parse(self, line: bytes) -> bool:
-        """Return whether `line` has these columns."""
+        """Return whether `line` of a key list can be parsed with this column layout."""
         try:
             self.parse(line)
         except (ValueError, csv.Error):
@@ -238,7 +238,7 @@ class _Columns:
         return True
 
     def parse(self, line: bytes) -> list[KeyCount | StoredKey]:
-        """Return the records on `line`, which is quoted as in CSV."""
+        """Parse one CSV `line` of a key list, and return records with the key's request count, its size or both."""
         text = line.decode("latin-1")
         cells = next(csv.reader([text], delimiter=self.delimiter, skipinitialspace=True, strict=True))
         if not any(cells):
@@ -258,7 +258,10 @@ class _Columns:
 
 
 def _parse_database(cell: str) -> int:
-    """Return the database in `cell`, such as 3 or db3. A row of totals has none. Raises: ValueError for other text."""
+    """Parse the database number in the CSV `cell`, such as "3" or "db3". An empty cell, as in a totals row, gives 0.
+
+    Raises: ValueError for any other text.
+    """
     return _parse_whole_number(cell.strip().lower().removeprefix("db") or "0")
 
 

@@ -118,7 +118,7 @@ class KeyTable:
         return limit, sample
 
     def sum_slots(self) -> SlotTotals:
-        """Return the totals of each slot."""
+        """Return each load metric summed per hash slot, including the keys that this table has had to drop."""
         totals = {metric: list(values) for metric, values in self._dropped.items()}
         add_to_slots(totals, self.usage.items(), self._find_slot)
         if not self.is_exact:  # A key that was dropped may have been added again.

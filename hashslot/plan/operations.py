@@ -92,7 +92,9 @@ def find_command(args: list[bytes]) -> Command | None:
 def group_operations(
     records: Iterable[SourceRecord],
 ) -> Iterator[LoggedOperation | KeyCount | StoredKey | SlotStatistics | FunctionRecord]:
-    """Yield the requests among `records` as operations, in the order in which they ran, and other records as they are.
+    """Group the logged requests in `records` into operations: single commands, whole transactions and script calls.
+
+    The operations are yielded in the order in which they ran. Other records are yielded unchanged.
 
     Raises: PlanError if a request lacks the arguments that hold its keys.
     """

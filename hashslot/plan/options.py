@@ -24,7 +24,7 @@ class PlanError(Exception):
         return PlanError(f"{name}: {self._message}", self._excerpt, self._remedy)
 
     def without_excerpt(self) -> PlanError:
-        """Return this error without the text that may name a key."""
+        """Return a copy of this error that hides the text quoted from the input, which may name a key (`--hide-keys`)."""
         return PlanError(self._message, self._excerpt and "(hidden by --hide-keys)", self._remedy)
 
 

@@ -210,12 +210,12 @@ def locate_sort_patterns(args: Sequence[bytes]) -> list[int]:
 
 
 def _find_sort_patterns(sort: LoggedOperation) -> list[bytes]:
-    """Return the patterns of `sort` that name other keys."""
+    """Return the BY and GET patterns of the SORT command `sort` that refer to other keys."""
     return [sort.request.args[at] for at in locate_sort_patterns(sort.request.args)]
 
 
 def _sorts_by_other_slots(sort: LoggedOperation, find_slot: Callable[[bytes], int]) -> bool:
-    """Return whether a pattern of `sort` can name keys in other slots than that of the sorted key."""
+    """Return whether a BY or GET pattern of the SORT command `sort` can refer to keys outside the sorted key's slot."""
     slot = find_slot(sort.keys[0])
     names = (pattern.replace(b"*", element) for pattern in _find_sort_patterns(sort) for element in (b"0", b"1"))
     return any(find_slot(name) != slot for name in names)

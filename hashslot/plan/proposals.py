@@ -104,7 +104,10 @@ class TagSearch:
         return CheckedRules(rules, fixes, sorted(remaining, key=lambda entry: -entry[1]))
 
     def _count_remaining(self, rules: list[str], group: OperationGroup, limit: int | None = None) -> int:
-        """Return how many operations of `group` still fail with `rules`, judging by up to `limit` of its key sets."""
+        """Estimate how many operations of `group` would still fail after the hash tag `rules` have renamed their keys.
+
+        The estimate tests up to `limit` of the sets of keys that were sampled from the group.
+        """
         if not group.declares_keys:
             return group.count
         shares_tag, tested = self._compile(*rules), dict(islice(self._key_sets[group].items(), limit))
@@ -158,9 +161,9 @@ class TagSearch:
         return families[:_MAX_FAMILIES] + ([_join_families(rest)] if (rest := families[_MAX_FAMILIES:]) else [])
 
     def _list_candidates(self, family: _KeyFamily, rules: list[str]) -> Iterator[list[str]]:
-        """Yield the sets of tag rules to try for `family`: first `rules`, and then `rules` with each candidate added.
+        """Yield the sets of hash tag rules to try on the related keys in `family`.
 
-        A candidate replaces the user's own rules for the family's keys.
+        The first set is `rules`. Each further set adds candidate rules, which replace the user's own rules for these keys.
         """
         yield rules
         key_sets, patterns = self._list_key_sets(family.groups, MIN_SAMPLES), sorted(family.patterns)
@@ -219,5 +222,5 @@ def _join_families(families: Sequence[_KeyFamily]) -> _KeyFamily:
 
 
 def _count_failing(family: _KeyFamily) -> int:
-    """Return the number of operations of `family` that have a problem."""
+    """Return how many operations on the related keys in `family` would have a problem on a cluster."""
     return sum(group.count for group in family.groups if group.kind != WORKING)

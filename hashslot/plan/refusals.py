@@ -21,7 +21,10 @@ _KINDS = {
 
 
 def read_target(name_or_path: str | os.PathLike[str]) -> Target:
-    """Return the built-in target with this name, or the one in this file. Raises: PlanError if there is none."""
+    """Load the restrictions of a managed service, by a built-in name such as "elasticache" or from a file.
+
+    Raises: PlanError if they cannot be loaded.
+    """
     from hashslot.node.settings.target_file import TargetError, load_target
 
     try:

@@ -221,7 +221,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
         return time.monotonic() - self.stats.lag_s if -wait_s > _MAX_LAG_S else previous_s + gap_s / self.speed
 
     async def _wait_until_pending(self, limit: int) -> None:
-        """Give the event loop a turn, and wait until no more than `limit` units are pending."""
+        """Yield to the event loop, and then wait until at most `limit` groups of requests are unfinished."""
         await asyncio.sleep(0)
         while self._pending > limit:
             await asyncio.sleep(_TICK_S / 5)
@@ -264,7 +264,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._finish(unit)
 
     def _give_up(self, unit: ReplayUnit) -> None:
-        """Count `unit` as failed."""
+        """Stop retrying the replayed requests in `unit`, and count them as errors."""
         self.stats.errors += unit.count or 1
         self._finish(unit)
 

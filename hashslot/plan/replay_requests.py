@@ -79,7 +79,7 @@ class RequestBuilder:
         return sha
 
     def build(self, operation: LoggedOperation) -> ReplayUnit | None:
-        """Return what to send for `operation`, or None if it is skipped."""
+        """Return the requests that replay the logged `operation`, or None if a replay skips it."""
         is_transaction = operation.name == "multi"
         setup: list[tuple[bytes, ...]] = []
         requests: list[Request] = []
@@ -165,9 +165,10 @@ def _is_replayed(operation: LoggedOperation, *, is_part: bool) -> bool:
 
 
 def classify_replies(unit: ReplayUnit, replies: Sequence[Any]) -> tuple[str, NodeReplyError | None]:
-    """Return what the `replies` to `unit` mean, and the error that says so.
+    """Classify the `replies` to the replayed requests in `unit`, and return (outcome, the deciding error or None).
 
-    The meaning is `REDIRECT`, `RETRY`, the kind of problem for which the cluster has rejected it, or "" if it has run.
+    The outcome is `REDIRECT`, `RETRY`, the kind of problem for which the cluster has rejected the requests, or "" if they
+    have run.
     """
     errors = list(_find_errors(replies))
     redirects = [error for error in errors if str(error).startswith(("MOVED ", "ASK "))]

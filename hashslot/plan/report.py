@@ -193,7 +193,7 @@ class PlanReport(Struct):
         return format_html(self)
 
     def _repr_html_(self) -> str:
-        """Return what Jupyter displays: the page, in a frame that keeps its styles to itself."""
+        """Return the HTML report for Jupyter, inside an iframe so that its styles do not affect the notebook."""
         from html import escape
 
         return f'<iframe title="hashslot plan" srcdoc="{escape(self.html())}" width="100%" height="720"></iframe>'

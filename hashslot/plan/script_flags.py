@@ -16,7 +16,7 @@ class NoClusterScripts:
     """The scripts and functions with that flag whose code has been seen so far."""
 
     def __init__(self) -> None:
-        """Start without any known `no-cluster` script or function."""
+        """Create an empty record of the scripts and functions that have the `no-cluster` flag."""
         self._shas: set[bytes] = set()
         self._functions: set[bytes] = set()
 

@@ -92,7 +92,10 @@ class TagEffects:
         return [compute_busiest_to_mean(slots, costs) for slots in self._layouts]
 
     def place_keys(self, rules: Sequence[str]) -> tuple[list[float], list[TagMatches]]:
-        """Return the cost of each slot if the tag `rules` were applied, and each rule's number of keys with an example."""
+        """Estimate the effect of renaming the workload's keys with the hash tag `rules`.
+
+        Returns the load of each slot and, for each rule, the number of keys that it matches with an example.
+        """
         tags, table, metric = TagRules(rules), self._workload.keys, self._metric
         costs, counts = list(self._workload.unnamed[metric]), dict.fromkeys(["", *rules], 0.0)
         if tags.rules == [PREFIX_ALL_KEYS]:

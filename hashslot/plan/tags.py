@@ -29,7 +29,7 @@ def compile_pattern(pattern: str) -> re.Pattern[bytes]:
 
 
 def _encode(text: str) -> bytes:
-    """Return the bytes that `text` had on the command line."""
+    """Encode the command-line argument `text` as UTF-8, restoring any bytes that were not valid UTF-8."""
     return text.encode("utf-8", "surrogateescape")
 
 
@@ -42,9 +42,9 @@ class TagRules:
     """A set of rules. A key follows the longest rule that it matches, which replaces any hash tag that it has."""
 
     def __init__(self, rules: Iterable[str] = ()) -> None:
-        """Compile `rules`.
+        """Compile `rules`, the key patterns such as `user:{*}:*` that say where to put a hash tag in a key.
 
-        Raises: PlanError if one has no single pair of braces.
+        Raises: PlanError if a rule does not have exactly one pair of braces.
         """
         self.rules = list(dict.fromkeys(rules))
         for rule in self.rules:
@@ -85,5 +85,5 @@ class TagRules:
         return next((key for key in keys if matches(remove_braces(key)) and self.apply(key)[0] == rule), None)
 
     def find_slot(self, key: bytes) -> int:
-        """Return the slot of `key` after it has been renamed."""
+        """Return the slot that `key` would have after the hash tag rules have renamed it."""
         return key_slot(self.apply(key)[1])

@@ -53,7 +53,7 @@ def format_request_share(report: PlanReport, requests: int) -> str:
 
 
 def list_known_metrics(report: PlanReport) -> list[str]:
-    """Return the metrics that the sources of `report` have."""
+    """Return the names of the load metrics that are nonzero for at least one shard in `report`."""
     return [metric for metric in METRIC_NAMES if any(getattr(shard, metric) for shard in report.layouts[0].per_shard)]
 
 
@@ -223,7 +223,7 @@ def describe_moved(report: PlanReport, moved: ShardLoad) -> str:
 
 
 def describe_limit(limit: ShardLimit) -> str:
-    """Return the number of shards beyond which more do not help, and why."""
+    """Return a sentence that says how many shards are useful at most, because the busiest slot cannot be split."""
     metric = METRIC_NAMES[limit.metric]
     cause = f"the slot of {limit.cause}" if limit.cause else f"slot {limit.slot}"
     if limit.shards > _FAR_LIMIT_SHARDS:

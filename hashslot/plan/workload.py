@@ -63,7 +63,7 @@ class WorkloadTotals:
         accept: Iterable[str] = (),
         target: Target | None = None,
     ) -> None:
-        """Start with no load. Counts are exact for up to `max_keys` keys.
+        """Create empty totals of a workload's requests, keys and problems. Counts are exact for up to `max_keys` keys.
 
         The problems that match the rules `accept` are only counted. For any other, `on_problem` receives its kind, the
         operation, and the part of it that has the problem. Each request that `target` refuses is a problem too.
@@ -95,7 +95,7 @@ class WorkloadTotals:
         return self._working_count >= _WORKING_SAMPLED_FROM
 
     def add_source(self, source: WorkloadSource) -> None:
-        """Read `source` to its end, and add it.
+        """Read the whole file or server `source`, and add its requests and keys to these totals.
 
         Raises: PlanError if it cannot be read or understood.
         """
@@ -218,5 +218,5 @@ class WorkloadTotals:
 
 
 def _add_lists(first: Iterable[float], second: Iterable[float]) -> list[float]:
-    """Return the sums of the elements of `first` and `second`."""
+    """Add `first` and `second` element by element."""
     return [one + other for one, other in zip(first, second, strict=True)]

@@ -45,7 +45,10 @@ class KeySource:
 
     @cached_property
     def workload(self) -> WorkloadTotals:
-        """The source's totals. Raises: ScenarioError if it cannot be read or understood."""
+        """The request and key statistics read from this file or server.
+
+        Raises: ScenarioError if it cannot be read or understood.
+        """
         from hashslot.plan.tags import TagRules
         from hashslot.plan.workload import WorkloadTotals
 

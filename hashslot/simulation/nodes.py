@@ -327,12 +327,12 @@ class SimNode:
         return self.running
 
     def _close_sync_connection(self) -> None:
-        """End this replica's connection in synchronous mode, which its primary notices if it can be reached."""
+        """Close this simulated replica's synchronous replication link, and notify the primary if it is reachable."""
         self._send_to_primary(None)
         self.sync_connection = None
 
     def drop_silent_link(self, since_ms: int) -> None:
-        """End this replica's connection in synchronous mode if it has not reached its primary since `since_ms`."""
+        """Close this replica's synchronous replication link if it has had no contact with its primary since `since_ms`."""
         if self.link_heard_ms is not None and self.link_heard_ms < since_ms:
             self._close_sync_connection()
 
@@ -341,7 +341,10 @@ class SimNode:
         self._send_to_primary(len(self.writes))
 
     def _send_to_primary(self, offset: int | None) -> None:
-        """Deliver an acknowledgement of `offset` after a network delay, or the end of the connection if it is None."""
+        """Send this simulated replica's acknowledgement of `offset` to its synchronous primary, with a network delay.
+
+        If `offset` is None, the primary is notified that the connection has closed instead.
+        """
         link = self.cluster.sync.link
         if self.sync_connection is None or not link:
             return

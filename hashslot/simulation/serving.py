@@ -104,7 +104,10 @@ class ServingNode(SimNode, ABC):
             self.refresh_guard()
 
     def change_role(self, effect: events.RoleChanged) -> None:
-        """Change this node's role. In synchronous mode, the outcome of held replies is then unknown."""
+        """Apply a role change to this simulated node.
+
+        In synchronous mode, the replies that it was withholding are dropped, because their writes' outcome is unknown.
+        """
         super().change_role(effect)
         if self.replies.is_synchronous:
             self.replies.drop_all()

@@ -57,7 +57,7 @@ class _Label:
         return (self.x + 4, self.x + 4 + width) if self.x + 4 + width < WIDTH else (self.x - 4 - width, self.x - 4)
 
     def render(self) -> str:
-        """Return the SVG element."""
+        """Return this label as an SVG `<text>` element."""
         if self.span[0] > self.x:
             return svg_text(round(self.x + 4, 1), self.top + 11, self.text)
         return svg_text(round(self.x - 4, 1), self.top + 11, self.text, ' text-anchor="end"')

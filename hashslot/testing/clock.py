@@ -28,7 +28,10 @@ class ClockedServers(ReportingServers):
     """Test servers with an adjustable clock."""
 
     def __init__(self, plan: Mapping[str, object], settings: Mapping[str, str], follow_time: bool) -> None:
-        """Store the configuration; nothing runs until `start`."""
+        """Configure test servers with a controllable clock. Nothing runs until `start`.
+
+        With `follow_time`, the clock follows the time that freezegun or time-machine sets.
+        """
         super().__init__(plan, settings)
         self._follow_time = follow_time
         self._clock = ClockState()
@@ -128,7 +131,7 @@ class ClockedServers(ReportingServers):
     # Mocked time ------------------------------------------------------------------------------------------------------
 
     def _start_following(self) -> None:
-        """Follow freezegun and time-machine until the nodes are stopped, if `follow_time` asks for that."""
+        """If `follow_time` is set, keep the nodes' clock in step with freezegun and time-machine until the nodes stop."""
         if self._follow_time:
             self.closing.enter_context(listen_to_mocked_time(self._follow_mocked_time))
 

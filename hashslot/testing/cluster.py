@@ -294,7 +294,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         self._finish_takeovers()
 
     def _finish_takeovers(self) -> None:
-        """Wait until the reachable nodes know the new primaries, and serve."""
+        """After promoting replicas, wait until all reachable nodes know the new primaries and serve clients again."""
         self._wait_for_agreement()
         # In a small cluster the remaining primaries were a minority, and would otherwise wait before serving again.
         self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
@@ -498,9 +498,10 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         return not is_in_set or 2 * sum(voters) > len(voters)
 
     def _resolve_fenced_primaries(self) -> bool:
-        """Let a node with all acknowledged writes serve the shard of each fenced primary, if there is one.
+        """Fail over a synchronous primary that refuses to serve because it cannot prove that it has all its data.
 
-        In production an election or an operator would. Returns whether there is nothing left to wait for.
+        Its successor must have all acknowledged writes, and may be the primary itself. In production, an election or an
+        operator would do this. Returns whether there is nothing left to wait for.
         """
         is_settled = not self._has_elections or self._is_serving()
         for node in self._list_fenced():

@@ -28,7 +28,9 @@ class ServerEnvironment:
     """The environment variables that name the server of `redis_node_proc`."""
 
     def __init__(self, assignments: Sequence[str], port: int, password: str) -> None:
-        """Set the variables of `assignments`, each `NAME` or `NAME=TEMPLATE`. A `port` of 0 chooses a free one.
+        """Set environment variables to the address that the test server will have.
+
+        Each of `assignments` is `NAME` or `NAME=TEMPLATE`. A `port` of 0 chooses a free port.
 
         Raises: pytest.UsageError if an assignment is invalid, or the port is in use.
         """
@@ -58,7 +60,10 @@ class ServerEnvironment:
         return self._port
 
     def warn_if_overwritten(self) -> None:
-        """Warn if a conftest.py or a plugin has changed a variable, because the tests may then miss the server."""
+        """Warn if a conftest.py or a plugin has changed an environment variable that `--hashslot-env` has set.
+
+        The tests may then connect to another server.
+        """
         if names := [name for name, value in self._exported.items() if os.environ.get(name) != value]:
             warnings.warn(
                 f"--hashslot-env: a conftest.py or a plugin has overwritten {', '.join(names)}, so modules that have "
@@ -93,9 +98,9 @@ def _bind_free_port(sock: socket.socket) -> int:
 
 
 def _parse_assignment(text: str) -> tuple[str, str]:
-    """Return the name and the template of `text`.
+    """Parse the `--hashslot-env` value `text`, such as `BROKER={url}/1`, into (variable name, value template).
 
-    Raises: pytest.UsageError if the name is invalid, or the template does not name the server.
+    Raises: pytest.UsageError if the name is invalid, or the template has none of {url}, {host} and {port}.
     """
     name, has_template, template = (part.strip() for part in text.partition("="))
     if not name.isidentifier() or (has_template and not _PLACEHOLDER.search(template)):

@@ -62,7 +62,7 @@ class SessionServers:
         self._requested.append(servers)
 
     def _reset_once(self, servers: Any) -> None:
-        """Reset `servers` unless they are clean."""
+        """Reset `servers`, unless they are already marked as reset for the current test."""
         if servers not in self._clean:
             servers.reset()
             self._clean.append(servers)
@@ -86,7 +86,10 @@ class SessionServers:
     # Seed data of wider-scoped fixtures -------------------------------------------------------------------------------
 
     def read_changes(self) -> dict[ManagedServers, SeedLayer | None]:
-        """Return the state of each running server before a wider-scoped fixture is set up."""
+        """Return the changes that a reset would undo on each running server, or {} if tests are not isolated.
+
+        Called before a fixture with a wider scope than one test is set up.
+        """
         return {servers: servers.read_changes() for servers in self.running} if self.isolates else {}
 
     def keep_changes(self, before: dict[ManagedServers, SeedLayer | None], request: pytest.FixtureRequest) -> None:

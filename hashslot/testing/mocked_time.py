@@ -68,11 +68,17 @@ def _get_travellers() -> Any:
 
 @contextmanager
 def listen_to_mocked_time(listener: Callable[[], None]) -> Iterator[None]:
-    """Call `listener` in this process whenever either library starts, moves or stops its clock inside the context."""
+    """Inside the context, call `listener` whenever freezegun or time-machine starts, moves or stops mocking the time.
+
+    It is called only in this process, and not in a forked child.
+    """
     pid = os.getpid()
 
     def listen() -> None:
-        """Call the listener, except in a forked child, which shares the parent's connections."""
+        """Notify `listener` that the mocked time has changed, unless this is a forked child process.
+
+        A child must not react, because it shares its parent's connections.
+        """
         if os.getpid() == pid:
             listener()
 

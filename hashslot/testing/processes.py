@@ -100,7 +100,7 @@ class NodeProcesses(ClientEndpoint):
 
     @abstractmethod
     def _on_attached(self, may_have_clients: bool) -> None:
-        """Finish the start, once the nodes accept connections."""
+        """Subclass hook, called at the end of startup once the nodes accept connections. Does nothing by default."""
 
     def _use_tls(self, files: Mapping[str, str], key_password: str) -> None:
         """Configure all clients for the TLS `files`, which are keyed by redis-cli's option names and empty without TLS."""

@@ -25,7 +25,7 @@ class ReportingServers(NodeProcesses):
     """Test servers that remember what has happened to them since the last reset."""
 
     def __init__(self, plan: Mapping[str, object], settings: Mapping[str, str]) -> None:
-        """Store the configuration; nothing runs until `start`."""
+        """Configure test servers that keep a history of faults and requests for reports. Nothing runs until `start`."""
         super().__init__(plan, settings)
         self.is_disturbed = False
         """True if a failure has been injected since the nodes were last started, so `reset` must restart them."""
@@ -46,7 +46,7 @@ class ReportingServers(NodeProcesses):
         self._event_times_ns.append(ticks_ns())
 
     def _clear_history(self) -> None:
-        """Leave all that has happened so far out of later reports."""
+        """Forget the recorded faults, requests and log lines, so that later failure reports do not show them."""
         self.history, self._event_times_ns, self._saved_requests, self._saved_roles = [], [], set(), {}
         for path in self._details.logs:
             with suppress(OSError):
@@ -58,7 +58,10 @@ class ReportingServers(NodeProcesses):
         self._execute(nodes, ["REHEARSE", "RECORD"], *([["REHEARSE", "TRACE", "COMMANDS"]] if is_traced else []))
 
     def _save_for_report(self, node: NodeHandle) -> None:
-        """Fetch the role and the last requests of `node`. While a script keeps it busy, it gives only the requests."""
+        """Fetch the role and the latest requests of `node`, and keep them for the report of a failed test.
+
+        A node that is busy with a script returns only its requests.
+        """
         try:
             for time_ns, request, reply in self._execute([node], ["REHEARSE", "RECENT"])[0][0]:
                 self._saved_requests.add((time_ns, node.number, f"{request.decode()} -> {reply.decode()}"))

@@ -122,9 +122,10 @@ class ResizableCluster(MigratingCluster):
         return all(count <= self._shard_count for count in counts)
 
     def _list_settled_shards(self, action: str) -> list[list[NodeHandle]]:
-        """Return the nodes of each shard, primary first.
+        """Return the nodes of each shard, primary first, after checking that the cluster can be resized now.
 
-        Raises: ValueError, which names `action`, if a slot is open or a node would miss a change of the members.
+        Raises: ValueError, which names `action`, if a slot is half migrated, or a node has a fault that would make it miss
+        the change.
         """
         self._require_states(action, "up", "slow")
         views = self._fetch_primary_views()

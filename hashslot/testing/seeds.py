@@ -35,7 +35,7 @@ class NodeChanges:
         return cls(time_ms, [*map(tuple, keys)], [*map(tuple, commands)], client_ids)
 
     def subtract(self, earlier: NodeChanges) -> NodeChanges:
-        """Return the changes that `earlier` does not have."""
+        """Return a copy without the changed keys, commands and client IDs that the record `earlier` already lists."""
         known = {*earlier.keys, *earlier.commands, *earlier.client_ids}
         return NodeChanges(
             self.time_ms,
@@ -85,7 +85,7 @@ class SeedLayer:
 
     @property
     def changes_state(self) -> bool:
-        """Whether this layer has keys to restore or commands to repeat on any node."""
+        """Whether these changes of a fixture include keys to restore or commands to repeat on any node."""
         return any(node.keys or node.commands for node in self.nodes)
 
     @property

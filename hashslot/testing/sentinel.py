@@ -152,7 +152,7 @@ class SentinelGroup(ManagedServers):
         return super()._is_lagging(node) or (is_cut_off and node.number != self._primary_number and self._serves_data(node))
 
     def _describe_role(self, node: NodeHandle) -> str:
-        """Return the role of the running `node` in its own view."""
+        """Return the role that the running `node` reports for itself, or "Sentinel endpoint", for a failure report."""
         return super()._describe_role(node) if self._serves_data(node) else "Sentinel endpoint"
 
     def _on_all_started(self) -> None:
@@ -211,7 +211,10 @@ class SentinelGroup(ManagedServers):
         return ["--replicaof", f"{self.host} {self.port}"] if self._get_role(node) == "slave" else []
 
     def _rejoin(self, isolated: list[NodeHandle]) -> None:
-        """Make all reachable replicas follow the primary, update the endpoints, and let `isolated` serve again."""
+        """Make all reachable replicas follow the primary after a failure, and update the Sentinel endpoints.
+
+        The `isolated` nodes, which were paused or partitioned, then serve clients again.
+        """
         for node in self._reachable_nodes:
             self._run_ids[node.number] = self._fetch_info(node, "server")["run_id"]
         replicas = self._find_replicas(self.primary)

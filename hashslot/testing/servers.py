@@ -193,7 +193,7 @@ class ManagedServers(ExplorableServers):
                 self._sent_network_faults[node.pid] = requests
 
     def _is_lagging(self, node: NodeHandle) -> bool:
-        """Return whether `node` must receive nothing from its primary."""
+        """Return whether replication lag has been injected into `node`, so that it must receive nothing from its primary."""
         return node.id in self._network.lagging
 
     def _end_lag(self, node: NodeHandle) -> None:
@@ -321,7 +321,10 @@ class ManagedServers(ExplorableServers):
                 self._secure_writes(node, info, replicas)
 
     def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
-        """Let `replicas` catch up with `primary`, which has stopped serving and has the INFO replication `info`."""
+        """Wait for `replicas` to catch up with `primary`, which has stopped serving, and record its final offset.
+
+        `info` holds the primary's INFO replication fields, for subclasses.
+        """
         self._final_offsets[primary.number] = self._catch_up(primary, replicas)
 
     def _catch_up(self, primary: NodeHandle, replicas: list[NodeHandle]) -> int:
@@ -398,7 +401,7 @@ class ManagedServers(ExplorableServers):
         self.checkpoint()
 
     def _announce_unreachable(self) -> None:
-        """Notify the reachable nodes of all that are not. A standalone server has no peers."""
+        """Subclass hook: notify the reachable nodes of which nodes are unreachable. Does nothing for a single server."""
         return
 
     def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False, force: bool = False) -> None:

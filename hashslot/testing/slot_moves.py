@@ -45,7 +45,10 @@ class MigratingCluster(ClusteredServers):
     """How often slots have moved or begun to move."""
 
     def _run_loader(self, fill: DataLoader, client: object) -> None:
-        """Call `fill`. Raises: ValueError if it moves slots, because a reset would then lose their keys."""
+        """Call the user's function `fill` with `client`, so that it writes the cluster's initial data.
+
+        Raises: ValueError if `fill` moves slots, because a reset would then lose their keys.
+        """
         count = self._move_count
         super()._run_loader(fill, client)
         if self._move_count != count:
@@ -173,7 +176,10 @@ class MigratingCluster(ClusteredServers):
             self._run_moves(remote, [Move(NodeId(source.id), NodeId(target.id), (slot,))], "classic")
 
     def _require_states(self, action: str, *allowed: str) -> None:
-        """Raise ValueError, which names `action`, unless `describe_state` is one of `allowed` for every node."""
+        """Check that every node is in one of the `allowed` states, as `describe_state` names them.
+
+        Raises: ValueError, saying that `action` is not possible, if a node is in another state or none is reachable.
+        """
         self.refresh_nodes()
         for node in self.nodes:
             if (state := self.describe_state(node)) not in allowed:

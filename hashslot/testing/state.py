@@ -51,7 +51,7 @@ class RequestFault:
         return min(self.times, self._counts.count_matches(self._name)) if self._final_count is None else self._final_count
 
     def finish(self) -> None:
-        """Record the final count, because the nodes are being reset or stopped."""
+        """Store how often this fault has fired and stop counting, because the nodes are being reset or stopped."""
         self._final_count = self.fired
         self._counts.remove_matches(self._name)
 
@@ -66,7 +66,10 @@ class ResettableServers(ClockedServers):
     def __init__(
         self, plan: Mapping[str, object], settings: Mapping[str, str], load: DataLoader | None, follow_time: bool
     ) -> None:
-        """Store the configuration; nothing runs until `start`. `load` writes the initial data."""
+        """Configure test servers that can be reset between tests. Nothing runs until `start`.
+
+        `load` is a function that writes the initial data.
+        """
         super().__init__(plan, settings, follow_time)
         self._load = load
         self._topology: dict[int, Any] = {}
@@ -83,7 +86,7 @@ class ResettableServers(ClockedServers):
         self._generation = 0
 
     def _on_attached(self, may_have_clients: bool) -> None:
-        """Record the initial state, and run the `load` function."""
+        """Finish starting the servers: record the state that `reset` restores, and write the initial data with `load`."""
         self._layers, self._are_layers_pinned = [], True
         self._clock = self._kept_clock = ClockState()
         self._on_all_started()
@@ -150,7 +153,10 @@ class ResettableServers(ClockedServers):
         self.renew()
 
     def _try_partial_renewal(self) -> bool:
-        """Do what `renew` does, but restart only some nodes. Return False if all have to restart."""
+        """Try to restore the initial state by restarting only some nodes, and return whether that succeeded.
+
+        This default returns False, which means that all nodes have to restart, as in `renew`.
+        """
         return False
 
     def renew(self) -> None:
@@ -220,18 +226,18 @@ class ResettableServers(ClockedServers):
             self._execute(self.nodes, ["REHEARSE", "PIN"])
 
     def _run_loader(self, fill: DataLoader, client: object) -> None:
-        """Let `fill` write its data through `client`."""
+        """Call the user's function `fill` with `client`, so that it writes the servers' initial data."""
         fill(client)
 
     def _get_data_client(self, **options: Any) -> Any:
-        """Return a client that can read and write the data."""
+        """Return a redis-py client with `options` for reading and writing the test servers' keys."""
         return self.get_client(**options)
 
     def _restore_data(self, nodes: list[NodeHandle]) -> dict[int, Any]:
-        """Reset `nodes` with REHEARSE RESET, sparing the connections that belong to seed layers.
+        """Reset `nodes` with REHEARSE RESET, keeping the connections that wider-scoped fixtures have opened.
 
-        Returns the replies by node number, such as its replica count and epoch. Different replies than last time mean
-        that the topology has changed.
+        Returns each node's reply by node number. A reply has values such as the node's replica count and epoch, so
+        different replies than last time mean that the topology has changed.
         """
         replies = self._send_reset(nodes)
         for _ in range(_RESET_REPEATS_MAX):
@@ -332,7 +338,10 @@ class ResettableServers(ClockedServers):
         return next((layer.clock for layer in reversed(self._layers) if layer.clock is not None), ClockState())
 
     def _restore_volatile_state(self, node: NodeHandle) -> None:
-        """Give a restarted or added `node` the seeded settings, users and scripts, and the faults that are not used up."""
+        """Resend to a restarted or added `node` the settings, users and scripts that wider-scoped fixtures have created.
+
+        It also gets the current clock, and the injected request faults that have not been used up.
+        """
         self._start_recording([node])
         for layer in self._layers:
             changes = layer.nodes[node.number if node.number < len(layer.nodes) else 0]  # An added node has no seed.

@@ -80,7 +80,7 @@ def _group_by_key(history: Iterable[Operation]) -> Iterable[list[Operation]]:
 
 
 def _is_list(operations: Sequence[Operation]) -> bool:
-    """Return whether the key of `operations` is a list, as opposed to a register."""
+    """Return whether `operations`, which are all on one key, use it as a list and not as a string (a register)."""
     return operations[0].action in (Action.APPEND, Action.READ_LIST)
 
 
@@ -194,7 +194,7 @@ class _Version(Struct):
     last_to_start: Operation
 
     def add_read(self, read: Operation) -> None:
-        """Account for a `read` that returned this version's value."""
+        """Record that `read` returned this value of the key, widening the period in which the value must have existed."""
         if read.end_s < self.first_to_end.latest_effect_s:
             self.first_to_end = read
         if read.start_s > self.last_to_start.start_s:
@@ -202,7 +202,10 @@ class _Version(Struct):
 
 
 def _check_register(operations: Sequence[Operation]) -> Iterator[Violation]:
-    """Yield the violations among the `operations` on one register. Each value that reappears is reported once."""
+    """Yield the consistency violations, such as stale reads, among the GET and SET `operations` on one key.
+
+    An overwritten value that is read again is reported only once.
+    """
     creation = Operation(Action.WRITE, operations[0].key, Outcome.OK, -math.inf, -math.inf, NIL)
     writes = {NIL: creation} | {operation.value: operation for operation in operations if operation.is_write}
     versions = {value: _Version(write, write) for value, write in writes.items() if write.outcome is not Outcome.REFUSED}

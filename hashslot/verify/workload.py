@@ -182,7 +182,7 @@ class Workload:
         deadline_s = self.elapsed_s + timeout_s
 
         async def work(client: RoutingClient) -> None:
-            """Visit pending keys with `client`, putting each key that fails at the back of the queue."""
+            """Call `visit` with `client` for each queued key until time runs out, and requeue the keys that fail."""
             while pending and self.elapsed_s < deadline_s:
                 key = pending.popleft()
                 if not await visit(client, key):

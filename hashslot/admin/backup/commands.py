@@ -90,7 +90,7 @@ def restore(
 
 @contextmanager
 def _explain_failure(consequence: str) -> Iterator[None]:
-    """Add the sentence `consequence` to the message for an error or Ctrl-C."""
+    """Append the sentence `consequence` to the error message if the `with` block fails or is interrupted by Ctrl-C."""
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
 

@@ -57,7 +57,10 @@ class _ShardJob:
         return position
 
     def describe(self, position: SnapshotPosition, advance: Advance) -> ShardBackup:
-        """Read the received file, and return its entry of the manifest. Raises: AdminError if it is not valid."""
+        """Read the shard's downloaded RDB file, and return the entry that describes it in the backup's manifest.
+
+        Raises: AdminError if the file is not valid.
+        """
         file = ShardFile(self.unfinished_path, self.slots)
         for _ in file.read_batches(advance):
             pass
@@ -125,9 +128,11 @@ def _warn_about_missing_data(primaries: Primaries) -> None:
 
 @contextmanager
 def _fill_directory(directory: Path) -> Iterator[list[Path]]:
-    """Create `directory` unless it exists and is empty, and yield a list for the files that are created in it.
+    """Create the backup's `directory` if necessary, and yield a list to which the caller adds each file it creates.
 
-    After an exception, those are deleted, the newest first. Raises: AdminError if it is not empty; OSError.
+    If the `with` block raises an exception, those files are deleted, the newest first.
+
+    Raises: AdminError if the directory exists and is not empty; OSError.
     """
     is_new = not directory.exists()
     directory.mkdir(_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
@@ -148,7 +153,10 @@ def _fill_directory(directory: Path) -> Iterator[list[Path]]:
 
 
 def _receive_snapshots(primaries: Primaries, shards: list[_ShardJob], created: list[Path]) -> list[SnapshotPosition]:
-    """Receive all snapshots at the same time. Raises: AdminError if a server fails or a slot moves; OSError."""
+    """Download the RDB snapshots of all `shards` in parallel, and return the replication position of each.
+
+    Raises: AdminError if a server fails or a slot moves; OSError.
+    """
     cluster = primaries.cluster
     before, reported_bytes = cluster.observed if cluster else None, 0
     with ThreadPoolExecutor(len(shards)) as pool, show_progress("Receiving", None) as advance:

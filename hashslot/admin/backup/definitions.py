@@ -70,7 +70,11 @@ class DefinitionRestorer:
         return dictionaries
 
     def _read_libraries(self, source: RestoreSource) -> None:
-        """Collect the libraries of all files. Each shard has its own copy, so the copies may differ."""
+        """Collect the function libraries from all RDB files of `source`.
+
+        Each shard has its own copy, so the copies may differ. The first is kept, and others that differ are reported in
+        `unsupported`.
+        """
         for file in source.files:
             for code in (record.code for record in file.other_records if isinstance(record, FunctionRecord)):
                 name = match[1] if (match := _LIBRARY_NAME.match(code)) else code
@@ -111,7 +115,7 @@ class DefinitionRestorer:
 
     @property
     def _search_server(self) -> AdminConnection:
-        """The server that gets the search commands, which apply to its whole cluster."""
+        """The connection on which FT.* commands are sent. One server is enough, because they apply to its whole cluster."""
         return self._primaries.find_owner(b"")
 
     def _list_existing_indexes(self) -> list[bytes]:

@@ -44,7 +44,10 @@ class SnapshotDownload:
         self._unread = b""
 
     def run(self, file: IO[bytes]) -> SnapshotPosition:
-        """Write the snapshot to `file`. Raises: AdminError if the server fails or refuses; OSError if the file does."""
+        """Download an RDB snapshot with PSYNC, write it to `file`, and return its replication ID and offset.
+
+        Raises: AdminError if the server fails or refuses; OSError if the file cannot be written.
+        """
         with closing(AdminConnection(self.host, self._connect_options, has_answered=True)) as connection:
             fields = parse_info_fields(connection.execute("INFO", "server"))
             name = get_server_name(fields)

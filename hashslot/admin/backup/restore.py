@@ -77,7 +77,7 @@ class BackupRestorer:
         return definitions
 
     def _print_plan(self, definitions: DefinitionRestorer, existing_keys: int) -> None:
-        """Print what the source has, where it goes, and what will be left out."""
+        """Print the restore plan: the backup's contents, the target nodes, and what cannot be restored."""
         source, survey = self._source, self._survey
         times = [shard.snapshot_time for shard in source.manifest.shards] if source.manifest else []
         contents = {"function libraries": len(definitions.libraries), "search indexes": len(definitions.search.indexes)}

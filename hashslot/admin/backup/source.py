@@ -22,7 +22,10 @@ class RestoreSource:
     """
 
     def __init__(self, paths: Sequence[Path]) -> None:
-        """Open and check the files. Raises: AdminError if one is missing, or differs from the manifest."""
+        """Check the files to restore from. `paths` names one backup directory, or any number of RDB files.
+
+        Raises: AdminError if a file is missing or unreadable, or differs from the backup's manifest.
+        """
         try:
             self.manifest = _read_manifest(paths[0]) if len(paths) == 1 and paths[0].is_dir() else None
             if self.manifest is None:
@@ -43,7 +46,7 @@ class RestoreSource:
 
     @property
     def has_unique_keys(self) -> bool:
-        """Whether no key can be in two of the files."""
+        """Whether each key is certain to be in only one file, as in a backup with a manifest or a single RDB file."""
         return self.manifest is not None or len(self.files) == 1
 
     @property

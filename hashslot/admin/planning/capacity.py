@@ -23,7 +23,7 @@ class NodeMemory(Struct, frozen=True):
         return self.max_bytes > 0 and self.policy == "noeviction"
 
     def has_room(self, size_bytes: float) -> bool:
-        """Return whether `size_bytes` more would stay within the limit. A size of 0 fits even on a node that is full."""
+        """Return whether the node can store `size_bytes` more within its `maxmemory`. Always true for a size of 0."""
         return not self.max_bytes or size_bytes <= max(0, self.max_bytes - self.used_bytes)
 
 
@@ -35,7 +35,10 @@ class Overflow(Struct, frozen=True):
     peak_bytes: int
 
     def describe(self, name: str) -> str:
-        """Return a sentence, without a capital or a full stop, about the overflow of the node called `name`."""
+        """Return a message that the keys would exceed the `maxmemory` of the node `name`, and what the node would do.
+
+        The message starts in lower case and has no full stop.
+        """
         memory = self.memory
         outcome = "refuse writes" if memory.refuses_writes_when_full else f"evict keys ({memory.policy})"
         return (
@@ -47,7 +50,7 @@ class Overflow(Struct, frozen=True):
 def find_overflows(
     moves: Sequence[Move], sizes_bytes: Sequence[float], memory: Mapping[NodeId, NodeMemory]
 ) -> list[Overflow]:
-    """Return the targets that exceed their limit at some point while `moves` run in order.
+    """Return the target nodes that would exceed their `maxmemory` at some point if the slot `moves` ran in order.
 
     `sizes_bytes` has the size of the keys of each move.
     """

@@ -50,7 +50,7 @@ def sort_for_restore(sets: Sequence[StoredSet]) -> list[StoredSet]:
         latest_ms[record.shard] = max(latest_ms.get(record.shard, 0), record.time_ms)
 
     def rank(stored: StoredSet) -> tuple[int, int, int]:
-        """Return a key that is greater for newer data."""
+        """Return a sort key for the set of discarded keys `stored`. The key is greater if the set has newer data."""
         record = stored.record
         return latest_ms[record.shard], record.offset, record.time_ms
 
@@ -58,7 +58,10 @@ def sort_for_restore(sets: Sequence[StoredSet]) -> list[StoredSet]:
 
 
 def describe_set(observed: ObservedCluster, stored: StoredSet) -> str:
-    """Return one line about `stored`: its name, node, keys, slots, cause, claimants, and how much of it is saved."""
+    """Return one line that describes `stored`, a set of keys that a node has dropped.
+
+    The line has the set's name, node, keys, slots and cause, the slots' owners at the time, and how much of it is saved.
+    """
     record = stored.record
     head = f"{record.name} on {observed.display_name(stored.node)}"
     if record.cause is DiscardCause.UNKNOWN:
@@ -107,6 +110,6 @@ def _count_keys(count: int) -> str:
 
 
 def _name_claimants(observed: ObservedCluster, records: Sequence[DiscardedSet]) -> str:
-    """Return the names of the nodes that owned the slots of `records` when they were discarded."""
+    """Return the names of the nodes that owned the keys' slots when the sets of keys in `records` were discarded."""
     claimants = sorted({NodeId(claimant) for record in records for claimant in record.claimants})
     return ", ".join(map(observed.display_name, claimants)) or "no other node"

@@ -122,7 +122,7 @@ class _PrimaryMatcher:
         """The hosts and zones that the current search has tried."""
 
     def match(self) -> list[HostPort] | None:
-        """Return the node chosen from each group, or None if the limits make that impossible."""
+        """Choose a primary from each group of nodes, or return None if the limits per zone and host cannot be met."""
         for index in range(len(self._groups)):
             self._visited.clear()
             if not self._assign(index):

@@ -56,7 +56,7 @@ class LoadHistory:
     """The latest `length` samples of each slot's share of the load."""
 
     def __init__(self, length: int) -> None:
-        """Create an empty history."""
+        """Create an empty history that keeps the latest `length` measurements of each slot's load."""
         self._samples: deque[Sequence[float]] = deque(maxlen=length)
         self._node_shares: deque[dict[NodeId, float]] = deque(maxlen=length)
         """For each sample, the share of each node under the placement `_slots`."""
@@ -66,7 +66,7 @@ class LoadHistory:
         return len(self._samples)
 
     def add(self, slots: SlotsByNode, costs: Sequence[float]) -> None:
-        """Add a sample: the `costs` of all slots, which `slots` assigns to nodes now."""
+        """Append one load measurement. `costs` has each slot's load, and `slots` has each node's current slots."""
         total = sum(costs) or 1.0
         self._samples.append(array("d", [cost / total for cost in costs]))
         outdated = [self._samples[-1]]

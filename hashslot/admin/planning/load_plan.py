@@ -54,7 +54,7 @@ class LoadPlan(Struct, frozen=True):
         return sorted(slot for move in self.moves for slot in move.slots)
 
     def compute_excess(self, loads: Mapping[NodeId, float]) -> float:
-        """Return by how many percent the busiest node in `loads` exceeds the best possible placement."""
+        """Return by what percentage the busiest node's load in `loads` exceeds that under the best slot placement."""
         busiest = max(load / self.weights[node] for node, load in loads.items())
         return max(0.0, 100 * (busiest / self.best - 1)) if self.best else 0.0
 
@@ -155,7 +155,10 @@ class _Problem:
     """The slots, costs and weights to plan for. Nodes are identified by their index."""
 
     def __init__(self, slots: Sequence[Sequence[int]], costs: Sequence[float], weights: list[float]) -> None:
-        """Prepare to plan for nodes that own `slots`. Each node's cheapest slot is *pinned*: it never moves."""
+        """Create a load-balancing problem from each node's `slots` and weight, and the load of each slot (`costs`).
+
+        Each node's least loaded slot is *pinned*: it never moves.
+        """
         self.costs = costs
         self.weights = weights
         self.nodes = range(len(weights))
@@ -235,9 +238,10 @@ class _Packing:
         return min(bisect_left(sums, needed, placed), len(sums) - 1) - placed
 
     def _score(self, node: int, load: float) -> float:
-        """Return the cost of giving `node` heavy slots with the total `load`. A lower cost is better.
+        """Return how bad it is to give `node` heavily loaded slots with the total `load`. A lower score is better.
 
-        The cost is the number of light slots that the node must give away, plus a penalty if `load` exceeds its capacity.
+        The score is the number of lightly loaded slots that the node must give away, plus a penalty if `load` exceeds its
+        capacity.
         """
         overflow = max(0.0, load - self._capacities[node]) / self._problem.mean
         # The square makes it worthwhile to spread an overflow, which smaller slots can then resolve.
@@ -348,7 +352,10 @@ class _Packing:
         return found
 
     def _count_moves(self, placement: _Placement) -> int:
-        """Return how many slots, heavy and light, must move for `placement`."""
+        """Return how many slots must move if the heavily loaded slots go to the nodes that `placement` names.
+
+        The count includes the lightly loaded slots that the nodes must then give away.
+        """
         loads = self._problem.sum_loads(placement)
         light = sum(self._count_slots_to_give_away(node, load, self._heavy_counts[node]) for node, load in enumerate(loads))
         return light + sum(node != self.homes[slot] for slot, node in placement.items())

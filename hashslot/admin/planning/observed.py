@@ -221,7 +221,7 @@ def get_server_name(fields: Mapping[str, str]) -> str:
 
 
 def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, str]) -> ObservedNode:
-    """Return the node at `host` that has replied with `view`, and with the `fields` of CLUSTER INFO and INFO."""
+    """Build the `ObservedNode` for `host` from its CLUSTER NODES reply `view` and its INFO and CLUSTER INFO `fields`."""
     kind = get_server_name(fields)
     version = fields.get(f"{kind}_version") or fields.get("redis_version", "")
     link_status = "syncing" if fields.get("master_sync_in_progress") == "1" else fields.get("master_link_status", "")

@@ -37,7 +37,10 @@ class ClusterVerdict(Struct, frozen=True):
 
 
 def judge_cluster(observed: ObservedCluster, problems: Sequence[Problem], discarded: DiscardedListing) -> ClusterVerdict:
-    """Return the verdict on `observed`, which has the `problems` of `find_problems` and the `discarded` sets."""
+    """Decide whether the `observed` cluster is healthy, degraded or down, and return that with all its problems.
+
+    `problems` comes from `find_problems`. Problems are added for the dropped keys that `discarded` lists.
+    """
     problems = sort_problems([*problems, *find_discard_problems(observed, discarded)])
     if not any(map(_degrades, problems)):
         return ClusterVerdict(Health.HEALTHY, problems)

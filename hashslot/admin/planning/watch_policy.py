@@ -75,9 +75,9 @@ class WatchDecision(Struct, frozen=True):
 
 
 def find_failing_node(observed: ObservedCluster) -> str:
-    """Return which node of the `observed` cluster is failing and how, or "" if none is.
+    """Return a message such as "<node> does not answer" for the first failing node in `observed`, or "" if none fails.
 
-    This is stricter than for a command that a user has typed: a replica counts too.
+    A failing replica counts too, so automatic balancing is stricter than a command that a user has typed.
     """
     for member in observed.members.values():
         if observed.is_reported_down(member.id):
@@ -138,9 +138,11 @@ class WatchPolicy:
             self._history.keep_latest(0)
 
     def on_sample(self, slots: SlotsByNode, costs: Sequence[float], now_s: float) -> WatchDecision:
-        """Record the `costs` of all slots, which `slots` assigns to the primaries, and decide what to do.
+        """Record one measurement of the load, and return a decision on whether to move slots, and which.
 
-        Raises: MoveError if a weight is 0.
+        `costs` has the load of each slot, and `slots` has the slots of each primary.
+
+        Raises: MoveError if a primary's weight is 0.
         """
         settings, history = self._settings, self._history
         if sum(costs) < (MIN_RATE if self._is_rate else 1):

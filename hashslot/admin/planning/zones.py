@@ -60,7 +60,9 @@ def rank_shard_for_replica(shard: ShardZones, zone: str, all_zones: Collection[s
 
 
 def choose_zones_for_shard(shards: Sequence[ShardZones], size: int) -> list[str]:
-    """Return the zones for a new shard of `size` nodes beside `shards`, the primary's first. All are "" without zones.
+    """Choose an availability zone for each of the `size` nodes of a new shard, starting with its primary.
+
+    `shards` has the zones of the existing shards. If the cluster has no zones, each result is "".
 
     The primary goes to the zone with the fewest primaries, and each replica to a zone that the shard has used least.
     """

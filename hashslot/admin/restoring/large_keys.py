@@ -83,7 +83,7 @@ class LargeKey:
         return True
 
     def abandon(self) -> None:
-        """Delete the scratch key if the owner still answers."""
+        """Delete the temporary key in which the large value was being assembled. Errors from the server are ignored."""
         with suppress(AdminError):
             self._execute("UNLINK", self._scratch_key)
 

@@ -49,7 +49,7 @@ def build_refusal(server: AdminConnection, command: str, error: ErrorReply) -> A
 
 
 def is_payload_rejection(error: ErrorReply) -> bool:
-    """Return whether `error` says that the server cannot decode a payload."""
+    """Return whether `error` says that the server cannot decode the payload of a RESTORE."""
     return WRONG_FOOTER in error.text or BAD_DATA in error.text
 
 
@@ -65,7 +65,7 @@ def _find_hash_tag(slot: int) -> int:
 
 
 def decode_value(encoded: bytes) -> object:
-    """Return the value that is `encoded`. Raises: UnsupportedKeyError if hashslot cannot read it."""
+    """Decode the RDB-encoded value `encoded`. Raises: UnsupportedKeyError if hashslot cannot read it."""
     try:
         return restore(wrap_encoded_value(encoded), len(encoded) + MAX_STRING, verify=False)
     except PayloadError as error:
@@ -73,7 +73,7 @@ def decode_value(encoded: bytes) -> object:
 
 
 def read_module_name(encoded: bytes) -> str:
-    """Return the name of the module type of the value that is `encoded`, or "" if it has a core type."""
+    """Return the module type name of the RDB-encoded value `encoded`, or "" if it has one of Redis's core types."""
     if encoded[0] != TAG_MODULE_2:
         return ""
     return decode_type_id(RdbCursor(encoded[1:_MODULE_PREFIX_BYTES]).read_length())[0]
@@ -115,7 +115,7 @@ class PayloadChooser:
         self._size_limits: dict[AdminConnection, int] = {}
 
     def choose(self, key: bytes, encoded: bytes) -> bytes:
-        """Return a payload of the value `encoded` that the owner of `key` accepts.
+        """Convert the RDB-encoded value `encoded` to a RESTORE payload that the server owning `key` accepts.
 
         Raises: UnsupportedKeyError if there is none, or AdminError if the owner fails or refuses all writes.
         """

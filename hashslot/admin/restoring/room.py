@@ -35,7 +35,7 @@ class MemoryState(Struct, frozen=True):
 
     @property
     def room(self) -> int:
-        """The bytes that are left under the limit."""
+        """The number of bytes that the server can still use before it reaches its memory limit."""
         return max(self.limit - self.used, 0)
 
 
@@ -102,7 +102,10 @@ class EvictionGuard:
             self._require_no_evictions(server)
 
     def _require_no_evictions(self, server: AdminConnection) -> MemoryState:
-        """Return the state of `server`. Raises: AdminError if it has evicted keys since it was first written to."""
+        """Check that `server` has evicted no keys since the restore first wrote to it, and return its memory state.
+
+        Raises: AdminError if it has.
+        """
         state = read_memory_state(server)
         if (evicted := state.evicted_keys - self._first_states[server].evicted_keys) > 0:
             raise AdminError(

@@ -57,7 +57,7 @@ class KeyWriter:
         self._guard.require_no_evictions()
 
     def _write_whole_keys(self, unsent: list[PendingKey], pool: ThreadPoolExecutor) -> None:
-        """Send `unsent` to all owners in parallel, until each key has an outcome."""
+        """Restore the keys in `unsent` on their owners in parallel, retrying until each key has a final result."""
         blocked_since_s = None
         while unsent:
             owners = self._primaries.owners

@@ -46,7 +46,7 @@ class ConsoleOptions:
     cluster_only_primaries = cluster_only_replicas = False
 
     def __init__(self, is_redis_cli: bool) -> None:
-        """Start with the defaults of `redis-cli` if `is_redis_cli`, and otherwise with those of `hashslot cli`."""
+        """Create the default options of `redis-cli` if `is_redis_cli`, and otherwise those of `hashslot cli`."""
         self.is_redis_cli = is_redis_cli
         self.command: list[str] = []
 
@@ -282,7 +282,10 @@ def _parse_value(parse: Callable[[str], _Value], text: str, is_redis_cli: bool) 
 
 
 def _quote_login(url: str) -> str:
-    """Percent-encode the special characters in the login of `url`. redis-cli accepts them, such as the / of base64."""
+    """Percent-encode special characters in the user name and password of `url`, so that the URL can be parsed.
+
+    redis-cli accepts them unencoded, such as the / in a base64 password.
+    """
     from urllib.parse import quote
 
     scheme, separator, rest = url.partition("://")

@@ -47,7 +47,7 @@ class _Report:
     """Adds up the scanned keys, and prints the progress and the summary."""
 
     def __init__(self, expected_keys: int) -> None:
-        """Start a report on about `expected_keys` keys."""
+        """Create an empty --bigkeys report for a scan of about `expected_keys` keys."""
         self._expected_keys = max(expected_keys, 1)
         self._types = {name: _TypeTotals(unit) for name, unit in _UNITS.items()}
         self._keys = self._key_bytes = 0
@@ -117,7 +117,10 @@ def _execute_all(connection: ConsoleConnection, commands: Sequence[Sequence[byte
 
 
 def _measure_keys(connection: ConsoleConnection, keys: Sequence[bytes]) -> Iterator[tuple[bytes, str, int]]:
-    """Yield each of `keys` that still exists, with its type and its size, or 0. Raises: ConsoleError if TYPE fails."""
+    """Yield (key, type, size) for each of `keys` that still exists. The size is 0 if it cannot be measured.
+
+    Raises: ConsoleError if TYPE fails.
+    """
     types = {}
     for key, reply in zip(keys, _execute_all(connection, [(b"TYPE", key) for key in keys]), strict=True):
         if reply.kind == ERROR:

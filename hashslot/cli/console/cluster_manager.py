@@ -235,7 +235,7 @@ def _count_replicas(observed: ObservedCluster, primary: ObservedNode) -> int:
 
 
 def _format_slots(ranges: Sequence[SlotRange]) -> str:
-    """Return the line that lists a node's slots, up to its role."""
+    """Format `ranges` as redis-cli's line "slots:[0-99] (100 slots)", without the node's role that follows it."""
     listed = ",".join(f"[{format_range(each)}]" for each in ranges)
     return f"   slots:{listed} ({sum(last - first + 1 for first, last in ranges)} slots)"
 

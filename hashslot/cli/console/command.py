@@ -17,7 +17,7 @@ class _ConsoleCommand(click.Command):
         return format_help()
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Pass all `args` on, even `--`."""
+        """Skip click's option parsing, and give the command all `args` unchanged, including `--`."""
         ctx.params["arguments"] = args
         return []
 

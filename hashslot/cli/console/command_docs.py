@@ -39,7 +39,7 @@ class DocumentedArgument(NamedTuple):
         return f"[{text}]" if "optional" in self.flags else text
 
     def list_tokens(self) -> Iterator[str]:
-        """Yield the keywords in the argument."""
+        """Yield the literal keywords, such as EX or NX, of this command argument and of its nested arguments."""
         if self.token:
             yield self.token.upper()
         for part in self.parts:
@@ -106,7 +106,7 @@ class CommandDocs:
     """The commands that a server has documented, by name."""
 
     def __init__(self, reply: TypedReply = _NOTHING) -> None:
-        """Read the `reply` to COMMAND DOCS. After an error, there are no commands."""
+        """Build a table of command documentation from the `reply` to COMMAND DOCS. An error reply gives an empty table."""
         self.commands = {command.name: command for command in _parse_commands(reply)}
         self._refusal = str(reply)
 
@@ -171,7 +171,7 @@ def _parse_commands(reply: TypedReply) -> Iterator[DocumentedCommand]:
 
 
 def _parse_arguments(parent: dict[str, TypedReply]) -> tuple[DocumentedArgument, ...]:
-    """Return the arguments among the fields of the command or argument `parent`."""
+    """Parse the "arguments" field of `parent`, which is the COMMAND DOCS entry of a command or of an argument."""
     return tuple(
         DocumentedArgument(
             str(fields.get("display_text") or fields.get("name", _NOTHING)),

@@ -93,9 +93,10 @@ class ConsoleConnection:
     def __init__(
         self, endpoint: Endpoint, options: ConsoleOptions, answered: set[Endpoint], default_timeout_s: float = 0
     ) -> None:
-        """Connect to `endpoint` with the TLS settings and timeouts of `options`. `default_timeout_s` is the fallback.
+        """Connect to `endpoint` with the TLS settings and timeouts of `options`.
 
-        `answered` holds the endpoints that have replied on any connection. This one adds its own.
+        `default_timeout_s` applies if `options` has no timeout. `answered` is the shared set of endpoints that have replied
+        on any connection, and `endpoint` is added to it once it replies.
         """
         self._answered = answered
         self.endpoint, self.parser = endpoint, TypedReplyParser()
@@ -155,7 +156,7 @@ class ConsoleConnection:
         return data
 
     def poll(self) -> bool:
-        """Parse some of what has arrived, without waiting. Return whether there was anything."""
+        """Read once from the socket without waiting, and parse the data. Return whether there was any."""
         with self._report_failure():
             self.parser.feed(data := self._read())
         return bool(data)
@@ -186,7 +187,7 @@ class ConsoleConnection:
 
     @contextmanager
     def _report_failure(self) -> Iterator[None]:
-        """Turn an OSError in the block into `ServerUnavailable`, which has it as its cause."""
+        """Re-raise an OSError from the `with` block as `ServerUnavailable`, with the OSError as its cause."""
         try:
             yield
         except OSError as error:

@@ -31,7 +31,10 @@ def format_latencies(samples: Counter[int], output: str) -> bytes:
 
 
 def report_latency(session: ConsoleSession) -> int:
-    """Print the round-trip times of PING. Only --latency outside a terminal ends by itself, and returns the exit status.
+    """Send PINGs repeatedly and print their round-trip times, for --latency and --latency-history.
+
+    With --latency outside a terminal, this returns the exit status after one measurement. Otherwise it runs until
+    interrupted.
 
     Raises: ConsoleError if the server cannot be reached at first, or during a measurement that ends by itself.
     """
@@ -71,7 +74,7 @@ def _time_ping(session: ConsoleSession) -> int:
 
 
 def _time_ping_with_retries(session: ConsoleSession) -> int:
-    """Like `_time_ping`, but reconnect until the server answers."""
+    """Send a PING and return its round-trip time in milliseconds, reconnecting until the server answers."""
     while True:
         try:
             return _time_ping(session)

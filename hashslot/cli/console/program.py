@@ -75,7 +75,10 @@ def format_help(is_redis_cli: bool = False) -> str:
 
 
 def _run(options: ConsoleOptions) -> int:
-    """Do what `options` ask for, and return the exit status. Raises: ConsoleError if it fails."""
+    """Run the command-line client in the mode that `options` select, such as one command, --scan or the prompt.
+
+    Returns the exit status. Raises: ConsoleError on failure.
+    """
     if not sys.stdout:
         raise ConsoleError(f"Standard output is closed, so nothing was sent. Redirect it to {os.devnull} instead.")
     if options.help or options.version:
@@ -149,7 +152,10 @@ def _choose_endpoints(options: ConsoleOptions) -> list[Endpoint]:
 
 
 def _build_command(options: ConsoleOptions) -> list[bytes]:
-    """Return the command of the command line, with any script and standard input. Raises: ConsoleError if it is invalid."""
+    """Build the Redis command to send from the command-line arguments, standard input (-x, -X) and any --eval script.
+
+    Raises: ConsoleError if the command is invalid.
+    """
     command = encode_arguments(options.command)
     if options.quoted_input:
         unquoted = [split_arguments(argument) or [] for argument in command]

@@ -46,12 +46,15 @@ class PrivateHistory(History):
     """The history, in a file that only its owner can read and that has no passwords. Failures to use it are ignored."""
 
     def __init__(self) -> None:
-        """Use the file that HASHSLOT_HISTFILE names, or else `.hashslot_history` in the home directory."""
+        """Create the prompt's command history, stored in the file HASHSLOT_HISTFILE or else in `~/.hashslot_history`."""
         super().__init__()
         self._path = os.environ.get("HASHSLOT_HISTFILE", os.path.expanduser("~/.hashslot_history"))
 
     def load_history_strings(self) -> list[str]:
-        """Return the latest lines, newest first. If the file has many more, drop those."""
+        """Return the latest lines of the history file, newest first.
+
+        A file with more than twice `_HISTORY_LINES` lines is also cut down to the returned lines.
+        """
         lines = []
         with suppress(OSError):
             with open(self._path, encoding="utf-8", errors="replace") as file:
@@ -75,7 +78,7 @@ class CommandCompleter(Completer):
     """Completions and hints from `docs`."""
 
     def __init__(self) -> None:
-        """Start without the server's commands."""
+        """Create the prompt's command completer, which knows no commands until `docs` is set."""
         self.docs = CommandDocs()
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
@@ -85,7 +88,7 @@ class CommandCompleter(Completer):
             yield from (Completion(each, -len(prefix)) for each in self.docs.list_completions(typed, prefix))
 
     def format_hint(self, text: str) -> str:
-        """Return what to show after the input `text`."""
+        """Return the syntax hint to display after the partly typed command `text`."""
         hint = self.docs.format_hint(_split_line(text) or [])
         return f" {hint}" if hint and not text.endswith(" ") else hint
 
@@ -113,7 +116,7 @@ def run_prompt(session: ConsoleSession) -> None:
     completer = CommandCompleter()
 
     def format_hint() -> str:
-        """Return the hint for the current input, or nothing once it is accepted."""
+        """Return the syntax hint for the command being typed, or "" once the user has submitted the line."""
         return "" if editor.app.is_done else completer.format_hint(editor.default_buffer.text)
 
     editor: PromptSession[str] = PromptSession(

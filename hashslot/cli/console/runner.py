@@ -36,7 +36,10 @@ def run_command(session: ConsoleSession, command: Sequence[bytes], repeat: int =
 
 
 def _run_once(session: ConsoleSession, command: Sequence[bytes]) -> None:
-    """Send `command` and print its replies. Raises: as `run_command`."""
+    """Send `command` once and print its replies.
+
+    Raises: ConsoleError if the connection fails, for SYNC and PSYNC, or for an error reply with -e.
+    """
     name = command[0].lower()
     if name in (b"sync", b"psync"):
         raise ConsoleError(f"hashslot's client does not support {name.decode().upper()}. Use --rdb FILE for a snapshot.")
@@ -60,7 +63,10 @@ def _run_once(session: ConsoleSession, command: Sequence[bytes]) -> None:
 
 
 def _print_stream(session: ConsoleSession) -> None:
-    """Print the replies that arrive after a subscription or MONITOR. Raises: ServerUnavailable in the end."""
+    """Print the messages that arrive after a subscription or MONITOR, for as long as the connection lasts.
+
+    Raises: ServerUnavailable when the connection ends.
+    """
     connection = session.connect()
     if session.options.is_at_terminal:
         print_note("Reading messages... (press Ctrl-C to quit)")

@@ -20,7 +20,7 @@ class ConsoleSession:
     """
 
     def __init__(self, options: ConsoleOptions, endpoints: Sequence[Endpoint]) -> None:
-        """Prepare to connect to the first of `endpoints` that accepts a connection."""
+        """Create a session of the command-line client, which will use the first of `endpoints` that accepts a connection."""
         self.options = options
         self.endpoint, self._alternatives = endpoints[0], endpoints[1:]
         self.database = options.database

@@ -21,12 +21,12 @@ class TypedReply:
     __slots__ = ("items", "kind", "text")
 
     def __init__(self, kind: str, text: bytes = b"") -> None:
-        """Create a reply without items."""
+        """Create a reply of the RESP type `kind` with the value `text`. An aggregate's `items` are added later."""
         self.kind, self.text = kind, text
         self.items: list[TypedReply] = []
 
     def __str__(self) -> str:
-        """Return the text for a message."""
+        """Return the reply's text decoded as UTF-8, for use in a message to the user."""
         return self.text.decode(errors="replace")
 
     def to_dict(self) -> dict[str, TypedReply]:
@@ -35,7 +35,7 @@ class TypedReply:
 
 
 def encode_command(arguments: Sequence[bytes]) -> bytes:
-    """Return the request with `arguments` in RESP."""
+    """Encode the command `arguments` as a RESP array of bulk strings."""
     return b"*%d\r\n%b" % (len(arguments), b"".join([b"$%d\r\n%b\r\n" % (len(each), each) for each in arguments]))
 
 
@@ -43,7 +43,7 @@ class TypedReplyParser:
     """Collects the complete replies of one connection in `replies`. Attributes are dropped."""
 
     def __init__(self) -> None:
-        """Start with no input."""
+        """Create a RESP parser that keeps the type of each reply, with an empty buffer."""
         self.replies: deque[TypedReply] = deque()
         self._buffer = bytearray()
         self._open: list[tuple[TypedReply, int]] = []
@@ -96,7 +96,10 @@ class TypedReplyParser:
         return end
 
     def _add(self, reply: TypedReply) -> None:
-        """Add the complete `reply` to its aggregate or to `replies`, and likewise each aggregate that it completes."""
+        """Append the fully parsed `reply` to the aggregate being parsed, or to `self.replies` if there is none.
+
+        If that completes the aggregate, the aggregate is added in the same way.
+        """
         while reply.kind != _ATTRIBUTES:
             if not self._open:
                 self.replies.append(reply)

@@ -81,9 +81,10 @@ class MonitoredNode:
     """The lines of one node's MONITOR that have not been printed. A script's commands stay together with the script."""
 
     def __init__(self, node_addresses: Collection[bytes]) -> None:
-        """Start with no lines. `node_addresses` are the addresses of the cluster's nodes.
+        """Create an empty buffer for the MONITOR output of one node.
 
-        A line whose client has such an address is a replicated write, and is dropped.
+        `node_addresses` are the addresses of the cluster's nodes. A line whose client has such an address is a replicated
+        write, and is dropped.
         """
         self._node_addresses = node_addresses
         self.held: list[TypedReply] = []
@@ -104,13 +105,16 @@ class MonitoredNode:
         return ready
 
     def take_held(self) -> list[TypedReply]:
-        """Remove and return all lines."""
+        """Remove and return all MONITOR lines that have been held back for this node."""
         ready, self.held = self.held, []
         return ready
 
 
 def _merge_requests(session: ConsoleSession, connections: Sequence[ConsoleConnection], addresses: Collection[bytes]) -> None:
-    """Print the lines of `connections` as they arrive. Raises: ServerUnavailable when the last one has failed."""
+    """Print the MONITOR output of all `connections` as it arrives.
+
+    Raises: ServerUnavailable when the last connection has failed.
+    """
 
     def print_lines(lines: Sequence[TypedReply]) -> None:
         """Print `lines` in the session's format."""

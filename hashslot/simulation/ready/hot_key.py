@@ -36,7 +36,7 @@ def select_parameters(values: dict[str, list[Any]], _given: set[str]) -> None:
 
 
 def _resolve_keys(keys: Any) -> int | KeySource:
-    """Return the number of keys, or the source, that the parameter `keys` names."""
+    """Convert the scenario parameter `keys` to a `KeySource` if it names a file or server, or else to a key count."""
     if isinstance(keys, KeySource | str):
         return KeySource(keys) if isinstance(keys, str) else keys
     return DEFAULT_KEYS if keys is None else int(coerce_parameter("keys", keys, DEFAULT_KEYS))
@@ -88,7 +88,10 @@ def scenario(
 
 
 def _compute_shares(keys: int | KeySource, seed: int, skew: float) -> dict[bytes, float]:
-    """Return each key's share of the requests: those of a source, or of a number of `keys` under Zipf's law."""
+    """Return each key's share of all requests.
+
+    `keys` is either a source of real keys, or the number of keys to generate with the Zipf exponent `skew`.
+    """
     if isinstance(keys, int):
         return {b"key:%d:%d" % (seed, rank): share for rank, share in enumerate(zipf_weights(keys, skew))}
     total = sum(keys().values())

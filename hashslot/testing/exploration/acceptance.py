@@ -27,9 +27,9 @@ class AcceptedFile:
     """A file of accepted findings."""
 
     def __init__(self, path: Path, *, may_be_missing: bool) -> None:
-        """Read the file at `path`.
+        """Read the file at `path`, which lists the findings of fault explorations that the user has accepted.
 
-        Raises: ValueError if it is unreadable or invalid.
+        Raises: ValueError if the file is unreadable or invalid, or is missing and `may_be_missing` is false.
         """
         self.path = path
         try:
@@ -47,7 +47,7 @@ class AcceptedFile:
         self.entries = frozenset(entry for _, entry in self._lines if entry is not None)
 
     def update(self, added: Set[FindingId], removed: Set[FindingId]) -> None:
-        """Write the file with `added` and without `removed`. Its comments and its order stay.
+        """Rewrite the file of accepted findings, appending `added` and dropping `removed`. Comments and order are kept.
 
         Raises: OSError if it cannot be written.
         """

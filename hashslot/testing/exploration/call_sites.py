@@ -67,7 +67,7 @@ class CallLog:
         return calls[index - 1] if index else None
 
     def clear(self) -> None:
-        """Forget the calls so far."""
+        """Discard all client calls that have been logged."""
         self._calls.clear()
 
     @contextmanager
@@ -98,7 +98,10 @@ class CallLog:
             is_active = False
 
     def _on_command(self, owner: type, client: object, args: Sequence[object], options: Mapping[str, object]) -> None:
-        """Log a call of the `execute_command` that the class `owner` defines."""
+        """Record that `client` is sending the command `args`, with the call's source location, timeout and retries.
+
+        `owner` is the class whose `execute_command` was called.
+        """
         encoded = [_encode_argument(arg) for arg in args[: RecentRequests.arguments_kept]]
         if not encoded or not (name := encoded[0].split()):
             return

@@ -58,7 +58,7 @@ def wrap_methods(owners: Iterable[type], name: str, wrap: Callable[[type, Method
 
 
 def _restore_method(owner: type, name: str, wrapper: Method, original: Method) -> None:
-    """Put `original` back, unless the test has replaced `wrapper`."""
+    """Restore the patched method `name` of `owner` to `original`, unless the test has since replaced `wrapper`."""
     holder, attribute, current = _find_function(owner, name)
     if current is wrapper:
         setattr(holder, attribute, original)

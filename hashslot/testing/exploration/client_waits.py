@@ -20,7 +20,7 @@ from hashslot.testing.exploration.client_patches import Method, list_classes, wr
 
 @contextmanager
 def skip_backoff() -> Iterator[None]:
-    """Make clients retry at once inside the context."""
+    """Patch the Redis client libraries inside the context, so that they retry without a backoff delay."""
     with wrap_methods(list_classes("backoff"), "compute", lambda owner, original: lambda *args, **kwargs: 0):
         yield
 
@@ -29,7 +29,10 @@ class _Read:
     """A client's read of a reply, with the asyncio task in which it happens, or None."""
 
     def __init__(self, timeout_s: float | None) -> None:
-        """Begin a read that disconnects after `timeout_s`, or never if that is None."""
+        """Record that a client has begun to wait for a reply, along with its asyncio task and the existing timers.
+
+        The client disconnects after `timeout_s`, or never if that is None.
+        """
         self.timeout_s = timeout_s
         self.task: Any = None
         with suppress(RuntimeError):  # No loop is running.
@@ -85,7 +88,7 @@ class EarlyTimeout:
         return all(timer.when() > end for timer in self._list_other_timers(loop))
 
     def _list_other_timers(self, loop: Any) -> list[Any]:
-        """Return the timers of `loop`, earliest first, except those with which the reads implement their own timeouts."""
+        """Return the event `loop`'s timers, earliest first, except the timeouts of clients that are waiting for a reply."""
         reads = list(self._reads)
         return sorted(timer for timer in _list_timers(loop) if not any(read.is_own_timeout(timer) for read in reads))
 
@@ -136,7 +139,10 @@ class EarlyTimeout:
 
     @contextmanager
     def _track_read(self, package: str, timeout_s: float | None) -> Iterator[None]:
-        """Register a read for the duration of the context. After `arm`, turn its ConnectionError into a TimeoutError."""
+        """Record that a client is waiting for a reply while the context lasts.
+
+        If `arm` has been called, a ConnectionError from that wait is raised as the client library's TimeoutError.
+        """
         if threading.get_ident() != self._thread_id:
             yield
             return

@@ -46,7 +46,10 @@ class Baseline:
         self._requests, self._ttls = recording.requests, UsualTtls(recording)
 
     def compare(self, run: RunResult) -> Iterator[SideEffect]:
-        """Yield the double writes and missing TTLs in `run`, provided that it has exactly one fault, which has fired."""
+        """Compare the test run `run` with the fault-free run, and yield each write applied twice and each TTL not set.
+
+        Yields nothing unless `run` has exactly one fault, and that fault has fired.
+        """
         if len(run.plan.injections) != 1 or not run.has_fired:
             return
         recording, at = run.recording, run.plan.injections[0].breakpoint

@@ -26,7 +26,7 @@ def record_ended_tasks(recording: Recording) -> Iterator[None]:
         """Wrap an event loop's `create_task` method, so that each new task is tracked."""
 
         def create_task(*args: Any, **kwargs: Any) -> Any:
-            """Create a task, and remember it."""
+            """Call the event loop's original `create_task`, and track the task in case an injected fault ends it."""
             task = original(*args, **kwargs)
             tasks[task] = None
             return task
@@ -70,7 +70,7 @@ def _record_ended_threads(recording: Recording) -> Iterator[None]:
     endings: list[tuple[str, BaseException]] = []
 
     def record_and_report(ending: threading.ExceptHookArgs) -> None:
-        """Record the uncaught exception of a thread, and pass it on."""
+        """Record a thread's uncaught exception `ending`, and pass it to the original `threading.excepthook`."""
         if ending.exc_value is not None and ending.thread is not None:
             endings.append((ending.thread.name, ending.exc_value))
         original(ending)
@@ -86,7 +86,7 @@ def _record_ended_threads(recording: Recording) -> Iterator[None]:
 
 
 def _record_task(recording: Recording, task: asyncio.Task[Any]) -> None:
-    """Add `task` to `recording` if it has ended in an exception that has not been raised again by awaiting the task."""
+    """Add the asyncio `task` to `recording` if an injected fault ended it, and no `await` has re-raised the error."""
     error = getattr(task, "_exception", None)  # `exception()` would silence asyncio's own log entry.
     code = getattr(task.get_coro(), "cr_code", None)
     if error is not None and error.__traceback__ is not None and code and error.__traceback__.tb_frame.f_code is code:

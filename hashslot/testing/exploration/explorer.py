@@ -102,7 +102,7 @@ class Findings:
     is_cut_short: bool = False
 
     def add_unstable(self, failed: RunResult | None, effects: Iterable[SideEffect] = ()) -> None:
-        """Record the failed run `failed`, if any, and the warnings `effects` as unstable: a repeat did not show them."""
+        """Record findings that did not recur when the run was repeated: the run `failed` and the warnings `effects`."""
         self.unstable = self.unstable or Findings()
         if failed is not None and failed.error is not None:
             self.unstable.failures.setdefault((failed.error.kind, failed.error.location), []).append(failed)
@@ -160,7 +160,7 @@ class Explorer:
                 _add_warnings(self.findings, _list_effects(Baseline(usual.blocks[plan.block]), result))
 
     def _explore(self) -> Runs:
-        """Run the test twice without faults, and then explore each of its blocks."""
+        """Yield the plans for the test's runs: two without faults, then those with faults for each `explore()` block."""
         findings = self.findings
         first = yield RunPlan()
         if first.error is not None:
@@ -177,7 +177,10 @@ class Explorer:
 
 
 def run_without_faults(findings: Findings) -> Generator[RunPlan, RunResult, RunResult]:
-    """Run a test that has passed before without faults, and return the result. A failure counts only if it repeats."""
+    """Yield a fault-free rerun of a test that has already passed, and return its result.
+
+    If that run fails, it is repeated. The failure counts only if the repeats fail too.
+    """
     first = yield RunPlan()
     if first.error is None:
         return first
@@ -190,7 +193,7 @@ def run_without_faults(findings: Findings) -> Generator[RunPlan, RunResult, RunR
 
 
 def list_blocks(findings: Findings, known: KnownFindings, first: RunResult, second: RunResult) -> Iterator[BlockExplorer]:
-    """Yield a `BlockExplorer` for each block that occurs in both `first` and `second`, the two runs without faults.
+    """Yield a `BlockExplorer` for each `explore()` block that both fault-free runs, `first` and `second`, entered.
 
     The explorers add their results to `findings`. A block that cannot be explored is noted in `findings.gaps`.
     """
@@ -256,12 +259,12 @@ def _count_required_repeats(runs: list[RunResult], *, is_unstable: bool) -> int:
 
 
 def _has_failed(result: RunResult) -> bool:
-    """Return whether `result` has ended in another error than the injected one."""
+    """Return whether the test run `result` has failed with an error other than the one its injected fault causes."""
     return result.error is not None and not result.has_raised_injected_error
 
 
 def _add_warnings(findings: Findings, effects: Iterable[SideEffect]) -> None:
-    """Add `effects` to the warnings of `findings`."""
+    """Record each of `effects`, a double write or a missing TTL, as a warning in `findings`."""
     for effect in effects:
         findings.warnings.setdefault(" ".join((effect.kind, *(each.place for each in effect.causes))), []).append(effect)
         findings.is_strict |= effect.run.recording.options.strict
@@ -287,7 +290,10 @@ class BlockExplorer:
     """Plans the runs for one block."""
 
     def __init__(self, findings: Findings, known: KnownFindings, name: str, first: Recording, second: Recording) -> None:
-        """Explore the block `name`, from its recordings in the two runs without faults."""
+        """Plan the faults to inject into the `explore()` block `name`. The results will be added to `findings`.
+
+        `first` and `second` are the block's recorded requests from two test runs without faults.
+        """
         self._findings, self._name, self._options, self._impossible = findings, name, second.options, second.impossible
         self._first, self._second = self._get_remainder(first), self._get_remainder(second)
         self._patterns = KeyGeneralizer(self._first.keys)
@@ -308,7 +314,7 @@ class BlockExplorer:
         self._add_trials(self._second, (), self._name, False)
 
     def explore(self) -> Runs:
-        """Yield the runs that try each fault at each request of the block, and then any pairs of faults.
+        """Yield the test runs that inject each fault at each request of an `explore()` block, then any pairs of faults.
 
         Stops early if the test no longer passes without faults, or too many runs hang.
         """
@@ -325,7 +331,7 @@ class BlockExplorer:
         return RequestSequence(recording.requests[start:], self._options.ignored)
 
     def _compare_runs(self) -> None:
-        """Report the differences between the two runs without faults."""
+        """Add a message to the findings if the test's two runs without faults sent different requests or writes."""
         if text := _describe_difference(self._first.count_commands(), self._second.count_commands()):
             self._findings.gaps.append(
                 f"Two runs without faults sent different requests: {text}. Create caches and other state in the test "
@@ -342,9 +348,9 @@ class BlockExplorer:
     def _add_trials(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], earlier_place: Hashable, follows_poll: bool
     ) -> None:
-        """Add a trial to `pending` for each sampled request of `sequence`, and each fault that applies to the request.
+        """Queue a test run in `pending` for each sampled request of `sequence` and each fault that applies to it.
 
-        For pairs of faults, `earlier` has the faults that each trial injects first.
+        When pairs of faults are tried, `earlier` has the faults that each of these runs injects first.
         """
         sampled = sequence.sample(self._patterns)
         if not earlier and (omitted := len(sequence.explored) - len(sampled)):
@@ -354,7 +360,10 @@ class BlockExplorer:
                 self.pending.append(Trial(sequence, earlier, request, fault, (earlier_place, loop), follows_poll))
 
     def try_fault(self, trial: Trial) -> Runs:
-        """Run `trial`, unless a limit prevents that, and add its result to the findings."""
+        """Yield the test runs that try the fault of `trial`, and add their results to the findings.
+
+        Nothing is run if a limit, such as `max_runs`, prevents it.
+        """
         request, fault, options = trial.request, trial.fault, self._options
         if fault is Fault.LATE_REPLY and not self._tries_unknown_timeouts and self.get_timeout(request) is None:
             return
@@ -451,10 +460,10 @@ class BlockExplorer:
     def _run_fault(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], request: Request, fault: Fault
     ) -> Generator[RunPlan, RunResult, tuple[RunResult, bool]]:
-        """Run the test with `fault` at `request`. Return the result, and whether timing can make a run miss it.
+        """Yield a test run that injects `fault` at `request`. Return (its result, whether timing can make it miss).
 
-        A key that was the same in two runs can still change, as one with the current minute does. If the run has the same
-        commands without that key, it is repeated with the request identified by its command alone.
+        A key's name may change although it was the same in two runs, for example if it contains the current minute. If the
+        run has the same commands without that key, it is repeated with the request identified by its command alone.
         """
         at, is_poll = sequence.locate(request, self._patterns.choose(request.arrived.key), fault in REPLY_FAULTS)
         result = yield RunPlan(self._name, (*earlier, Injection(fault, at, self._block_s)))
@@ -480,9 +489,10 @@ class BlockExplorer:
                 yield fault
 
     def _explain_omission(self, fault: Fault, request: Request) -> str:
-        """Return why `fault` is left out at `request` although it applies, or "".
+        """Return a note on why `fault` will not be injected at `request` although it could be, or "" if there is no reason.
 
-        Downtime ends a worker thread with an error that never reaches the test, which would then fail by waiting for it.
+        By default, "downtime" is skipped for other threads' requests. It would end a worker thread with an error that never
+        reaches the test, which would then fail by waiting for that thread.
         """
         if fault is Fault.LATE_REPLY and self.get_timeout(request) == inf:
             return (
@@ -507,12 +517,12 @@ class BlockExplorer:
         return self._options.timeout_s or (request.call.timeout_s if request.call else None)
 
     def _note(self, text: str) -> None:
-        """Add `text` to the notes, once."""
+        """Add the note `text` to the exploration's findings, unless they already have it."""
         if text not in self._findings.notes:
             self._findings.notes.append(text)
 
 
 def _describe_difference(first: Counter[str], second: Counter[str]) -> str:
-    """Return the commands whose counts differ, with both counts, or "" if there are none."""
+    """Describe the commands whose counts differ between two test runs, as in "2 and 3 GET", or return ""."""
     names = sorted(name for name in first | second if first[name] != second[name])
     return ", ".join(f"{first[name]} and {second[name]} {name.upper().replace('|', ' ')}" for name in names)

@@ -132,7 +132,7 @@ class Injection:
     block_s: float = field(default=_UNKNOWN_BLOCK_S, compare=False)
 
     def __str__(self) -> str:
-        """Return its ID, such as `lost-reply/decrby/balance/1w`."""
+        """Return the ID of this planned fault as fault/command/key/position, such as `lost-reply/decrby/balance/1w`."""
         at = self.breakpoint
         position = f"{at.ordinal}{at.outcome.value if at.outcome else ''}"
         return "/".join((self.fault.value, quote(at.command), quote(at.pattern, safe=":*{}"), position))
@@ -151,7 +151,7 @@ class RunPlan:
 
     @classmethod
     def parse(cls, text: str) -> RunPlan:
-        """Return the plan with the ID `text`.
+        """Parse the run ID `text`, such as `closed/get/stock/1`, into the plan of the faults to inject in that run.
 
         Raises: ValueError if it is invalid.
         """

@@ -135,14 +135,17 @@ class SourceIndex:
         return Statement(_UNKNOWN_FUNCTION, f"{prefix[0].decode() if prefix else ''}*")
 
     def is_removed(self, statement: Statement) -> bool:
-        """Return whether the source no longer has `statement`."""
+        """Return whether `statement`, which a finding refers to, is no longer in its Python source file."""
         path = statement.function.partition("::")[0]
         if (self._root / path).is_file():
             path = str(self._root / path)
         return statement.function != _UNKNOWN_FUNCTION and statement not in self._index_file(path).values()
 
     def _index_file(self, path: str) -> dict[int, Statement]:
-        """Return the statements of a file by line, or none if it is unreadable. `path` is as in `Call.site`."""
+        """Parse the Python file `path`, and return its statements by line number, or {} if it is unreadable.
+
+        `path` has the form used in `Call.site`. The result is cached.
+        """
         if path not in self._files:
             self._files[path] = {}
             own = self._directory / path

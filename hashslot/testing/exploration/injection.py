@@ -89,9 +89,9 @@ class TracedBlock:
         """Whether a node has stopped tracing before the end, as it does at a reset."""
 
     def begin(self) -> None:
-        """Start the trace.
+        """Start recording the requests of an `explore()` block, and set the breakpoint for its first planned fault.
 
-        Raises: ValueError if these servers are being traced already, or cannot have a planned fault.
+        Raises: ValueError if the servers are already being traced, or a planned fault is impossible on them.
         """
         path, calls = self._target.directory.trace_path, CallLog()
         if path.exists():
@@ -118,7 +118,7 @@ class TracedBlock:
         self._began_ms = monotonic_ms()
 
     def poll(self) -> bool:
-        """Inject the fault whose request has arrived, if any. Return whether anything is left to do."""
+        """Inject the next planned fault if a request has reached its breakpoint. Return whether to poll again."""
         try:
             return next(self._steps, False) is None
         except BaseException:
@@ -126,7 +126,7 @@ class TracedBlock:
             raise
 
     def end(self) -> None:
-        """End the trace, and heal the faults."""
+        """Stop recording the requests of this `explore()` block, and undo the faults that were injected into it."""
         self._is_ending = True
         ended_ms = monotonic_ms()
         self.recording.duration_s = (ended_ms - self._began_ms) / 1000
@@ -180,7 +180,10 @@ class TracedBlock:
         self._target.execute(self._target.list_nodes(), self._build_break(at))
 
     def _await_stop(self) -> Generator[None, None, _Stop | None]:
-        """Wait for a request to reach the breakpoint. Return None if the block ends first."""
+        """Keep yielding until a node holds a request at the breakpoint, and return that request with its node and client.
+
+        Returns None if the test's `explore()` block ends first.
+        """
         self._reader.read()
         while not (self._reader.stops or self._is_ending):
             yield
@@ -191,13 +194,13 @@ class TracedBlock:
         return _Stop(request, self._servers.node(request.arrived.id[0]), client_id)
 
     def _sleep(self, seconds: float) -> Iterator[None]:
-        """Wait for `seconds` of real time, or until the block ends."""
+        """Keep yielding until `seconds` of real time have passed, or the test's `explore()` block ends."""
         deadline_ns = ticks_ns() + seconds * 1e9
         while not self._is_ending and ticks_ns() < deadline_ns:
             yield
 
     def _resume(self, stop: _Stop | None) -> None:
-        """Let the client at `stop` go on, unless its node has been killed."""
+        """Release the client that a node holds at the breakpoint `stop`, unless that node has been killed."""
         if stop is not None and self._servers.node(stop.node).pid:
             self._send(stop.node, "REHEARSE", "TRACE", "RESUME", stop.client_id)
 
@@ -257,11 +260,11 @@ class TracedBlock:
                 servers.kill(node, failover=False)
 
     def _crash(self, stop: _Stop) -> None:
-        """Kill the node of `stop` once a replica serves in its place.
+        """Crash the node that holds a request at the breakpoint `stop`: promote a replica, and then kill the node.
 
-        If none can, imitate a restart that takes no time: the node keeps its data, and loses its scripts and clients.
-        A script that has just been loaded stays. Clients reload a script only once for each call, and this one has done
-        so only because tests start with an empty cache.
+        If no replica can take over, imitate a restart that takes no time: the node keeps its data, and loses its scripts
+        and clients. A script that has just been loaded stays. Clients reload a script only once for each call, and this
+        client has done so only because tests start with an empty cache.
         """
         failed = [fired.request for fired in self.recording.fired if fired.fault is not Fault.LOST_WRITE]
         loads = [["SCRIPT", "LOAD", body] for body in self._reader.list_unused_scripts(stop.request, failed)]
@@ -302,9 +305,10 @@ class TracedBlock:
         return waiting
 
     def _await_timeout(self, stop: _Stop) -> Generator[None, None, bool]:
-        """Wait while the reply at `stop` is withheld, and return whether its client has given up.
+        """Wait for a client to time out while its reply is withheld at the breakpoint `stop`. Return whether it has.
 
-        Most clients disconnect then. One that stays connected counts only if the test has stated its timeout.
+        Most clients disconnect when they time out. A client that stays connected counts as timed out only if the test has
+        stated its timeout.
         """
         stated_s, call = self.recording.options.timeout_s, stop.request.call
         if stated_s is not None:

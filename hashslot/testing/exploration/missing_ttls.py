@@ -52,7 +52,7 @@ class UsualTtls:
     """The TTLs that a block sets without faults."""
 
     def __init__(self, recording: Recording) -> None:
-        """Collect the writes of `recording`, a run without faults."""
+        """Collect each key's writes in `recording`, a test run without faults, to learn which keys normally get a TTL."""
         self._histories = _collect_histories(recording)
         self._patterns = KeyGeneralizer(key for _, key in self._histories)
 
@@ -107,7 +107,7 @@ class UsualTtls:
 
 
 def _collect_histories(recording: Recording) -> dict[_Name, _KeyHistory]:
-    """Return the history of each key that `recording` has written, except ignored ones."""
+    """Return the history of writes to each key in the test run `recording`, by (database, key). Skip ignored keys."""
     histories: dict[_Name, _KeyHistory] = {}
     for request in recording.requests:
         for state in request.keys:

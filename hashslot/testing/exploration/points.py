@@ -49,7 +49,7 @@ class RequestSequence:
 
     @property
     def keys(self) -> set[bytes]:
-        """The first keys of all requests."""
+        """The set that holds the first key of each request in this sequence."""
         return {request.arrived.key for request in self._requests if request.arrived.key is not None}
 
     def count_commands(self, *, polls: bool = False) -> Counter[str]:
@@ -66,7 +66,7 @@ class RequestSequence:
         )
 
     def sample(self, patterns: KeyGeneralizer) -> list[tuple[Request, Hashable]]:
-        """Return the requests that get faults, in order, each with a value that identifies the loop that sent it.
+        """Choose the requests at which to inject faults, and return them in order as (request, ID of its loop).
 
         Only the first, the middle and the last request of a loop are returned. Requests form a loop if they have the same
         command, script, outcome and call stack. If the stack is unknown, their keys may differ only in numbers and random
@@ -82,7 +82,7 @@ class RequestSequence:
         return sorted(chosen.items(), key=lambda item: item[0].index)
 
     def locate(self, request: Request, pattern: bytes, at_reply: bool) -> tuple[Breakpoint, bool]:
-        """Return the breakpoint that finds `request` in another run, and whether a run may miss it because of timing.
+        """Return a breakpoint that matches `request` in a rerun of the test, and whether timing may make it miss.
 
         `pattern` is the glob pattern for its key. If `at_reply` is true, the breakpoint stops the reply and not the
         request.

@@ -58,9 +58,10 @@ class BudgetedSuite:
     """The tests that share a budget."""
 
     def __init__(self, budget_s: float, known: KnownFindings, claim: Callable[[LineFault], bool]) -> None:
-        """Create an empty suite with a budget of `budget_s` seconds.
+        """Create an empty collection of tests to rerun with injected faults, within a total of `budget_s` seconds.
 
-        `claim` reserves a combination of line and fault for this process, and returns False if another worker has it.
+        `claim` reserves a combination of source line and fault for this process, and returns False if another pytest-xdist
+        worker has it.
         """
         self._budget_s, self._known, self._schedule = budget_s, known, Schedule(budget_s, claim)
         self._members: dict[str, _Member] = {}
@@ -80,7 +81,10 @@ class BudgetedSuite:
             self._plan_runs(member, test.first_run.result, Findings())
 
     def spend(self, session: pytest.Session, on_finding: Callable[[], None]) -> None:
-        """Perform runs until the budget is spent or none is left. Call `on_finding` after each new finding."""
+        """Rerun tests with injected faults until the time budget is spent or no run is left.
+
+        `on_finding` is called after each run that confirms a new problem.
+        """
         began_ns = ticks_ns()
         with contain_runs():
             while not (session.shouldfail or session.shouldstop):
@@ -162,7 +166,7 @@ class BudgetedSuite:
             self._take_trials(member, block)
 
     def _take_trials(self, member: _Member, block: BlockExplorer) -> None:
-        """Move the faults that `block` has yet to try, for the test of `member`, into the whole suite's schedule."""
+        """Move the untried faults of one `explore()` block, in the test of `member`, to the whole suite's schedule."""
         while block.pending:
             trial = block.pending.popleft()
             request, call = trial.request, trial.request.call
@@ -216,7 +220,10 @@ class BudgetedSuite:
         return member.test.run.result
 
     def _abandon_failing(self, member: _Member, result: RunResult) -> None:
-        """Leave out a test whose run `result` has failed without faults. It may depend on the order of the tests."""
+        """Stop exploring the test of `member`, because its rerun `result` has failed even without faults.
+
+        Such a test may depend on the order in which the tests run.
+        """
         assert result.error is not None
         error = f"{result.error.location}: {result.error.kind}"
         self._abandon(member, f"The test fails without faults when it runs again, so its other runs were left out: {error}")
@@ -245,7 +252,10 @@ def _name_command(request: Request) -> str:
 
 
 def _announce_to_worker(item: pytest.Item) -> None:
-    """Make `item` the current test of a pytest-xdist worker, which rejects the subtests of any other."""
+    """Make `item` the current test of this pytest-xdist worker, if there is one, before the test is rerun.
+
+    The worker rejects subtest reports from any test other than its current one.
+    """
     plugin: Any
     for plugin in item.config.pluginmanager.get_plugins():
         if type(plugin).__name__ == "WorkerInteractor":

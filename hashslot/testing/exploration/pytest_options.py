@@ -48,9 +48,11 @@ class SuiteOptions(NamedTuple):
 
 
 def read_suite_options(config: pytest.Config) -> SuiteOptions:
-    """Return the options of the session. A path in the ini file is relative to that file.
+    """Parse the session-wide options of `--hashslot-explore`, such as its time budget and file of accepted findings.
 
-    Raises: pytest.UsageError if one is invalid.
+    A path in the ini file is relative to that file.
+
+    Raises: pytest.UsageError if an option is invalid.
     """
     budget_s, accepted, updates = None, None, config.getoption(f"{MARKER}_update")
     if config.getoption(MARKER) and (text := config.getoption(f"{MARKER}_budget") or config.getini(f"{MARKER}_budget")):
@@ -132,7 +134,10 @@ def _resolve_exceptions(given: object) -> tuple[type[BaseException], ...]:
 
 
 def format_replay(item: pytest.Item, plan: RunPlan) -> str:
-    """Return the command that performs only the run `plan` of `item`, with the options of this session."""
+    """Return a pytest command line that reruns the test `item` with only the faults of `plan`.
+
+    It repeats this session's options.
+    """
     path, invocation = item.path, item.config.invocation_params
     path = path.relative_to(invocation.dir) if path.is_relative_to(invocation.dir) else path
     test = "".join((str(path), *item.nodeid.partition("::")[1:]))
@@ -142,7 +147,7 @@ def format_replay(item: pytest.Item, plan: RunPlan) -> str:
 
 
 def _list_repeated_options(arguments: list[str], paths: Sequence[str]) -> list[str]:
-    """Return those of pytest's `arguments` that a replay needs. `paths` are the ones that name tests."""
+    """Return the pytest `arguments` to keep in a command that replays one failed run. The test `paths` are dropped."""
     kept, remaining = list[str](), iter(arguments)
     for argument in remaining:
         if _OMITTED_WITH_VALUE.fullmatch(argument):

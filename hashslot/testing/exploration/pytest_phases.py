@@ -36,7 +36,10 @@ def tear_down_fixtures(session: pytest.Session, next_item: pytest.Item | None) -
 
 
 def stop_if_interrupted(call: pytest.CallInfo[None], session: SessionServers | None) -> None:
-    """End pytest after SIGTERM, or if `call` has failed and a launcher has exited. No further run could then pass."""
+    """Stop pytest if SIGTERM has arrived, or if `call` has failed and the process that runs the servers has exited.
+
+    No further run of a test could then pass.
+    """
     __tracebackhide__ = True
     raise_if_terminated()
     if call.excinfo is not None and session is not None and (reason := session.describe_lost_launcher()):
@@ -97,7 +100,7 @@ class RepeatedTest:
                 self.exceptions[result.plan] = call.excinfo.value
 
     def list_statements(self, sources: SourceIndex) -> list[list[str]]:
-        """Return the statements that have sent the requests of the first run."""
+        """Return the distinct source code statements that sent Redis requests during the test's first run."""
         requests = (request for block in self.first_run.result.blocks.values() for request in block.requests)
         return [list(statement) for statement in set(map(sources.find_statement, requests))]
 
@@ -110,7 +113,10 @@ class RepeatedTest:
 
     @contextmanager
     def repeat(self) -> Iterator[None]:
-        """Discard the output of the runs inside the context, and stop the timer that pytest-timeout has for all of them."""
+        """Return a context for rerunning the test, which discards the output that the reruns produce.
+
+        pytest-timeout's timer for the whole test is stopped inside the context, and restarted afterwards.
+        """
         item, hooks = self.item, self.item.config.hook
         sections, properties = list(item._report_sections), list(item.user_properties)
         if has_timer := self._timeout is not None and not self._timeout.func_only:
@@ -123,7 +129,7 @@ class RepeatedTest:
             hooks.pytest_timeout_set_timer(item=item, settings=self._timeout)
 
     def begin_run(self, plan: RunPlan, *, is_first: bool = False, has_short_limit: bool = False) -> None:
-        """Set the test up, and call it with the faults of `plan`.
+        """Rerun the test's setup and body, injecting the faults of `plan`.
 
         `is_first` marks the first repeat, in which long-lived objects are frozen (`collect_garbage`). `has_short_limit`
         ends the call as soon as it probably hangs (`choose_short_limit_s`).
@@ -137,13 +143,16 @@ class RepeatedTest:
             self._run_phase("call", short_limit_s if has_short_limit else inf)
 
     def end_run(self) -> None:
-        """Tear the test down."""
+        """Run pytest's teardown phase for the current run of the test, keeping the fixtures of wider scopes."""
         self._run_phase("teardown", nextitem=copy.copy(self.item))  # Its sibling keeps the fixtures of wider scopes.
         if self.run is not self.first_run and not self.run.result.plan.injections and self.run.result.error is None:
             self.usual_s = self.elapsed_s
 
     def choose_limit_s(self, plan: RunPlan, when: _Phase = "call", elapsed_s: float = 0) -> float:
-        """Return the time limit of the phase `when`, which begins `elapsed_s` into the run `plan`. It may be infinite."""
+        """Return the time limit in seconds, possibly infinite, for the pytest phase `when` of a rerun of this test.
+
+        `plan` has the faults of that run, and `elapsed_s` is how long the run has taken before the phase.
+        """
         if self.item.config.getoption("trace", False):
             return inf
         limit_s = choose_limit_s(plan, self.first_run.result, self.usual_s) if plan.injections or self.may_hang else inf

@@ -46,7 +46,7 @@ class ExploredTest(RepeatedTest):
         item.config.add_cleanup(until_exit.close)
 
     def finish(self, call: pytest.CallInfo[None], session: SessionServers | None) -> ExplorationOutcome | None:
-        """Perform the remaining runs after the first `call`, and make their result the result of `call`.
+        """Rerun the test with faults after its first run `call`, and store any failure in `call` for pytest to report.
 
         Returns the outcome for the terminal's summary, or None if there is nothing to add.
         """
@@ -123,7 +123,7 @@ class ExploredTest(RepeatedTest):
             raise errors[0]
 
     def _perform_runs(self) -> None:
-        """End the first run, and perform the others.
+        """Tear down the test's first run, and then rerun the test for each planned fault.
 
         pytest tears the test down next, and a fixture may then check what the body has done. So one more run without
         faults comes last, and is left set up.
@@ -141,7 +141,7 @@ class ExploredTest(RepeatedTest):
                     self._begin_next_run(plan)
 
     def _begin_next_run(self, plan: RunPlan) -> None:
-        """Set the test up, and call it with the faults of `plan`."""
+        """Show the next run's number, and rerun the test's setup and body with the faults of `plan`."""
         self._run_count += 1
         show_progress(sys.stdout, self._run_count)
         self.begin_run(plan, is_first=self._run_count == 2)

@@ -36,7 +36,9 @@ class ExploredSuite:
     """The plugin for a session that explores whole tests, or accepts findings."""
 
     def __init__(self, config: pytest.Config, explored: dict[pytest.Item, Any]) -> None:
-        """Read the options. `explored` is where the main plugin looks up the tests whose exploration is in progress.
+        """Create the pytest plugin that manages fault exploration for the whole session, with the options in `config`.
+
+        `explored` is the dict in which the main plugin looks up the tests whose exploration is in progress.
 
         Raises: pytest.UsageError if an option is invalid.
         """
@@ -69,7 +71,7 @@ class ExploredSuite:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node: Any) -> None:
-        """Pass the shared directory to a worker of pytest-xdist."""
+        """Give the pytest-xdist worker `node` the directory in which workers coordinate a time-budgeted exploration."""
         if self.budget is not None:
             if self._workers is None:
                 self._workers = WorkerDirectory(tempfile.mkdtemp(prefix="hashslot-budget-"))
@@ -82,7 +84,7 @@ class ExploredSuite:
         self._errors += getattr(node, "workeroutput", {}).pop(__name__, [])
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Collect the outcome of a test's exploration."""
+        """Store the results of a test's runs with injected faults, if `report` has any, for the session's summary."""
         self._locations[report.nodeid] = report.location
         if hasattr(report, "hashslot_exploration"):
             self.outcomes[report.nodeid] = report.hashslot_exploration
@@ -139,7 +141,7 @@ class ExploredSuite:
         return True
 
     def _share_result(self) -> None:
-        """Make the result so far available to the controller, if this is a worker."""
+        """On a pytest-xdist worker, write the exploration's results so far to the directory that the controller reads."""
         if self._is_worker and self._workers is not None and self.budget is not None:
             self._workers.write_result(self.budget.build_result(is_finished=self._is_spent))
 
@@ -178,7 +180,10 @@ class ExploredSuite:
     # Accepted findings ------------------------------------------------------------------------------------------------
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Compare the findings with the accepted ones, and fail the session after an error."""
+        """Compare the fault exploration's findings with the user's file of accepted findings, for the summary.
+
+        The session fails if the exploration had an error. A pytest-xdist worker only passes its errors to the controller.
+        """
         config: Any = self._config
         if self._is_worker:
             config.workeroutput[__name__] = self._errors

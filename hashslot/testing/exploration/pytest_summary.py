@@ -64,7 +64,7 @@ def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *
 
 
 def build_unexplored_outcome(reason: str) -> ExplorationOutcome:
-    """Return the outcome of a test that has been left out for `reason`."""
+    """Return the summary entry for a test that was not rerun with faults, with `reason` as its text."""
     return ExplorationOutcome(
         summary=reason,
         is_whole_body=False,
@@ -81,9 +81,9 @@ def build_unexplored_outcome(reason: str) -> ExplorationOutcome:
 
 
 def format_summary(outcomes: Mapping[str, ExplorationOutcome], *, is_verbose: bool) -> Iterator[str]:
-    """Yield the lines that describe `outcomes`, which are keyed by test ID.
+    """Yield the lines of pytest's summary of the fault exploration. `outcomes` has each test's result, by test ID.
 
-    A test with a block of its own has its failures in its own report, so only its warnings appear here.
+    A test that calls `explore()` itself has its failures in its own report, so only its warnings appear here.
     """
     bodies = {test: outcome for test, outcome in outcomes.items() if outcome["is_whole_body"]}
     yield from _format_entries(outcomes, "unstable")
@@ -113,7 +113,10 @@ def format_summary(outcomes: Mapping[str, ExplorationOutcome], *, is_verbose: bo
 
 
 def _format_unchecked(runs_by_test: Sequence[Mapping[str, int]]) -> Iterator[str]:
-    """Yield a line with the number of tests in which the injected error has ended every run, if there are any."""
+    """Yield a summary line that counts the tests whose every run with a fault was ended by the injected error.
+
+    Such tests have checked nothing. If there are none, nothing is yielded.
+    """
     checked = ("passed", "failed", "accepted")
     if unchecked := [runs for runs in runs_by_test if runs["raised"] and not any(runs[name] for name in checked)]:
         tests = format_count(len(unchecked), "test")
@@ -124,7 +127,10 @@ def _format_unchecked(runs_by_test: Sequence[Mapping[str, int]]) -> Iterator[str
 
 
 def _format_entries(outcomes: Mapping[str, ExplorationOutcome], kind: str) -> Iterator[str]:
-    """Yield one block for each finding of `kind`, with the tests that have shown it. The most widespread come first."""
+    """Yield the summary's lines for each finding of `kind`, such as "warning", naming the tests that showed it.
+
+    Findings that more tests have shown come first.
+    """
     texts, tests = dict[str, str](), dict[str, dict[str, None]]()
     for test, outcome in outcomes.items():
         for entry_kind, key, text in outcome["entries"]:

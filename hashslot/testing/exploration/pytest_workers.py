@@ -31,7 +31,7 @@ class WorkerDirectory:
         return combination in self._claimed
 
     def write_result(self, result: BudgetResult) -> None:
-        """Replace the result of this worker atomically."""
+        """Write `result` atomically to this pytest-xdist worker's file in the shared directory."""
         file = self.path / f"{os.getpid()}.new"
         with suppress(FileNotFoundError):
             file.write_text(json.dumps(result), encoding="utf-8")

@@ -46,7 +46,7 @@ class Request:
 
     @property
     def has_effect(self) -> bool:
-        """Whether it has changed or published something."""
+        """Whether this request has changed data or published a message."""
         return self.outcome in (RequestOutcome.WROTE, RequestOutcome.WROTE_EMPTY)
 
     @property
@@ -175,9 +175,10 @@ class TraceReader:
                     self._scripts[sha] = len(self._requests), event.body
 
     def list_unused_scripts(self, before: Request, failed: Container[Request]) -> list[bytes]:
-        """Return the source of each script that has not been called between its last load in the block and `before`.
+        """Return the source of each Lua script that was not called between its last load and the request `before`.
 
-        The calls in `failed` do not count, because their clients are still retrying them.
+        Only loads inside the `explore()` block count. The calls in `failed` are ignored, because their clients are still
+        retrying them.
         """
         calls = (request for request in self._requests[: before.index] if request not in failed)
         last_calls = {sha.lower(): call.index for call in calls for sha in call.arrived.args[1:2]}

@@ -65,7 +65,7 @@ def _summarize_runs(findings: Findings) -> str:
 
 
 def list_omissions(findings: Findings) -> list[str]:
-    """Return a sentence for each thing that has not been checked."""
+    """Return the report's sentences about what the fault exploration has left unchecked, according to `findings`."""
     lines = findings.gaps[:_GAPS_MAX]
     if len(findings.gaps) > _GAPS_MAX:
         lines.append(f"... and {len(findings.gaps) - _GAPS_MAX} more.")
@@ -77,7 +77,10 @@ def list_omissions(findings: Findings) -> list[str]:
 
 
 def format_report(findings: Findings, format_replay: Callable[[RunPlan], str]) -> str:
-    """Return the whole report. `format_replay` returns the way to repeat one run."""
+    """Return the text report of one test's fault exploration: a summary, what was not checked, and each finding.
+
+    `format_replay` returns the command with which the user can repeat one run.
+    """
     head = "\n".join([summarize(findings), *list_omissions(findings)])
     return "\n\n".join([head, *(entry.text for entry in list_entries(findings, format_replay))])
 
@@ -180,7 +183,7 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
 
 
 def _format_request(request: Request) -> str:
-    """Return `request` with its reply, if it has one."""
+    """Format `request` for the report as "request -> reply", or without the reply if it has none."""
     return f"{request.arrived.text} -> {request.reply}" if request.reply else request.arrived.text
 
 

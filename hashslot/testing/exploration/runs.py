@@ -42,7 +42,7 @@ class Run:
     """One run of a test. As a context manager, it records a failure instead of raising it, unless `raises` is true."""
 
     def __init__(self, plan: RunPlan, *, raises: bool = False, limit_s: float = 0, earlier: Findings | None = None) -> None:
-        """Prepare a run with the faults of `plan`.
+        """Create the context manager for one run of a test, in which the faults of `plan` are injected.
 
         `limit_s` is the time limit of its `with` block. `earlier` has the findings of the previous runs, which are printed
         if this run stops the exploration.
@@ -143,7 +143,7 @@ def inject_in_background(block: TracedBlock) -> Iterator[None]:
     is_ending, errors = threading.Event(), list[Exception]()
 
     def poll() -> None:
-        """Poll until the faults have been injected, or the context ends."""
+        """In the background thread, poll `block` until all its faults are injected or the `with` block ends."""
         try:
             while block.poll() and not is_ending.wait(POLL_INTERVAL_S):
                 pass

@@ -128,7 +128,10 @@ class Schedule:
         return suspect
 
     def _mark_covered(self, candidate: Candidate) -> None:
-        """Mark the line, command and fault of `candidate` as covered, and count one more run for its group."""
+        """Record that the fault of `candidate` has been tried at its source line and command.
+
+        Also counts one more run for its group of similar faults.
+        """
         self._covered.add(candidate.combination)
         self._group_runs[candidate.group] += 1
 
@@ -137,7 +140,7 @@ class Schedule:
         return self.usual_s[test] > _SLOW_SHARE * self._budget_s
 
     def _rank(self, candidate: Candidate) -> tuple[bool, float]:
-        """Return a value that is lowest for the run that should come next."""
+        """Return the priority of the fault-injection run `candidate` as a sort key. The lowest key runs first."""
         test, group_runs = candidate.test, self._group_runs[candidate.group]
         expected_s = self.usual_s[test] + self._wait_share * candidate.wait_s
         cost = max(self.usual_s[test], self._measured_s.get((test, candidate.combination.fault), expected_s))

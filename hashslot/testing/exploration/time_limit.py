@@ -66,7 +66,7 @@ def choose_short_limit_s(plan: RunPlan, first: RunResult, usual_s: float) -> flo
 
 
 def has_hung(result: RunResult) -> bool:
-    """Return whether `result` has exceeded its time limit."""
+    """Return whether the test run that produced `result` was stopped for exceeding its time limit."""
     return result.error is not None and result.error.kind == RunTimeout.__name__
 
 
@@ -89,7 +89,10 @@ def limit_time(limit_s: float) -> Iterator[None]:
     has_ended = threading.Event()
 
     def interrupt(number: int, frame: FrameType | None) -> None:
-        """Raise RunTimeout in the interrupted code."""
+        """Handle the signal that marks the end of a test run's time limit, by raising RunTimeout.
+
+        Does nothing if the run has ended, or is in the middle of an operation on the test servers.
+        """
         __tracebackhide__ = True
         if not has_ended.is_set() and not _is_controlling_servers(frame):
             raise RunTimeout(f"The run did not end within {limit_s:.3g} s.")

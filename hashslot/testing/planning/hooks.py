@@ -21,7 +21,10 @@ class SuitePlanner:
     """The plugin that records a session, and ends it with the plan."""
 
     def __init__(self, target_name: str) -> None:
-        """Start with an empty recording. `target_name` is the name or path of the suite's target, or ""."""
+        """Create the pytest plugin that records the tests' commands and checks whether they would run on a cluster.
+
+        `target_name` is the name or file of a managed service whose restrictions are checked too, or "".
+        """
         self.recorder = SuiteRecorder(records_clusters=bool(target_name))
         self._target_name = target_name
         self._lines: list[str] = []
@@ -53,7 +56,7 @@ class SuitePlanner:
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtestloop(self) -> Iterator[None]:
-        """Observe the clients' calls while tests run."""
+        """While the tests run, log each call to a Redis client with the source line that makes it."""
         with self.recorder.calls.observe():
             yield
 

@@ -45,9 +45,10 @@ class SuiteRecorder:
     """
 
     def __init__(self, *, records_clusters: bool) -> None:
-        """Create an empty recorder of the commands that tests send. Clusters are recorded only if `records_clusters`.
+        """Create an empty recorder of the commands that tests send.
 
-        Only a suite with a target needs that.
+        Commands sent to clusters are recorded only if `records_clusters` is true. That is needed only to check them against
+        the restrictions of a managed service.
         """
         self.recordings: list[Recording] = []
         self._records_clusters = records_clusters
@@ -64,7 +65,7 @@ class SuiteRecorder:
 
     @contextmanager
     def _follow(self, servers: ManagedServers) -> Iterator[None]:
-        """Start the trace of `servers`, and read it until the context ends."""
+        """Make `servers` log each command to a trace file, and collect the commands from it until the context ends."""
         target = servers.exploration_target
         trace = _FollowedTrace(target.directory.commands_path, [])
         trace.path.write_bytes(b"")
@@ -97,7 +98,7 @@ class SuiteRecorder:
         return ending
 
     def _read_all(self) -> None:
-        """Read the new commands of all traces."""
+        """Read the newly logged commands from the trace files of all servers that are being recorded."""
         for trace in self._traces:
             self._read(trace)
 
@@ -125,7 +126,7 @@ class SuiteRecorder:
 
 
 def read_batches(batches: Iterable[bytes]) -> Iterator[tuple[str, str, CommandRan]]:
-    """Yield the test, the source line or "", and the event of each command in `batches`."""
+    """Decompress the recorded `batches`, and yield (test name, source line or "", command) for each command."""
     for batch in batches:
         test, located = _BATCH_DECODER.decode(zlib.decompress(batch))
         yield from ((test, site, command) for site, command in located)
