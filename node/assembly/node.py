@@ -130,7 +130,7 @@ def preload_commands(config: Config) -> None:
     Does nothing if `config` calls for a modified table, as with `rename-command`.
     """
     table = _build_command_table(config)
-    if table is COMMANDS or table is _get_test_commands():
+    if table is COMMANDS or (config.enable_rehearse_command and table is _get_test_commands()):
         prefer_native("preload_commands", lambda table: None)(table)
 
 
