@@ -35,7 +35,7 @@ COMMAND = [sys.executable, "-m", "hashslot", "cluster"]
 
 
 def read_cpu_usec(nodes):
-    return [node.info("commandstats").get("cmdstat_incr", {}).get("usec", 0) for node in nodes]
+    return [node.info("commandstats").get("cmdstat_rpush", {}).get("usec", 0) for node in nodes]
 
 
 def observe(nodes, by, load, duration_s):
@@ -50,7 +50,8 @@ def observe(nodes, by, load, duration_s):
         if by == "cpu":
             readings.append(read_cpu_usec(nodes))
             usec = [median(new - old for old, new in pairwise(series)) for series in zip(*readings, strict=True)]
-            excesses.append(100 * (max(usec) / (fmean(usec) or 1) - 1))
+            assert any(usec), "the nodes report no CPU time for the load's requests"
+            excesses.append(100 * (max(usec) / fmean(usec) - 1))
         else:
             excesses.append(compute_excess(load, owners))
         if max(excesses[-2:]) > TARGET_PERCENT:
