@@ -16,7 +16,7 @@ from textwrap import fill
 from typing import Any
 
 from tests.bench import load, pauses_event_loop
-from tests.bench.client import BenchError, encode
+from tests.bench.client import BenchClient, BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, MIXED_ELEMENTS, generate_add_requests, generate_mixed_requests
 from tests.bench.pauses_event_loop import LoopLatency, run_background_load
 from tests.bench.ping_probe import record_pings
@@ -30,6 +30,7 @@ _TARGETS = {"string": 1.0}
 _DEFAULT_TARGET = 2.0
 """The allowed CPU time per key as a multiple of redis-server's: for strings, and for all other types."""
 _SAVE_TIMEOUT_S = 300.0
+_STARTS = 2
 FSYNCS = ("everysec", "always")
 
 
@@ -85,7 +86,7 @@ def measure_snapshots(
 ) -> tuple[list[SnapshotCost], list[PingLatency]]:
     """Measure RDB saving and loading for strings, each collection type and a mix. Latency is measured with the mix."""
     costs, waits = [], []
-    contents = {"string": count // 2, **dict.fromkeys(ADD_COMMANDS, count // 20), MIXED: count}
+    contents = {"string": count // 2, **dict.fromkeys(ADD_COMMANDS, count // 4), MIXED: count}
     for kind in kinds:
         for content, number in contents.items():
             show_status(f"{number:,} keys ({content}) on {kind.name}")
@@ -96,7 +97,7 @@ def measure_snapshots(
                         waits += _measure_latency_while_saving(server, number)
                 load_s = _measure_load_cpu_s(Path(name), kind, held)
                 if content == MIXED:
-                    waits.append(_measure_latency_while_loading("load", Path(name), kind))
+                    waits.append(_measure_latency_while_loading("loading an RDB file", Path(name), kind))
             costs.append(SnapshotCost(kind.name, content, save_s / held * 1e6, load_s / held * 1e6))
     return costs, waits
 
@@ -112,9 +113,16 @@ def _measure_save(server: BenchServer, content: str, count: int) -> tuple[int, f
 
 
 def _measure_load_cpu_s(directory: Path, kind: ServerProgram, count: int, *options: str) -> float:
-    """Start a server on the data in `directory`, and return the CPU seconds that it spent loading."""
+    """Return how many more CPU seconds a server needs to start on the data in `directory` than without data."""
+    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as empty:
+        empty_s = min(_measure_start_cpu_s(Path(empty), kind, 0, *options) for _ in range(_STARTS))
+    return min(_measure_start_cpu_s(directory, kind, count, *options) for _ in range(_STARTS)) - empty_s
+
+
+def _measure_start_cpu_s(directory: Path, kind: ServerProgram, count: int, *options: str) -> float:
+    """Start a server on the `count` keys in `directory`, and return its CPU seconds until it has loaded them."""
     with start_and_load(directory, kind, *_OPTIONS, *options) as server:
-        taken = server.read_cpu_s() - server.listened_cpu_s
+        taken = server.read_cpu_s()
         if (found := server.execute("DBSIZE")) != count:
             raise BenchError(f"{kind.name}: {count} keys were saved, {found} were found")
         return taken
@@ -155,8 +163,10 @@ def _measure_latency_while_saving(server: BenchServer, count: int) -> Iterator[P
 
 
 def _measure_latency_while_loading(label: str, directory: Path, kind: ServerProgram, *options: str) -> PingLatency:
-    """Return the PING latency from when a server starts listening until it has loaded its data."""
+    """Return the PING latency from a starting server's first reply until it has loaded its data."""
     with start_without_waiting(directory, kind, *_OPTIONS, *options) as server:
+        with BenchClient(server.port, kind.name, loading=True) as client:
+            client.execute("PING")
         return _measure_latency(server, label, server.wait_until_loaded)
 
 
@@ -198,7 +208,7 @@ def measure_aof(
                             client.execute_all(generate_keys("string", count))
                 replayed = _measure_load_cpu_s(Path(name), kind, count, *options) if fsync == FSYNCS[0] else 0.0
                 if fsync == FSYNCS[0]:
-                    waits.append(_measure_latency_while_loading("replay", Path(name), kind, *options))
+                    waits.append(_measure_latency_while_loading("loading an AOF", Path(name), kind, *options))
             found.append(AofCost(kind.name, fsync, writes, replayed / count * 1e6))
     return found, waits
 
@@ -267,7 +277,7 @@ def _read_cpu_model() -> str:
 
 def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
     servers = list(dict.fromkeys(item.server for item in found))
-    headings = ["keys", *servers, "save", "load"]
+    headings = ["keys", *servers, "save ratio", "load ratio"]
     table = ResultTable("Server CPU time per key to save / load a snapshot, µs", headings)
     for content in dict.fromkeys(item.content for item in found):
         by_server = {item.server: item for item in found if item.content == content}

@@ -133,8 +133,6 @@ class BenchServer:
         self.replica: BenchServer | None = None
         self._log = log
         self._psutil = psutil.Process(process.pid)
-        self.listened_cpu_s = 0.0
-        """Its CPU time when it started listening. Time after that, until it answers, is spent loading data."""
 
     def connect(self, timeout_s: float = 60.0) -> BenchClient:
         return BenchClient(self.port, self.kind.name, timeout_s)
@@ -192,14 +190,13 @@ class BenchServer:
         return int(stats["total_error_replies"])
 
     def wait_until_listening(self) -> None:
-        """Poll the port every millisecond, and record the server's CPU time at the moment it starts listening."""
+        """Poll the port every millisecond, until the server accepts a connection, exits or runs out of time."""
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline and self.process.poll() is None:
             with socket.socket() as probe:
                 if probe.connect_ex(("127.0.0.1", self.port)) == 0:
                     break
             time.sleep(0.001)
-        self.listened_cpu_s = self.read_cpu_s()
 
     def wait_until(self, description: str, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true.
