@@ -3,8 +3,8 @@
 `docs/internals/benchmarks.md`, the report, explains the output.
 
 Subcommands:
+    report              measure and rewrite every table of the report, in about half an hour
     apps                real libraries, application mixes, value sizes, latency and whole clusters
-    page                rewrite the chart and tables of the report from the stored results of `apps`
     complexity          the cost of operations on small and very large collections
     elements            memory per element
     pauses              how long large requests, large datasets, migrations and background jobs delay other clients
@@ -44,13 +44,14 @@ from tests.bench import (
     pauses,
     pauses_requests,
     persistence,
+    report,
     states,
 )
 from tests.bench import complexity as costs
 from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan
 from tests.bench.pauses_plan import PausePlan
-from tests.bench.report import BenchReport
+from tests.bench.report_sections import SECTIONS
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
 from tests.bench.servers import (
     BASELINE,
@@ -62,12 +63,12 @@ from tests.bench.servers import (
     prepare_previous,
     read_version,
 )
-from tests.bench.tables import REPORT, ResultTable, write_page
+from tests.bench.simple_commands import SimpleCommandResults
+from tests.bench.tables import ResultTable
 from tests.support.tools import ROOT
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
 WIDTH_OF_FILES = 150
-PIPELINED_SETS = 1_000_000
 
 
 def _parse_names(text: str, known: Sequence[str] | None = None) -> list[str]:
@@ -153,7 +154,6 @@ _add_share_option = click.option(
 @_servers_option("redis,redis8,valkey,hashslot")
 @click.option("--no-memory", is_flag=True, help="Skip the memory measurement.")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also write the tables to the report.")
 @click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), default=ROOT, help="Measure another checkout.")
 @_add_baseline_option
 @_add_share_option
@@ -169,7 +169,6 @@ def main(
     servers: str,
     no_memory: bool,
     form: str,
-    page: bool,
     checkout: Path,
     baseline: Path | None,
     share: float,
@@ -188,7 +187,9 @@ def main(
         kinds = _parse_servers(OURS if baseline else servers, checkout)
         if baseline:
             kinds.insert(0, prepare_hashslot(baseline.absolute(), BASELINE))
-        results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=round_count)
+        results = SimpleCommandResults(
+            {kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=round_count
+        )
         if "SPEED" in wanted:
             results.alone = load.measure(kinds, requests, pipelines, round_count, share, show_status)
         if "REPLICA" in wanted and (writes := [request for request in requests if request.writes]):
@@ -201,11 +202,11 @@ def main(
             )
             results.memory = memory.measure(kinds, contents, show_status)
         if "PING" in wanted:
-            results.pings = pauses_requests.measure_during_pipeline(kinds, PIPELINED_SETS, round_count, show_status)
+            results.pings = pauses_requests.measure_during_pipeline(
+                kinds, pauses_requests.PIPELINED_SETS, round_count, show_status
+            )
         if "UP" in wanted:
             results.start = cluster.measure(max(round_count, 3), show_status)
-    if page:
-        write_page(REPORT, _format_markdown(results.build_page_tables(), results.caption()))
     _print_results(form, results.as_json(), results.tables(), results.caption())
 
 
@@ -217,7 +218,6 @@ def main(
 @_add_share_option
 @_servers_option("redis,redis8,valkey,hashslot")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also store the results, and rewrite the report.")
 @_add_baseline_option
 @click.option(
     "--previous",
@@ -232,15 +232,12 @@ def apps(
     share: float,
     servers: str,
     form: str,
-    page: bool,
     baseline: Path | None,
     previous: Path | None,
 ) -> None:
     """Measure real libraries, application mixes, every command, value sizes, latency and whole clusters."""
     selected = _parse_names(only, [*map(str.upper, applications.WORKLOADS), *sorted(applications.COMMANDS)])
     mode_names = [name.lower() for name in _parse_names(modes, [mode.upper() for mode in MODES])]
-    if page and (baseline or selected or len(mode_names) < len(MODES) or len(_parse_names(servers)) <= len(NAMES)):
-        raise click.UsageError("--page replaces whole tables, so it needs all workloads, modes and servers")
     caption = ""
     for part in [name.lower() for name in _parse_names(parts, [name.upper() for name in applications.PARTS])]:
         began = time.monotonic()
@@ -256,17 +253,21 @@ def apps(
         if not results.samples:
             continue
         results.caption = caption
-        if page:  # After each part, so that an interrupted run keeps what it has measured.
-            applications.store_results(part, results)
-            applications.update_page()
         tables = [*applications.PARTS[part].build_tables(results), *applications.build_slow_path_table(results)]
         _print_results(form, {part: asdict(results)}, tables, f"{caption} This took {time.monotonic() - began:.0f} s.")
 
 
-@main.command("page")
-def update_page() -> None:
-    """Rewrite the chart and the tables of the report from the results that `apps --page` has stored."""
-    applications.update_page()
+@main.command("report", epilog=f"Sections: {', '.join(SECTIONS)}.")
+@click.argument("sections", nargs=-1, type=click.Choice(list(SECTIONS)), metavar="[SECTION]...")
+def rewrite_report(sections: Sequence[str]) -> None:
+    """Measure and rewrite the tables of the benchmark report, or only those of each SECTION.
+
+    All sections together take about half an hour. They need Linux, root, and a machine that runs nothing else.
+    """
+    with _show_progress("checking the machine") as show_status:
+        failed = report.rewrite(sections, _parse_servers("redis,redis8,valkey,hashslot"), show_status)
+    if failed:
+        sys.exit(f"Some sections failed. Fix the errors above, and run: python -m tests.bench report {' '.join(failed)}")
 
 
 @main.command()
@@ -361,16 +362,11 @@ def states_of_node(count: int, form: str) -> None:
 )
 @_servers_option("redis,hashslot")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also write the table to the report.")
-def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
+def encrypted_requests(count: int, servers: str, form: str) -> None:
     """Measure the cost of a request over TLS."""
     with _show_progress() as show_status:
         results = encrypted.measure(_parse_servers(servers), count, show_status)
     result_tables = [encrypted.build_table(results)]
-    if page:
-        write_page(
-            REPORT, encrypted.build_table(results, tls_only=True).to_markdown().strip(), "python -m tests.bench tls --page"
-        )
     _print_results(form, encrypted.as_json(results), result_tables)
 
 
@@ -385,12 +381,15 @@ def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
 def measure_pauses(parts: str, only: str, share: float, rounds: int, cpu: bool, servers: str, form: str) -> None:
     """Measure how long other clients wait. The exit status is 1 if migration or background misses its limit."""
     names = [name.lower() for name in _parse_names(parts, [name.upper() for name in pauses.PARTS])]
+    if not names:
+        raise click.UsageError(f"--parts is empty. Choose from {', '.join(pauses.PARTS)}.")
     selected = _parse_names(only, sorted({case.upper() for name in names for case in pauses.PARTS[name].cases}))
     failures = []
     for name in names:
         part = pauses.PARTS[name]
         cases = [case for case in part.cases if not selected or case.upper() in selected]
         if selected and not cases:
+            click.echo(f"Skipping {name}, because --only names none of its cases.", err=True)
             continue
         rows = []
         try:
@@ -400,7 +399,8 @@ def measure_pauses(parts: str, only: str, share: float, rounds: int, cpu: bool, 
                     rows.append(row)
         finally:  # An interrupted run prints what it has measured.
             if rows:
-                _print_results(form, {name: [asdict(row) for row in rows]}, [pauses.build_table(part.title, rows)])
+                caption = f"Measured with --share {share:g}{' --cpu' if cpu else ''}."
+                _print_results(form, {name: [asdict(row) for row in rows]}, [pauses.build_table(part.title, rows)], caption)
         failures += [f"{name}, {row.case}: {row.failure}" for row in rows if row.failure]
     if failures:
         sys.exit("\n".join(failures))
@@ -411,7 +411,7 @@ def measure_pauses(parts: str, only: str, share: float, rounds: int, cpu: bool, 
 @_servers_option("redis,valkey,hashslot")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of Markdown tables.")
 def persistence_of_keys(count: int, servers: str, as_json: bool) -> None:
-    """Measure the cost and client latency of snapshots and append-only files, for the report."""
+    """Measure the cost and client latency of snapshots and append-only files."""
     with _show_progress() as show_status:
         results = persistence.measure(_parse_servers(servers), count, show_status)
     _print_results("json" if as_json else "markdown", results.as_json(), results.tables(), results.caption())

@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 
 from hashslot.node.protocol.resp import encode_request
+from tests.bench.tables import ResultTable
 from tests.support.processes.servers import start
 
 _CLUSTER_COMMAND = [sys.executable, "-m", "hashslot", "cluster"]
@@ -36,14 +37,31 @@ def write_requests(path: Path, keys: int, list_mib: int) -> None:
             file.write(encode_request([b"RPUSH", b"list", *[os.urandom(1024) for _ in range(1024)]]))
 
 
-def measure(name: str, command: list[str], input_path: Path | str = os.devnull) -> None:
-    """Run `command`, and print its wall time, CPU time and peak memory, and the load average."""
+def measure_command(name: str, command: list[str], input_path: Path | str = os.devnull) -> list[str]:
+    """Run `command`, and return a row with its `name`, wall time, CPU time and peak memory."""
     began_s = time.perf_counter()
     with open(input_path, "rb") as file:
         output = subprocess.check_output([sys.executable, "-S", "-c", _REPORT_USAGE, *command], stdin=file)
     wall_s, (cpu_s, peak) = time.perf_counter() - began_s, map(float, output.split()[-2:])
     peak_mb = peak / 1e6 * (1 if sys.platform == "darwin" else 1024)
-    print(f"{name}: {wall_s:.1f} s, CPU {cpu_s:.1f} s, peak {peak_mb:.0f} MB, load {os.getloadavg()[0]:.1f}", flush=True)
+    return [f"`{name}`", f"{wall_s:.1f}", f"{cpu_s:.1f}", f"{peak_mb:.0f}"]
+
+
+def measure(server: str, keys: int, list_mib: int) -> ResultTable:
+    """Load a server with `keys` strings and a list of `list_mib`, back it up, and restore the backup into another."""
+    title = f"{keys:,} keys" + (f" and a list of {list_mib} MiB" if list_mib else "")
+    table = ResultTable(title, ["", "elapsed, s", "CPU time, s", "peak memory, MB"])
+    with tempfile.TemporaryDirectory() as directory:
+        requests, backup = Path(directory, "requests"), f"{directory}/backup"
+        write_requests(requests, keys, list_mib)
+        with start(server, directory, "--repl-diskless-sync-delay", "0") as source:
+            table.rows.append(measure_command("redis-cli --pipe", ["redis-cli", "-p", str(source.port), "--pipe"], requests))
+            table.rows.append(measure_command("backup", [*_CLUSTER_COMMAND, "backup", source.address, backup]))
+            expected = source.client.dbsize(), source.client.llen("list")
+        with start(server, directory) as target:
+            table.rows.append(measure_command("restore", [*_CLUSTER_COMMAND, "restore", target.address, backup, "--yes"]))
+            assert (target.client.dbsize(), target.client.llen("list")) == expected
+    return table
 
 
 def main() -> None:
@@ -52,16 +70,7 @@ def main() -> None:
     parser.add_argument("--server", default="hashslot", choices=("hashslot", "redis", "redis8", "valkey"))
     parser.add_argument("--list-mib", type=int, default=0)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        requests, backup = Path(directory, "requests"), f"{directory}/backup"
-        write_requests(requests, options.keys, options.list_mib)
-        with start(options.server, directory, "--repl-diskless-sync-delay", "0") as source:
-            measure("redis-cli --pipe", ["redis-cli", "-p", str(source.port), "--pipe"], requests)
-            measure("backup", [*_CLUSTER_COMMAND, "backup", source.address, backup])
-            expected = source.client.dbsize(), source.client.llen("list")
-        with start(options.server, directory) as target:
-            measure("restore", [*_CLUSTER_COMMAND, "restore", target.address, backup, "--yes"])
-            assert (target.client.dbsize(), target.client.llen("list")) == expected
+    print(measure(options.server, options.keys, options.list_mib).to_markdown())
 
 
 if __name__ == "__main__":

@@ -159,7 +159,7 @@ def build_tables(results: Comparison) -> list[ResultTable]:
     title = "Server CPU time per call, relative to the best other server"
     summary = ResultTable(title, ["", "rows", "geometric mean", "worst", "rows above 1", "rows above 2"])
     if core := [ratio for text, ratio in ratios.items() if text not in MODULE_ROWS]:
-        summary.rows.append(_build_summary_row("all but the next", core, MEAN_TARGET, WORST_TARGET))
+        summary.rows.append(_build_summary_row("core commands", core, MEAN_TARGET, WORST_TARGET))
     if modules := [ratio for text, ratio in ratios.items() if text in MODULE_ROWS]:
         measured = [family for family in MODULE_FAMILIES if any(f"{family}." in text for text in ratios)]
         summary.rows.append(_build_summary_row(", ".join(measured), modules, MODULE_TARGET, MODULE_TARGET))

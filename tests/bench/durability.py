@@ -1,7 +1,6 @@
 """Run every fault scenario in the default mode, in the synchronous mode and on Valkey, and print the table as Markdown.
 
 python -m tests.bench.durability                    about four minutes; needs root
-python -m tests.bench.durability --page             also writes the table to docs/durability.md
 python -m tests.bench.durability --scenario kill-primary --mode sync --runs 10
 
 The exit status is 1 if a cluster does not recover, or if hashslot loses a write that it must keep. The logs of such a run
@@ -19,13 +18,10 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.bench.tables import ResultTable, write_page
+from tests.bench.tables import ResultTable
 from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES, TrialOutcome, run_trial
 from tests.support.processes.namespaces import missing_requirement
-from tests.support.tools import ROOT
-
-_PAGE_COMMAND = "python -m tests.bench.durability --page"
 
 
 def is_forbidden_loss(name: str, mode: str, outcome: TrialOutcome) -> bool:
@@ -60,6 +56,25 @@ def _format_cell(runs: Sequence[TrialOutcome | None]) -> str:
     return f"**{lost:,}** / {pause}" if lost else f"0 / {pause}"
 
 
+def measure(
+    names: Sequence[str], modes: Sequence[str], runs: int, jobs: int, timeout_ms: int, keep: bool
+) -> tuple[ResultTable, bool]:
+    """Run the scenarios `names` in each mode. Return the table, and whether a run did not recover or lost too much."""
+    cells = [(name, mode) for name in names for mode in modes]
+    pool = ThreadPoolExecutor(jobs)
+    try:
+        futures = {cell: [pool.submit(_run, *cell, timeout_ms, keep) for _ in range(runs)] for cell in cells}
+        results = {cell: [future.result() for future in futures[cell]] for cell in cells}
+    finally:
+        pool.shutdown(cancel_futures=True)
+    table = ResultTable(
+        f"Acknowledged writes lost / longest pause in writes, with a node timeout of {timeout_ms / 1000:g} s",
+        ["Fault", *(MODES[mode].heading for mode in modes)],
+        [[SCENARIOS[name].description, *(_format_cell(results[name, mode]) for mode in modes)] for name in names],
+    )
+    return table, any(run is None or is_forbidden_loss(*cell, run) for cell in cells for run in results[cell])
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scenario", choices=SCENARIOS, action="append", help="all by default")
@@ -68,29 +83,13 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=3, help="how many clusters run at the same time")
     parser.add_argument("--node-timeout", type=int, default=2000, help="cluster-node-timeout in ms")
     parser.add_argument("--keep", action="store_true", help="keep the logs and files of every run")
-    parser.add_argument("--page", action="store_true", help="write the table to docs/durability.md")
     args = parser.parse_args()
     names, modes = args.scenario or list(SCENARIOS), args.mode or list(MODES)
     if any(SCENARIOS[name].needs_hosts or SCENARIOS[name].needs_disks for name in names) and missing_requirement():
         sys.exit(missing_requirement())
-    cells = [(name, mode) for name in names for mode in modes]
-    pool = ThreadPoolExecutor(args.jobs)
-    try:
-        futures = {
-            cell: [pool.submit(_run, *cell, args.node_timeout, args.keep) for _ in range(args.runs)] for cell in cells
-        }
-        results = {cell: [future.result() for future in futures[cell]] for cell in cells}
-    finally:
-        pool.shutdown(cancel_futures=True)
-    table = ResultTable(
-        f"Acknowledged writes lost / longest pause in writes, with a node timeout of {args.node_timeout / 1000:g} s",
-        ["Fault", *(MODES[mode].heading for mode in modes)],
-        [[SCENARIOS[name].description, *(_format_cell(results[name, mode]) for mode in modes)] for name in names],
-    )
+    table, has_failed = measure(names, modes, args.runs, args.jobs, args.node_timeout, args.keep)
     print(table.to_markdown())
-    if args.page:
-        write_page(ROOT / "docs" / "durability.md", table.to_markdown().rstrip(), _PAGE_COMMAND)
-    sys.exit(any(run is None or is_forbidden_loss(*cell, run) for cell in cells for run in results[cell]))
+    sys.exit(has_failed)
 
 
 if __name__ == "__main__":

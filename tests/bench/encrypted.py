@@ -48,9 +48,9 @@ def measure(kinds: Sequence[ServerProgram], rounds: int, show_status: Callable[[
     return {case: statistics.median(costs) for case, costs in result.items()}
 
 
-def build_table(costs: Costs, *, tls_only: bool = False) -> ResultTable:
-    """Return a table with one row per request, and columns for each server with TLS and, unless `tls_only`, without."""
-    modes = (True,) if tls_only else (False, True)
+def build_table(costs: Costs) -> ResultTable:
+    """Return a table with one row per request, and columns for each server with TLS and without."""
+    modes = (False, True)
     names = list(dict.fromkeys(case[0] for case in costs))
     headings = [f"{name}, TLS" if encrypted else name for name in names for encrypted in modes]
     result = ResultTable("CPU time per request, µs", ["Command, pipeline depth", *headings])

@@ -13,14 +13,17 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import redis.cluster  # noqa: F401  As applications do, whose tests these are.
+from rich.console import Console
 
 from hashslot import Cluster
+from tests.bench.comparison import require
+from tests.bench.tables import Cell, ResultTable, rate_against_target
 
 _IMPORT = "import pytest, time; began = time.perf_counter(); import hashslot.plugin; print(time.perf_counter() - began)"
 _SET_AND_GET = "client.set('a', 1); {fault}assert client.get('a') == b'1'"
@@ -60,8 +63,8 @@ def measure_session_ms(fixture: str, count: int) -> float:
         return measure_best_ms(lambda: subprocess.run(command, cwd=directory, check=True, stdout=subprocess.DEVNULL), 1)
 
 
-def print_ratios_to_fakeredis(rounds: int) -> None:
-    """Print the wall-clock time of the first and of each further `redis_cluster` test, relative to fakeredis."""
+def compare_with_fakeredis(rounds: int) -> Iterator[list[Cell]]:
+    """Yield the wall-clock time of the first and of each further `redis_cluster` test, relative to fakeredis."""
     sessions = [(fixture, count) for count in (1, 1 + _FURTHER_TESTS) for fixture in ("fake", "redis_cluster")]
     times = [[measure_session_ms(*session) for session in sessions] for _ in range(rounds)]
     fake_one, one, fake_many, many = map(min, zip(*times, strict=True))
@@ -69,11 +72,8 @@ def print_ratios_to_fakeredis(rounds: int) -> None:
         ("pytest with one redis_cluster test", one, fake_one, 1.5),
         ("each further redis_cluster test", (many - one) / _FURTHER_TESTS, (fake_many - fake_one) / _FURTHER_TESTS, 3),
     ):
-        ratio = took_ms / fake_ms
-        verdict = "held" if ratio <= target else "MISSED"
-        if min(took_ms, fake_ms) <= 0:
-            verdict = "unknown, because the machine is too busy"
-        print(f"{what:45} {took_ms:8.2f} ms   {ratio:.2f} of fakeredis, bar {target}: {verdict}")
+        require(min(took_ms, fake_ms) > 0, "the machine is too busy to time a test: stop its other work")
+        yield [what, f"{fake_ms:.1f}", f"{took_ms:.1f}", rate_against_target(took_ms / fake_ms, target)]
 
 
 def measure_session_cpu_ms(fixtures: str, body: str, count: int) -> float:
@@ -105,10 +105,10 @@ def measure_best_ms(action: Callable[[], object], rounds: int, before: Callable[
     return min(times) * 1000
 
 
-def print_result(what: str, took_ms: float, bar_ms: float = 0) -> None:
-    """Print one measurement, and whether it is below the target `bar_ms` (0 for no target)."""
-    held = "held" if took_ms < bar_ms else "MISSED"
-    print(f"{what:45} {took_ms:8.2f} ms" + (f"   bar {bar_ms:g}: {held}" if bar_ms else ""))
+def build_row(label: str, took_ms: float, target_ms: float = 0) -> list[Cell]:
+    """Return the row for one time, rated against `target_ms` unless that is 0."""
+    form = ".1f" if took_ms < 100 else ",.0f"
+    return [label, rate_against_target(took_ms, target_ms, form) if target_ms else format(took_ms, form)]
 
 
 def measure_start_ms() -> float:
@@ -132,16 +132,13 @@ def measure_exploration_ms(fixture: str) -> float:
     return float(re.findall(r"([\d.]+)s call", output)[0]) * 1000
 
 
-def main() -> None:
-    rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
+def measure_operations(rounds: int) -> Iterator[list[Cell]]:
+    """Yield the wall-clock times of the import, explorations, startup, resets and faults."""
     command = [sys.executable, "-c", _IMPORT]
-    print_result("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
-    print_ratios_to_fakeredis(rounds)
-    for name, (fixtures, body, count, target_ms) in _TESTS.items():
-        print_result(f"CPU of a test with {name}", measure_test_cpu_ms(fixtures, body, count, min(rounds, 3)), target_ms)
+    yield build_row("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
     for fixture, target_ms in (("redis_node", 3000), ("redis_cluster", 15000)):
-        print_result(f"exploring ten writes on {fixture}", measure_exploration_ms(fixture), target_ms)
-    print_result("six nodes are ready", min(measure_start_ms() for _ in range(rounds)), 700)
+        yield build_row(f"exploring ten writes on {fixture}", measure_exploration_ms(fixture), target_ms)
+    yield build_row("starting six nodes", min(measure_start_ms() for _ in range(rounds)), 700)
     with Cluster() as cluster:
         client = cluster.get_client()
 
@@ -153,16 +150,34 @@ def main() -> None:
                 data.set(f"string{number}", number)
                 data.hset(f"hash{number}", mapping={"name": number, "price": number})
 
-        print_result("emptied after a test that wrote one key", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 2)
-        print_result("emptied after a test that wrote 20 keys", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 2)
+        yield build_row("reset after a test that wrote one key", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 2)
+        yield build_row("reset after a test that wrote 20 keys", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 2)
         cluster.load(fill)
-        print_result("1,000 keys back, one had changed", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 5)
-        print_result("1,000 keys back, 20 had changed", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 5)
+        yield build_row("reset to 1,000 seed keys after one write", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 5)
+        yield build_row(
+            "reset to 1,000 seed keys after 20 writes", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 5
+        )
         for name in ("kill", "pause", "partition", "failover"):
             fail = getattr(cluster, name)
-            print_result(f"{name}, until every node knows", measure_best_ms(partial(fail, "a"), rounds, cluster.reset))
-        print_result("all as new after a failure", measure_best_ms(cluster.reset, rounds, lambda: cluster.kill("a")))
+            yield build_row(f"{name}, until every node knows", measure_best_ms(partial(fail, "a"), rounds, cluster.reset))
+        yield build_row("reset after a kill", measure_best_ms(cluster.reset, rounds, lambda: cluster.kill("a")))
+
+
+def measure(rounds: int) -> list[ResultTable]:
+    """Return the tables for whole tests and for single operations."""
+    sessions = list(compare_with_fakeredis(rounds))
+    costs = [
+        build_row(name, measure_test_cpu_ms(fixtures, body, count, min(rounds, 3)), target_ms)
+        for name, (fixtures, body, count, target_ms) in _TESTS.items()
+    ]
+    return [
+        ResultTable("Elapsed time of tests, ms", ["", "with fakeredis instead", "hashslot", "ratio"], sessions),
+        ResultTable("CPU time of one test, in pytest and all nodes together", ["test with", "ms"], costs),
+        ResultTable("Elapsed time of single operations", ["", "ms"], list(measure_operations(rounds))),
+    ]
 
 
 if __name__ == "__main__":
-    main()
+    with Console(stderr=True).status("measuring the fixtures"):
+        tables = measure(int(sys.argv[1]) if len(sys.argv) > 1 else 5)
+    Console().print(*[table.to_rich_table() for table in tables])

@@ -1,14 +1,15 @@
-"""`python -m tests.bench maxmemory`: measure the memory figures of docs/internals/benchmarks.md beside their targets."""
+"""`python -m tests.bench maxmemory`: measure the keys held under a limit, the growth of the process, and JSON."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import click
 
 from tests.bench.client import encode
 from tests.bench.servers import BenchServer, ServerProgram, find_real_server, prepare_hashslot, start_empty_server
+from tests.bench.tables import ResultTable
 from tests.support.generators.value_shapes import SHAPES
 from tests.support.processes.eviction_run import read_private_bytes, run_eviction
 
@@ -37,16 +38,21 @@ def _count_keys_held(kind: ServerProgram, maxmemory: int) -> int:
         return int(client.execute("DBSIZE"))
 
 
+def measure_keys_held(limits_mb: Iterable[int]) -> ResultTable:
+    """Return how many keys hashslot and Redis 7.0 hold under each limit."""
+    kinds = prepare_hashslot(), find_real_server("redis")
+    table = ResultTable("Keys held", ["`maxmemory`", *[kind.name for kind in kinds], "share"])
+    for limit in limits_mb:
+        ours, theirs = (_count_keys_held(kind, limit * MIB) for kind in kinds)
+        table.rows.append([f"{limit}mb", f"{ours:,}", f"{theirs:,}", f"{100 * ours / theirs:.0f} %"])
+    return table
+
+
 @main.command()
 @click.option("--limits", default="2,10,32,100", show_default=True, help="The values of maxmemory, in MB.")
 def keys(limits: str) -> None:
     """Keys of 1 kB held under maxmemory. Target: at least 90 % of what Redis holds."""
-
-    def measure(limit: int) -> list[str]:
-        ours, theirs = (_count_keys_held(kind, limit * MIB) for kind in (prepare_hashslot(), find_real_server("redis")))
-        return [f"{limit}mb", f"{ours:,}", f"{theirs:,}", f"{100 * ours / theirs:.0f} %"]
-
-    print_table(["`maxmemory`", "hashslot", "Redis 7.0", "share"], map(measure, map(int, limits.split(","))))
+    click.echo(measure_keys_held(map(int, limits.split(","))).to_markdown())
 
 
 @main.command()

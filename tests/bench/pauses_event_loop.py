@@ -43,7 +43,7 @@ class _IterationLog:
     """The shared-memory histogram of iteration lengths that an instrumented node writes."""
 
     def __init__(self, directory: Path) -> None:
-        self.path = directory / "turns"
+        self.path = directory / "iterations"
         self.path.write_bytes(bytes(SIZE))
         with self.path.open("r+b") as file:
             self._shared = memoryview(mmap(file.fileno(), SIZE)).cast("q")
@@ -176,7 +176,7 @@ def measure_rows(plan: PausePlan) -> Iterator[PauseRow]:
 
 def build_table(results: list[LoopLatency]) -> ResultTable:
     """Return a table with one row per operation."""
-    headings = ["", "turns", "p99.9, ms", "longest, ms"]
+    headings = ["", "iterations", "p99.9, ms", "longest, ms"]
     result_table = ResultTable("CPU time of one event-loop iteration", headings)
     for item in results:
         result_table.rows.append(

@@ -21,7 +21,7 @@ from tests.bench.pauses_plan import PausePlan, PauseRow
 from tests.bench.servers import OURS, ServerProgram, start_and_load
 
 PHASES = ("growing", "BGSAVE with writes", "evicting and freeing, with an AOF")
-KEYS, ELEMENTS = 10_000_000, 5_000_000
+ELEMENTS = 5_000_000
 _KEY = "large"
 _QUIET_S = 0.5
 
@@ -57,9 +57,10 @@ DATASETS: dict[str, Callable[[int], Iterator[bytes]]] = {
     "field-ttls": _generate_expiring_fields,
     "string": _generate_string,
     "array": _generate_array,
-    "documents": lambda count: _generate_documents(count // 5),
+    "documents": _generate_documents,
 }
-MANY_KEYS = ("keys", "documents")
+KEY_COUNTS = {"keys": 10_000_000, "documents": 2_000_000}
+"""The other datasets are one key with `ELEMENTS` elements."""
 ONLY_OURS = ("array", "documents")
 _BATCH_BYTES = 8192
 
@@ -140,7 +141,7 @@ def measure(kind: ServerProgram, dataset: str, count: int) -> list[float]:
 def measure_rows(plan: PausePlan) -> Iterator[PauseRow]:
     """Yield a row for each selected dataset on each server."""
     for name in plan.cases:
-        count = plan.scale(KEYS if name in MANY_KEYS else ELEMENTS)
+        count = plan.scale(KEY_COUNTS.get(name, ELEMENTS))
         for kind in plan.kinds:
             if kind.name == OURS or name not in ONLY_OURS:
                 plan.show_status(f"{name}, {count:,} on {kind.name}")

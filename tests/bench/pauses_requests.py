@@ -22,6 +22,7 @@ from tests.bench.pauses_plan import PausePlan, PauseRow
 from tests.bench.ping_probe import record_pings
 from tests.bench.servers import BenchServer, ServerProgram, start_servers
 
+PIPELINED_SETS = 1_000_000
 ELEMENTS = 1_000_000
 PIPELINE_TIMEOUT_S = 120
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import platform
 import statistics
 import tempfile
 import threading
@@ -21,7 +19,15 @@ from tests.bench.datasets import ADD_COMMANDS, MIXED_ELEMENTS, generate_add_requ
 from tests.bench.pauses_event_loop import LoopLatency, run_background_load
 from tests.bench.ping_probe import record_pings
 from tests.bench.requests import REQUESTS
-from tests.bench.servers import NAMES, OURS, BenchServer, ServerProgram, start_and_load, start_without_waiting
+from tests.bench.servers import (
+    NAMES,
+    OURS,
+    BenchServer,
+    ServerProgram,
+    describe_platform,
+    start_and_load,
+    start_without_waiting,
+)
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 
 MIXED = "mixed"
@@ -242,11 +248,10 @@ class PersistenceResults:
 
     def caption(self) -> str:
         """Return a description of the dataset and the machine."""
-        machine = f"{os.cpu_count()} processors ({_read_cpu_model()}), {platform.system()} {platform.release()}"
         text = (
             f"Of {self.count:,} mixed keys half are strings, and collections have {MIXED_ELEMENTS} elements. CPU times are "
-            f"of the server's process; ratios are relative to {NAMES['redis']}. Measured on {machine}, Python "
-            f"{platform.python_version()}, with a load average of {self.load:.1f} before."
+            f"of the server's process; ratios are relative to {NAMES['redis']}. Measured on {describe_platform()}, "
+            f"with a load average of {self.load:.1f} before."
         )
         return fill(text, 125)
 
@@ -264,15 +269,6 @@ def measure(kinds: Sequence[ServerProgram], count: int, show_status: Callable[[s
     return PersistenceResults(
         count, before, costs, sorted(waits + replays, key=lambda item: order.index(item.server)), appended, held
     )
-
-
-def _read_cpu_model() -> str:
-    """Return the CPU's model name, or its architecture if that is unavailable."""
-    with contextlib.suppress(OSError):
-        for line in Path("/proc/cpuinfo").read_text().splitlines():
-            if line.startswith("model name"):
-                return line.partition(":")[2].strip()
-    return platform.machine()
 
 
 def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:

@@ -1,194 +1,109 @@
-"""The results of one benchmark run, as tables and as JSON."""
+"""`python -m tests.bench report`: measure the sections of `report_sections.py`, and write their tables to the manual.
+
+All tables come from one version on one platform, which the report's caption names. A complete run therefore removes the
+old tables first, and a run of single sections is refused if the caption would be different.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass, field
-from typing import Any
+import os
+import sys
+import sysconfig
+import time
+import traceback
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
-from tests.bench import memory
-from tests.bench.cluster import StartupCost
-from tests.bench.load import CLIENTS, Results
-from tests.bench.memory import MemoryCost
-from tests.bench.requests import KEYS, REPLICATED_TARGETS, REQUESTS, Targets
-from tests.bench.servers import OURS, describe_machine
-from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
+import psutil
 
-_STARTUP_TARGET = StartupCost(seconds=0.6, mib=100.0)
-_PING_TARGET_MS = 10.0
+from hashslot.node.base.version import HASHSLOT_VERSION
+from tests.bench.comparison import MODES, BenchPlan, require
+from tests.bench.report_sections import REPORT, SECTIONS
+from tests.bench.servers import OURS, ServerProgram, describe_platform, read_version
+from tests.support.processes.namespaces import missing_requirement
+
+CAPTION = "caption"
+NOT_MEASURED = "This section has not been measured yet."
+END_MARKER = "<!-- end of tables -->\n"
+_QUIET_PERCENT = 10
+"""The most CPU time that other work may use before a section starts, in percent of one core."""
+_QUIET_TIMEOUT_S = 60
 
 
-@dataclass
-class BenchReport:
-    """The results of one run. Parts that were skipped are empty.
+def split_page(page: Path, name: str) -> tuple[str, str, str]:
+    """Return the text of `page` before, between and after the markers of the section `name`."""
+    marker = f"<!-- tables of tests.bench report: {name} -->\n"
+    before, _, rest = page.read_text(encoding="utf-8").partition(marker)
+    tables, end, after = rest.partition(END_MARKER)
+    require(end and "<!--" not in tables, f"{page} needs the line {marker.strip()}, and then {END_MARKER.strip()}")
+    return before + marker, tables.strip(), end + after
 
-    `servers` maps names to versions, `load` is the load average before the run, and `rounds` is the number of
-    repetitions.
+
+def write_section(page: Path, name: str, text: str) -> None:
+    before, _, after = split_page(page, name)
+    page.write_text(f"{before}\n{text.strip()}\n\n{after}", encoding="utf-8")
+
+
+def describe_python_build() -> str:
+    """Return why this Python counts as optimized. Debian optimizes its build without recording a flag for that.
+
+    Raises: BenchError for any other build, such as pyenv's default, which is much slower.
     """
-
-    servers: dict[str, str]
-    load: float
-    rounds: int
-    machine: str = field(default_factory=describe_machine)
-    alone: Results = field(default_factory=dict)
-    replicated: Results = field(default_factory=dict)
-    memory: list[MemoryCost] = field(default_factory=list)
-    pings: dict[str, float] = field(default_factory=dict)
-    start: StartupCost | None = None
-
-    def tables(self) -> list[ResultTable]:
-        """Return the tables for all parts that were measured."""
-        found = []
-        if self.alone:
-            found += [
-                _build_cost_table(self.alone, self._list_server_names(), "CPU time per request, µs"),
-                _build_throughput_table(self.alone),
-            ]
-        if self.replicated:
-            title = "CPU time per request on a primary with one replica, µs"
-            found.append(_build_cost_table(self.replicated, self._list_server_names(), title, REPLICATED_TARGETS))
-        return found + self._build_resource_tables()
-
-    def build_page_tables(self) -> list[ResultTable]:
-        """Return the tables for the benchmark report, which has only ratios for the requests."""
-        found = [_build_ratio_table(self.alone, self.replicated)] if self.alone else []
-        return found + self._build_resource_tables()
-
-    def _build_resource_tables(self) -> list[ResultTable]:
-        found = []
-        if self.memory:
-            found.append(memory.build_table(self.memory, OURS, "Memory per key or collection, bytes"))
-        if self.pings:
-            found.append(self._build_ping_table())
-        if self.start:
-            found.append(_build_startup_table(self.start))
-        return found
-
-    def caption(self) -> str:
-        """Return a description of the servers and the benchmark parameters."""
-        servers = ", ".join(f"{name} ({version})" for name, version in self.servers.items())
-        rounds = "a single round" if self.rounds == 1 else f"the best of {self.rounds} rounds"
-        return f"{servers}; {self.machine}; {CLIENTS} clients, {KEYS:,} keys, {rounds}"
-
-    def as_json(self) -> dict[str, Any]:
-        """Return all measurements as JSON data, including individual runs."""
-        return {
-            "servers": self.servers,
-            "load": self.load,
-            "rounds": self.rounds,
-            "clients": CLIENTS,
-            "keys": KEYS,
-            "speed": _runs_to_json(self.alone, None),
-            "speed_with_replica": _runs_to_json(self.replicated, REPLICATED_TARGETS),
-            "memory": [asdict(item) for item in self.memory],
-            "longest_ping_ms": self.pings,
-            "six_nodes": self.start and asdict(self.start),
-        }
-
-    def _list_server_names(self) -> list[str]:
-        return list(self.servers)
-
-    def _build_ping_table(self) -> ResultTable:
-        table = ResultTable("Longest PING during a pipeline of a million SETs, ms", ["", *self.pings])
-        cells: list[Cell] = [
-            rate_against_target(longest, _PING_TARGET_MS, ".1f") if server == OURS else format_number(longest)
-            for server, longest in self.pings.items()
-        ]
-        table.rows.append(["PING", *cells])
-        return table
+    if "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
+        return "built with `--enable-optimizations`"
+    is_debian = sys.base_prefix == "/usr" and Path("/etc/debian_version").exists()
+    require(is_debian, "this Python may not be optimized: use Debian's, or one built with --enable-optimizations")
+    return "Debian's build"
 
 
-def compute_cpu_ratio(results: Results, case: tuple[str, int]) -> float | None:
-    """Return hashslot's CPU per request divided by that of the best other server, or None if either is missing."""
-    costs = {server: runs.best_cpu_us() for (item, server), runs in results.items() if item == case}
-    ours = costs.pop(OURS, None)
-    return None if ours is None or not costs else ours / min(costs.values())
+def describe_conditions(kinds: Sequence[ServerProgram]) -> str:
+    """Return the report's caption.
 
-
-def _list_cases(results: Results) -> tuple[list[str], list[int]]:
-    """Return the request names and pipeline depths that occur in `results`."""
-    return list(dict.fromkeys(name for (name, _), _ in results)), list(dict.fromkeys(item for (_, item), _ in results))
-
-
-def _build_cost_table(results: Results, servers: Sequence[str], title: str, targets: Targets | None = None) -> ResultTable:
-    """Return a table with one row per request: its CPU cost on each server, and hashslot's ratio rated
-    against its target.
+    Raises: BenchError if this machine or installation is not fit for the report.
     """
-    names, pipelines = _list_cases(results)
-    headings = ["", *servers, *[f"P={pipeline}" for pipeline in pipelines]]
-    table = ResultTable(f"{title}, at pipeline depth {' / '.join(map(str, pipelines))}", headings)
+    require(not missing_requirement(), missing_requirement())
+    versions = {kind.name: read_version(kind) for kind in kinds}
+    require(
+        versions.pop(OURS) == "engine native",
+        "the native engine is off: run deploy/build_native.py, and unset HASHSLOT_NATIVE",
+    )
+    others = ", ".join(f"{name} ({version})" for name, version in versions.items())
+    return (
+        f"All tables are from hashslot {HASHSLOT_VERSION} with the native engine, on {describe_platform()}"
+        f" ({describe_python_build()}).\nThe other servers are {others}."
+    )
+
+
+def wait_until_quiet() -> None:
+    """Wait for one second in which the machine is nearly idle.
+
+    Raises: BenchError if there is none within a minute.
+    """
+    is_quiet = any(sum(psutil.cpu_percent(1, percpu=True)) <= _QUIET_PERCENT for _ in range(_QUIET_TIMEOUT_S))
+    require(is_quiet, "the machine is busy: stop its other work, and try again")
+
+
+def rewrite(names: Sequence[str], kinds: Sequence[ServerProgram], show_status: Callable[[str], None]) -> list[str]:
+    """Measure and write the sections `names`, or all if there are none. Return the names of those that failed."""
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # An installation has bytecode, which matters for startup.
+    caption = describe_conditions(kinds)
+    is_same_setup = split_page(REPORT, CAPTION)[1] == caption
+    require(is_same_setup or not names, "the report is from another version or platform: name no section, to measure all")
+    wait_until_quiet()
+    names, failed = names or list(SECTIONS), []
     for name in names:
-        costs = [
-            " / ".join(format_number(results[(name, item), server].best_cpu_us()) for item in pipelines)
-            for server in servers
-        ]
-        table.rows.append([name, *costs, *[_format_ratio(results, (name, item), targets) for item in pipelines]])
-    if targets is None:  # The first cost table explains the columns for both.
-        table.note = f"P=N: {OURS}'s CPU time relative to the fastest other server at pipeline depth N. Lower is better."
-    return table
-
-
-def _format_ratio(results: Results, case: tuple[str, int], targets: Targets | None) -> Cell:
-    """Return the table cell with hashslot's CPU ratio for `case`, rated against its target if there is one."""
-    part, target = compute_cpu_ratio(results, case), (targets or REQUESTS[case[0]].targets).get(case[1])
-    if part is None:
-        return "-"
-    return f"{part:.2f}" if target is None else rate_against_target(part, target)
-
-
-def _build_throughput_table(results: Results) -> ResultTable:
-    """Return a table of hashslot's requests per second, also as a multiple of the best other server's."""
-    names, pipelines = _list_cases(results)
-    title = f"Throughput of {OURS}, requests per second (relative to the fastest other server)"
-    table = ResultTable(title, ["", *[f"P={pipeline}" for pipeline in pipelines]])
-    for name in names:
-        table.rows.append([name, *[_format_throughput(results, (name, pipeline)) for pipeline in pipelines]])
-    return table
-
-
-def _compute_throughput_ratio(results: Results, case: tuple[str, int]) -> float | None:
-    rates = {server: runs.best_rps() for (item, server), runs in results.items() if item == case}
-    ours = rates.pop(OURS, None)
-    return None if ours is None or not rates else ours / max(rates.values())
-
-
-def _format_throughput(results: Results, case: tuple[str, int]) -> str:
-    if (case, OURS) not in results:
-        return "-"
-    rate, ratio = results[case, OURS].best_rps(), _compute_throughput_ratio(results, case)
-    return f"{rate:,.0f} ({ratio:.1f}x)" if ratio else f"{rate:,.0f}"
-
-
-def _build_ratio_table(alone: Results, replicated: Results) -> ResultTable:
-    """Return a table of hashslot's CPU time and throughput relative to the best other server's, with one row per request."""
-    names, pipelines = _list_cases(alone)
-    title = f"Ratios at pipeline depths {', '.join(map(str, pipelines))}"
-    table = ResultTable(title, ["", "CPU time", "CPU time with a replica", "throughput (higher is better)"])
-    columns = [(compute_cpu_ratio, alone), (compute_cpu_ratio, replicated), (_compute_throughput_ratio, alone)]
-    for name in names:
-        cells = [[compute(results, (name, pipeline)) for pipeline in pipelines] for compute, results in columns]
-        table.rows.append([name, *[", ".join(f"{ratio:.2f}" for ratio in ratios if ratio) for ratios in cells]])
-    return table
-
-
-def _build_startup_table(start: StartupCost) -> ResultTable:
-    table = ResultTable("Six nodes of `hashslot up`", ["", "measured"])
-    table.rows.append(["seconds until usable", rate_against_target(start.seconds, _STARTUP_TARGET.seconds)])
-    table.rows.append(["MiB of all processes (PSS)", rate_against_target(start.mib, _STARTUP_TARGET.mib, ".0f")])
-    return table
-
-
-def _runs_to_json(results: Results, targets: Targets | None) -> list[dict[str, Any]]:
-    """Return one JSON record per request, pipeline depth and server."""
-    return [
-        {
-            "request": name,
-            "pipeline": pipeline,
-            "server": server,
-            "requests_per_second": runs.rps,
-            "cpu_us": runs.cpu_us,
-            "part_of_best": compute_cpu_ratio(results, (name, pipeline)) if server == OURS else None,
-            "bar": (targets or REQUESTS[name].targets).get(pipeline) if server == OURS else None,
-        }
-        for ((name, pipeline), server), runs in results.items()
-    ]
+        write_section(SECTIONS[name].page, name, NOT_MEASURED)
+    write_section(REPORT, CAPTION, caption)
+    for number, name in enumerate(names, 1):
+        section, began_s = SECTIONS[name], time.monotonic()
+        show_status(name)
+        try:
+            wait_until_quiet()
+            plan = BenchPlan(kinds, section.rounds, section.share, (), list(MODES), show_status)
+            write_section(section.page, name, "\n".join(table.to_markdown() for table in section.measure(plan)))
+        except Exception:  # One failure must not cost the rest of a long run.
+            traceback.print_exc()
+            failed.append(name)
+        outcome = "FAILED" if name in failed else "written"
+        print(f"{number}/{len(names)} {name}: {outcome} after {time.monotonic() - began_s:.0f} s", file=sys.stderr)
+    return failed

@@ -99,14 +99,19 @@ def prepare_previous(path: Path) -> ServerProgram:
     return prepare_hashslot(path, PREVIOUS) if path.is_dir() else ServerProgram(PREVIOUS, (str(path), "node"))
 
 
-def describe_machine() -> str:
-    """Return the processor, the operating system and Python's version, with a warning if the machine is busy."""
+def describe_platform() -> str:
+    """Return the processor, the operating system and Python's version."""
     cpu_info = Path("/proc/cpuinfo")
     model = re.search(r"model name\s*: (.*)", cpu_info.read_text()) if cpu_info.exists() else None
+    processor = model[1] if model else platform.machine()
+    return f"{os.cpu_count()} cores of {processor}, {platform.system()}, Python {platform.python_version()}"
+
+
+def describe_machine() -> str:
+    """Return the description of the platform, with a warning if the machine is busy."""
     cores, load = os.cpu_count() or 1, os.getloadavg()[0]
     busy = f"; load average {load:.1f}, too high for reliable latency and throughput" if load > cores else ""
-    processor = model[1] if model else platform.machine()
-    return f"{cores} cores of {processor}, {platform.system()}, Python {platform.python_version()}{busy}"
+    return describe_platform() + busy
 
 
 def read_memory_bytes(process: psutil.Process) -> int:

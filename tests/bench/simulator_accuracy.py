@@ -19,13 +19,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterable
+from itertools import product
 from pathlib import Path
 from statistics import median
 
 import click
 import redis
 from rich.console import Console
-from rich.table import Table
 
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.units import parse_value
@@ -34,6 +35,7 @@ from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.ready.gossip import MEASURED_TIMEOUTS, TrafficMeter
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
+from tests.bench.tables import ResultTable
 from tests.support.processes.up import UpProcess
 
 NAMESPACE = "HASHSLOT_MEASURED_APART"
@@ -116,6 +118,22 @@ def simulate_cluster(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple
     return median(rates), median(item.figures["without_owner_ms"] for item in gaps)
 
 
+def measure(sizes: Iterable[int], timeouts_ms: Iterable[int], kills: int, loss: str) -> ResultTable:
+    """Compare real and simulated clusters of each size and node timeout. The network must already have the packet `loss`."""
+    disk = measure_fsync_ms()
+    table = ResultTable(
+        f"Real / simulated, with a packet loss of {loss} and {disk} ms per fsync",
+        ["nodes", "node timeout, ms", "bus traffic per node, kB/s", "write outage, ms"],
+    )
+    for size, timeout_ms in product(sizes, timeouts_ms):
+        pairs = zip(
+            measure_real_cluster(size, timeout_ms, kills), simulate_cluster(size, timeout_ms, loss, disk), strict=True
+        )
+        cells = [f"{real:,.0f} / {simulated:,.0f} ({simulated / real - 1:+.0%})" for real, simulated in pairs]
+        table.rows.append([str(size), f"{timeout_ms:,}", *cells])
+    return table
+
+
 def _reexec_in_lossy_namespace(loss: str) -> None:
     """Replace this process with a copy that runs in a new network namespace with the packet loss rate `loss`."""
     drop = f"iptables -A INPUT -m statistic --mode random --probability {float(parse_value(loss)):.4f} -j DROP"
@@ -133,25 +151,8 @@ def _reexec_in_lossy_namespace(loss: str) -> None:
 def main(nodes: str, timeout_ms: str, kills: int, loss: str) -> None:
     if parse_value(loss) and NAMESPACE not in os.environ:
         _reexec_in_lossy_namespace(loss)
-    disk = measure_fsync_ms()
-    table = Table(title=f"Measured and simulated; packets lost: {loss}, a file is safe after {disk} ms")
-    for head in ("nodes", "node timeout", "bus, kB/s a node", "simulated", "off by", "without owner", "simulated", "off by"):
-        table.add_column(head, justify="right")
-    for count in map(int, nodes.split(",")):
-        for timeout in map(int, timeout_ms.split(",")):
-            real, played = measure_real_cluster(count, timeout, kills), simulate_cluster(count, timeout, loss, disk)
-            off = [f"{item / other - 1:+.1%}" for item, other in zip(played, real, strict=True)]
-            table.add_row(
-                str(count),
-                f"{timeout} ms",
-                f"{real[0]:.1f}",
-                f"{played[0]:.1f}",
-                off[0],
-                f"{real[1]:.0f} ms",
-                f"{played[1]:.0f} ms",
-                off[1],
-            )
-    Console(width=120).print(table)
+    table = measure(map(int, nodes.split(",")), map(int, timeout_ms.split(",")), kills, loss)
+    Console(width=120).print(table.to_rich_table())
 
 
 if __name__ == "__main__":

@@ -2,7 +2,6 @@
 
 python -m tests.bench.synchronous                       about a minute
 python -m tests.bench.synchronous --appendonly yes      with the AOF on all nodes
-python -m tests.bench.synchronous --page                also writes the table to docs/internals/benchmarks.md
 
 Fifty clients write to one primary of a cluster of three, each with one replica. The exit status is 1 if a target is missed.
 """
@@ -19,7 +18,7 @@ from pathlib import Path
 
 from tests.bench.client import BenchError
 from tests.bench.load import CLIENTS
-from tests.bench.tables import REPORT, ResultTable, format_number, write_page
+from tests.bench.tables import ResultTable, format_number
 from tests.bench.write_load import REPLY_TIMEOUT_S, build_pipelines, generate_load
 from tests.support.faults.trial import MODES
 from tests.support.processes.cluster import NODES, ProcessCluster, tag_of
@@ -27,7 +26,6 @@ from tests.support.processes.cluster import NODES, ProcessCluster, tag_of
 DEPTHS = (1, 16)
 SHARE_OF_DEFAULT_MIN = 0.5
 _NODE_TIMEOUT_MS = 15_000
-_PAGE_COMMAND = "python -m tests.bench.synchronous --page"
 
 
 @dataclass(frozen=True, order=True)
@@ -82,16 +80,9 @@ def measure_all(rounds: int, seconds: float, appendonly: str) -> dict[tuple[int,
     return best
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=4, help="runs per row; the best counts")
-    parser.add_argument("--seconds", type=float, default=2.0, help="the duration of a run")
-    parser.add_argument("--appendonly", choices=("yes", "no"), default="no")
-    parser.add_argument("--page", action="store_true", help="write the table to docs/internals/benchmarks.md")
-    args = parser.parse_args()
-    best = measure_all(args.rounds, args.seconds, args.appendonly)
+def build_table(best: dict[tuple[int, str], WriteRate], appendonly: str) -> ResultTable:
     table = ResultTable(
-        f"SET from {CLIENTS} clients on a primary with one replica, `appendonly {args.appendonly}`",
+        f"SET from {CLIENTS} clients on a primary with one replica, `appendonly {appendonly}`",
         ["Pipeline depth", "Server", "SETs/s", "Share of default", "Primary CPU, µs per SET", "Replica CPU, µs per SET"],
         text_columns=2,
     )
@@ -99,9 +90,17 @@ def main() -> None:
         server = MODES[name].heading + ", WAIT 1 after each pipeline" * (name == "valkey")
         figures = rate.per_s, rate.per_s / best[depth, "default"].per_s, rate.primary_us, rate.replica_us
         table.rows.append([str(depth), server, *map(format_number, figures)])
-    print(table.to_markdown())
-    if args.page:
-        write_page(REPORT, table.to_markdown().rstrip(), _PAGE_COMMAND)
+    return table
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=4, help="runs per row; the best counts")
+    parser.add_argument("--seconds", type=float, default=2.0, help="the duration of a run")
+    parser.add_argument("--appendonly", choices=("yes", "no"), default="no")
+    args = parser.parse_args()
+    best = measure_all(args.rounds, args.seconds, args.appendonly)
+    print(build_table(best, args.appendonly).to_markdown())
     missed = [
         f"Missed at depth {depth}: synchronous mode must reach {share:.0%} of {MODES[other].heading}."
         for depth in DEPTHS

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from rich.markup import escape
 from rich.table import Table as Grid
-
-from tests.support.tools import ROOT
 
 
 @dataclass(frozen=True)
@@ -64,20 +61,6 @@ class ResultTable:
         lines += [[_format_for_markdown(cell) for cell in row] for row in self.rows]
         body = "\n".join(f"| {' | '.join(line)} |" for line in lines)
         return f"**{self.title}**\n\n{body}\n" + (f"\n{self.note}\n" if self.note else "")
-
-
-REPORT = ROOT / "docs" / "internals" / "benchmarks.md"
-END = "<!-- end of tables -->\n"
-
-
-def write_page(page: Path, text: str, command: str = "python -m tests.bench --page") -> None:
-    """Replace the section of `page` between the marker that names `command` and the end marker with `text`."""
-    begin = f"<!-- tables: {command} -->\n"
-    before, _, rest = page.read_text(encoding="utf-8").partition(begin)
-    _, end, after = rest.partition(END)
-    if not end:
-        raise ValueError(f"{page} has no marker for tables")
-    page.write_text(f"{before}{begin}\n{text}\n\n{end}{after}", encoding="utf-8")
 
 
 def _format_for_terminal(cell: Cell) -> str:

@@ -24,7 +24,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from rich.console import Console
+
 from hashslot.local.probe import StatusProbe
+from tests.bench.tables import ResultTable, rate_against_target
 from tests.support.first_requests import FIRST_REQUESTS
 from tests.support.processes.ports import find_free_port_range
 from tests.support.processes.server_run import client_of
@@ -105,8 +108,8 @@ def start_node(port: int, *options: str) -> Iterator[tuple[float, float]]:
                 node.kill()
 
 
-def print_waits(runs: int) -> None:
-    """Print the median of each wait in `_WAIT_TARGETS`, also relative to an interpreter that imports asyncio."""
+def measure_waits(runs: int) -> ResultTable:
+    """Return the median of each wait in `_WAIT_TARGETS`, also relative to an interpreter that imports asyncio."""
     rounds = []
     for _ in range(runs):
         port = find_free_port_range(6)
@@ -115,12 +118,10 @@ def print_waits(runs: int) -> None:
         rounds.append((python_s, *node_s, measure_command_s(_SCRIPTS / "hashslot", "up", "--detach", "--port", port)))
         measure_command_s(_SCRIPTS / "hashslot", "down", "--port", port)
     python_s, *waits_s = map(statistics.median, zip(*rounds, strict=True))
-    print(f"{'python imports asyncio':40}{python_s * 1000:6.0f} ms")
+    table = ResultTable("Waits at startup", ["", "ms", "ratio"], [["Python imports asyncio", f"{python_s * 1000:.0f}", ""]])
     for (name, target), wait_s in zip(_WAIT_TARGETS.items(), waits_s, strict=True):
-        ratio = wait_s / python_s
-        print(
-            f"{name:40}{wait_s * 1000:6.0f} ms  ratio {ratio:.2f}  bar {target}: {'held' if ratio <= target else 'MISSED'}"
-        )
+        table.rows.append([name, f"{wait_s * 1000:.0f}", rate_against_target(wait_s / python_s, target)])
+    return table
 
 
 def measure_first_request_ms(part: str) -> float:
@@ -136,12 +137,13 @@ def measure_first_request_ms(part: str) -> float:
     return max(times_s) * 1000
 
 
-def print_first_requests() -> None:
-    """Print the wait for each part that is imported on first use, as the median of three nodes."""
+def measure_first_requests() -> ResultTable:
+    """Return the wait for each part that is imported on first use, as the median of three nodes."""
+    table = ResultTable("First use of a feature on a standalone server", ["", "ms"])
     for part in FIRST_REQUESTS:
         took_ms = statistics.median(measure_first_request_ms(part) for _ in range(3))
-        verdict = "held" if took_ms <= _FIRST_REQUEST_TARGET_MS else "MISSED"
-        print(f"{'first use of ' + part:40}{took_ms:6.0f} ms  bar {_FIRST_REQUEST_TARGET_MS}: {verdict}")
+        table.rows.append([part, rate_against_target(took_ms, _FIRST_REQUEST_TARGET_MS, ".1f")])
+    return table
 
 
 def main() -> None:
@@ -158,8 +160,7 @@ def main() -> None:
         memory = f"{nodes_kib / 1024:9.1f} MiB  {all_kib / 1024:10.1f} MiB"
         print(f"{usable_s:.3f} s ({min(results)[0]:.3f})   {reported_s:6.3f} s  {memory}  {root}")
     print(f"bar: usable in under {_BAR_S:.1f} s: {'held' if usable_s < _BAR_S else 'MISSED'}")
-    print_waits(options.runs)
-    print_first_requests()
+    Console().print(measure_waits(options.runs).to_rich_table(), measure_first_requests().to_rich_table())
 
 
 if __name__ == "__main__":
