@@ -360,9 +360,9 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def request_cancellation(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """Ask the source of the atomic migration `grant` never to hand its slots to this node. Return the effects.
+        """On the target of the atomic migration `grant`, ask the slots' current owner never to complete it.
 
-        The request is repeated until `end_migration` is called.
+        Returns the effects. The request is repeated until `end_migration` is called.
         """
         self._core.handovers.cancelling[grant.job] = grant
         handovers.send_requests(self._core)

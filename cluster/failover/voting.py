@@ -383,9 +383,9 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
 
 
 def _could_create_second_majority(core: ClusterCore, candidate: Member, now_ms: int) -> bool:
-    """Return whether voting for `candidate` could let the nodes beyond a partition form a majority of their own.
+    """Return whether this node's votes for replicas other than `candidate` may have left a majority beyond a partition.
 
-    If so, the vote must wait until this node knows the outcome of its votes for other replicas.
+    If so, a vote for `candidate` could create a second majority, and must wait for the outcome of those votes.
     """
     others = [each for each in _list_maybe_replaced(core, now_ms) if core.votes[each.id].candidate != candidate.id]
     return hidden_majority.is_possible(core, others, now_ms)

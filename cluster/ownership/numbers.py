@@ -64,7 +64,7 @@ class HandoverTable:
             yield Record(first, last, 0, "")
 
     def get_number(self, slot: int) -> int:
-        """Return the number of the latest handover of `slot` between shards, or 0 if it was never handed over."""
+        """Return the number of the latest handover of `slot` that this table knows of, or 0 if it knows of none."""
         return next(self.split(slot, slot)).number
 
     def select(self, bits: int) -> list[Record]:

@@ -13,9 +13,8 @@ from hashslot.gossip.ids import NodeId
 def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays: bool = False) -> ClusterVerdict:
     """Return the health and the problems of `cluster`, based on its last observed state and its nodes' settings.
 
-    `discarded` lists the keys that nodes have saved to disk and dropped.
-
-    With `strays`, also search all slots for keys outside their owner.
+    `discarded` lists the sets of keys that nodes have dropped, whether or not they could save them. With `strays`, also
+    search all slots for keys outside their owner.
 
     Raises: AdminError if a primary does not answer that search.
     """

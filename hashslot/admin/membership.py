@@ -211,8 +211,8 @@ def check_removable(cluster: RemoteCluster, member: ObservedNode, *, evacuate: b
 def _require_no_last_copy(cluster: RemoteCluster, member: ObservedNode) -> None:
     """Check that removing `member` would not remove the only copy of some data.
 
-    Raises: AdminError if `member` is a replica whose primary is missing or lacks data, if it still has files of keys that
-    it has dropped (discarded sets), or if it does not list those files.
+    Raises: AdminError if `member` is a replica whose primary is missing or may lack data, if it still lists sets of keys
+    that it has dropped (DISCARDED LIST), or if it does not answer that command.
     """
     observed = cluster.observed
     primary = observed.members.get(member.entry.primary) if member.entry.primary else None

@@ -47,7 +47,7 @@ class StatusProbe:
         return parse_info_fields(info) if isinstance(info, bytes) else {}
 
     def fetch_discarded_sets(self) -> list[DiscardedSet] | None:
-        """Return the sets of keys that the node has saved and dropped (DISCARDED LIST), or None if the query fails."""
+        """Return the sets of keys that the node has dropped, saved or not (DISCARDED LIST), or None if the query fails."""
         try:
             (reply,) = self._ensure_connected().execute_all([["DISCARDED", "LIST"]])
             return [msgspec.json.decode(text, type=DiscardedSet) for text in reply] if isinstance(reply, list) else None

@@ -323,7 +323,7 @@ class ManagedServers(ExplorableServers):
     def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
         """Wait for `replicas` to catch up with `primary`, which has stopped serving, and record its final offset.
 
-        `info` holds the primary's INFO replication fields, for subclasses.
+        Replicas with injected lag are skipped. `info` holds the primary's INFO replication fields, for subclasses.
         """
         self._final_offsets[primary.number] = self._catch_up(primary, replicas)
 

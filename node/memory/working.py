@@ -46,12 +46,12 @@ class WorkingMemory(AccountGroup):
 
     @property
     def used(self) -> int:
-        """The bytes of memory that search queries, their cursors and their unsent replies hold."""
+        """The bytes of memory that search and time series queries, cursors and their unsent replies hold."""
         copies = sum([account.size for _, account in self._replies])
         return self.held_bytes + max(0, self.count_output() - copies)
 
     def check_limit(self) -> None:
-        """Raise CommandError if search queries and their cursors use more memory than `maxmemory-queries` allows."""
+        """Raise CommandError if queries and cursors use more memory than `maxmemory-queries` allows."""
         if self.used > self.limit:
             raise CommandError(
                 f"ERR Queries and cursors need more than {self.limit} bytes on one node. Narrow the query, "

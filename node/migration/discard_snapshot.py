@@ -90,7 +90,7 @@ class DiscardSnapshot:
     # Producing output -------------------------------------------------------------------------------------------------
 
     def lower_size_max(self, size_max: int) -> None:
-        """Lower the snapshot's size limit to `size_max` bytes. If it is already larger, no more keys are written."""
+        """Lower the snapshot's size limit to `size_max` bytes. If the data exceeds that, no more keys are written."""
         self.size_max = size_max
 
     def step(self, cost_max: int) -> bytes:

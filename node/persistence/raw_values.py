@@ -385,7 +385,7 @@ class RawRdbReader(RdbReader):
     def feed(self, chunk: bytes) -> list[RdbRecord]:
         """Parse the next `chunk` of RDB input, and return the records that are now complete.
 
-        A large value comes as several key records, each with a piece of it.
+        A large value whose encoding can be split may come as several key records, each with a piece of it.
 
         Raises: RdbError if the data is invalid.
         """

@@ -168,7 +168,7 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def set_used(self, is_used: bool = True) -> None:
-        """Record in the test cluster's shared directory whether this node has been used, and so needs the next reset."""
+        """Record in the test cluster's shared directory whether the next reset must include this node."""
         if self.directory is not None and is_used != self._is_used:
             self._is_used = is_used
             with suppress(OSError):  # The directory is being removed.

@@ -88,7 +88,7 @@ class RehearseDirectory:
         (self._path / "temporary").touch()
 
     def set_used(self, port: int, is_used: bool) -> None:
-        """Record in a marker file whether clients have used the test node on `port`, so that it needs a reset."""
+        """Record in a marker file whether the test node on `port` needs a reset."""
         path = f"{self._path}/used-{port}"  # This runs in every test, and pathlib would take longer than the system calls.
         if is_used:
             os.close(open_descriptor(path, os.O_WRONLY | os.O_CREAT, 0o600))
@@ -97,7 +97,7 @@ class RehearseDirectory:
                 os.unlink(path)
 
     def list_used_ports(self) -> set[int]:
-        """Return the ports of the test nodes that have had a client's request since their last reset."""
+        """Return the ports of the test nodes that need a reset, as after a client's request or to restart their TTLs."""
         return {int(name.removeprefix("used-")) for name in os.listdir(self._path) if name.startswith("used-")}
 
     def read_control_address(self) -> str:

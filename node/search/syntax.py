@@ -277,10 +277,7 @@ class _QueryParser:
         return self._parse_intersection(fields) if self._dialect == 1 else self._parse_union(fields)
 
     def _parse_union(self, fields: tuple[bytes, ...] | None) -> Clause:
-        """Parse one or more alternatives, such as `a
-
-        b`, and return their syntax tree.
-        """
+        """Parse one or more alternatives, such as `a | b`, and return their syntax tree."""
         parse = self._parse_operand if self._dialect == 1 else self._parse_intersection
         operands = [parse(fields)]
         while self._token == b"|":

@@ -54,7 +54,7 @@ class LoadPlan(Struct, frozen=True):
         return sorted(slot for move in self.moves for slot in move.slots)
 
     def compute_excess(self, loads: Mapping[NodeId, float]) -> float:
-        """Return by what percentage the busiest node's load in `loads` exceeds that under the best slot placement."""
+        """Return by what percentage the highest of `loads`, per unit of weight, exceeds that of the best placement found."""
         busiest = max(load / self.weights[node] for node, load in loads.items())
         return max(0.0, 100 * (busiest / self.best - 1)) if self.best else 0.0
 

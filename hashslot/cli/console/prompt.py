@@ -46,7 +46,7 @@ class PrivateHistory(History):
     """The history, in a file that only its owner can read and that has no passwords. Failures to use it are ignored."""
 
     def __init__(self) -> None:
-        """Create the prompt's command history, stored in the file HASHSLOT_HISTFILE or else in `~/.hashslot_history`."""
+        """Create the prompt's command history, in the file that HASHSLOT_HISTFILE names or else in `~/.hashslot_history`."""
         super().__init__()
         self._path = os.environ.get("HASHSLOT_HISTFILE", os.path.expanduser("~/.hashslot_history"))
 

@@ -166,7 +166,7 @@ class BudgetedSuite:
             self._take_trials(member, block)
 
     def _take_trials(self, member: _Member, block: BlockExplorer) -> None:
-        """Move the untried faults of one `explore()` block, in the test of `member`, to the whole suite's schedule."""
+        """Move the faults that `block` has yet to try in the test of `member` to the whole suite's schedule."""
         while block.pending:
             trial = block.pending.popleft()
             request, call = trial.request, trial.request.call

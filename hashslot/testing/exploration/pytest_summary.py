@@ -115,7 +115,7 @@ def format_summary(outcomes: Mapping[str, ExplorationOutcome], *, is_verbose: bo
 def _format_unchecked(runs_by_test: Sequence[Mapping[str, int]]) -> Iterator[str]:
     """Yield a summary line that counts the tests whose every run with a fault was ended by the injected error.
 
-    Such tests have checked nothing. If there are none, nothing is yielded.
+    Such tests have checked nothing after a fault. If there are none, nothing is yielded.
     """
     checked = ("passed", "failed", "accepted")
     if unchecked := [runs for runs in runs_by_test if runs["raised"] and not any(runs[name] for name in checked)]:

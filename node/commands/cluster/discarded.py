@@ -106,9 +106,9 @@ def discarded_read(ctx: Context, args: Args) -> Reply:
     of="DISCARDED",
 )
 def discarded_delete(ctx: Context, args: Args) -> Reply:
-    """Handle DISCARDED DELETE: delete the named set of keys that this node saved to disk before dropping them.
+    """Handle DISCARDED DELETE: delete the record and any saved file of the named set of keys that this node has dropped.
 
-    The reply is 1, or 0 if there is no saved set of that name.
+    The reply is 1, or 0 if there is no set of that name.
     """
     if (found := _find_set(ctx, args[2])) is None:
         return 0
