@@ -80,8 +80,9 @@ class ShardAnswer(Struct, Generic[T], frozen=True):
 def select_slots(slotmap: SlotMap, request: ShardRequest) -> int:
     """Return the bitmask of the slots in a cluster-wide query that `request.node` can answer for, given its `slotmap`.
 
-    That depends on `request.role`. An OWNER answers for its slots that are not migrating, and a SOURCE for those that are
-    migrating to `request.peer`. A TARGET or CONFIRM request is answered for all its slots or for none.
+    That depends on `request.role`, which the module's docstring explains. An OWNER answers for its slots that are not
+    migrating, and a SOURCE for those that are migrating to `request.peer`. A TARGET answers only if it imports every
+    requested slot or owns it without migrating it. A CONFIRM request is always answered in full.
     """
     owned = slotmap.bits(request.node)
     if request.role is Role.SOURCE:

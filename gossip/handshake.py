@@ -92,11 +92,10 @@ def on_connected_back(gossip: GossipCore, member: Member, now_ms: int) -> None:
 def complete_handshake(
     gossip: GossipCore, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
 ) -> Member | None:
-    """End the handshake on `link`: give its temporary member the real node ID from `header`, and return that member.
+    """End the handshake on `link`. Return the new member, or None if the node is already known or has been forgotten.
 
-    `sender` is the existing member with that ID, or None. If there is one, the temporary member is removed instead and
-    None is returned. The handshake's address is then checked as a possible new address of `sender`. None is also returned
-    if the node was forgotten during the handshake.
+    A new node's temporary member gets the real node ID from `header`. In the other two cases, it is removed. For a known
+    node, `sender` is its member, and the handshake's address is checked as its possible new address.
     """
     member = link.member
     assert member is not None

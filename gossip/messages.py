@@ -183,7 +183,7 @@ class Ping(Struct, frozen=True):
 
 
 def is_repeated_header(header: BusHeader, known: BusHeader) -> bool:
-    """Return whether `header` equals `known`, ignoring their replication offsets unless one of them is 0."""
+    """Return whether `header` equals `known`. Any two nonzero replication offsets count as equal."""
     return (replace(header, offset=known.offset) if header.offset and known.offset else header) == known
 
 

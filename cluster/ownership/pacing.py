@@ -109,10 +109,11 @@ def record_expected_move(core: ClusterCore, bits: int, new_owner: Member, now_ms
 
 
 def may_save_mark_later(core: ClusterCore, *, is_migrating: bool) -> bool:
-    """Return whether this node may delay saving a changed migrating or importing mark to nodes.conf.
+    """Return whether this node may delay saving a slot's changed migrating or importing mark to nodes.conf.
 
-    Two conditions must hold: a crash would also undo the writes made after the change, and another node of the shard has
-    the mark. A primary saves a migrating mark at once, because that mark leads clients to keys that have already moved.
+    A node that stores its writes may not, because after a crash it would have the writes without the mark. Otherwise a
+    replica may, since its primary has the mark. A primary may only for an importing mark, and if it has a working replica.
+    It saves a migrating mark at once, because that mark leads clients to keys that have already moved.
     """
     myself = core.myself
     if _stores_writes(core):

@@ -348,7 +348,7 @@ class ControlPort:
         return bool(data) and client.parser.error is None and client.parser.pending_bytes <= _REQUEST_BYTES_MAX
 
     def _run(self, client: _ControlClient, args: Args) -> resp.Reply:
-        """Run REHEARSE, or one of the commands that client libraries send when they connect."""
+        """Run REHEARSE, which injects faults, or one of the commands that client libraries send when they connect."""
         match [args[0].upper(), *args[1:]]:
             case [b"AUTH", *credentials]:
                 self._authenticate(client, credentials)

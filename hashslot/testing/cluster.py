@@ -379,7 +379,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         self.checkpoint()
 
     def _rejoin(self, isolated: list[NodeHandle]) -> None:
-        """Wait until the reachable nodes have reconnected, agree on the topology, are in sync and serve clients."""
+        """Reconnect the `isolated` nodes, and wait until all reachable nodes agree, are in sync and serve clients."""
         nodes = self._reachable_nodes
         stayed = [node for node in nodes if node not in isolated]
         self._apply_partitions(stayed)
@@ -426,9 +426,9 @@ class Cluster(ClusterEndpoint, ResizableCluster):
     # Synchronous replication ------------------------------------------------------------------------------------------
 
     def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
-        """Let `replicas` catch up with `primary`.
+        """Wait until `replicas`, except lagging ones, have caught up with `primary`.
 
-        In synchronous mode, also record its acknowledged offset and in-sync set.
+        In synchronous mode, also remember which writes it has acknowledged, and which replicas have them.
         """
         state = info.get("sync_state", "off")
         if state == "fenced":  # It has neither served nor replicated since its restart.

@@ -124,7 +124,10 @@ class ClusteredServers(ManagedServers):
             )
 
     def _are_replicas_in_sync(self) -> bool:
-        """Return whether both sides count each reachable replica of a reachable primary as online, unless it lags."""
+        """Return whether each replica and its primary both report their replication link as online.
+
+        Unreachable nodes, fenced primaries and replicas that the test has made lag are skipped.
+        """
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
         infos = {node.id: self._fetch_info(node, "replication") for node in nodes}
         following = [node.id for node in nodes if not self._is_lagging(node)]

@@ -312,8 +312,9 @@ class AofWriter(AofWriterFields):
 
     @property
     def safe_position(self) -> int:
-        """The number of appended bytes that are written or fsynced, as `appendfsync` requires, so that
-        replies may be sent.
+        """The number of appended bytes that are as durable as `appendfsync` requires.
+
+        A write may be acknowledged once this position has reached the end of its command.
         """
         return self._safe_point()[0]
 

@@ -411,7 +411,7 @@ class Connection(asyncio.Protocol):
             self._node.recent_requests.add(self.client, clock.ticks_ns(), requests, replies)
 
     def _send_replies(self, requests: list[Args], replies: list[bytes]) -> None:
-        """Send the encoded `replies` to `requests` in one write, as soon as the data that they reveal is safe."""
+        """Send the client the encoded `replies` for its `requests`, after any wait for the AOF or for replicas."""
         node = self._node
         data = replies[0] if len(replies) == 1 else b"".join(replies)
         if len(data) >= node.command_log.reply_bytes:

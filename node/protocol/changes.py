@@ -70,7 +70,7 @@ def declare_new_fields(since: Since, names: str) -> NewReply:
     fields = frozenset(names.encode().split())
 
     def omit_fields(reply: Reply) -> Reply:
-        """Return `reply` with the fields that the newer release added removed from its maps, at any depth."""
+        """Return `reply` without `fields` in any of its maps, at any depth."""
         if type(reply) is dict:
             return {name: omit_fields(value) for name, value in reply.items() if name not in fields}
         return [omit_fields(item) for item in reply] if type(reply) is list else reply

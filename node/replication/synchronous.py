@@ -119,10 +119,10 @@ class SynchronousReplication(SynchronousFields):
     # The replica ------------------------------------------------------------------------------------------------------
 
     def accept_sync(self, *, is_full: bool) -> bool:
-        """Return whether the rules of synchronous replication let this replica accept a sync from its primary.
+        """Record that this replica begins a sync from its primary, or return False if it must not begin one.
 
-        If they do, the sync is reported to the cluster state machine, and the state that it invalidates is updated on disk
-        before this returns. Also returns False if nodes.conf cannot be saved.
+        It must not if `in_sync_set.may_sync_from_primary` refuses the primary, or if nodes.conf cannot be saved. Any change
+        to the synchronous state in nodes.conf is on disk before this returns True.
         """
         if not in_sync_set.may_sync_from_primary(self._cluster):
             return False

@@ -78,7 +78,7 @@ def _read_cluster_retries(client: Any, command_options: Mapping[str, object]) ->
 
 
 def get_cluster(client: Any) -> Any:
-    """Return the cluster client of an asyncio pipeline, or else `client`."""
+    """If `client` is an asyncio pipeline, return the cluster client that created it. Otherwise return `client`."""
     return next((getattr(client, name) for name in ("cluster_client", "_client") if hasattr(client, name)), client)
 
 
