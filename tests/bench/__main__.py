@@ -12,9 +12,10 @@ Subcommands:
     tls                 the overhead of encryption
     eviction            the hit rate of a full cache
     maxmemory           keys held under a limit, growth per type, and JSON documents
+    persistence         the cost of snapshots and append-only files
     profile GET -P 16   where time goes inside the Python engine
 
-Only ratios within one run are meaningful, because processes are not pinned and the machine has other load.
+Only ratios within one run are meaningful, because processes are not pinned and the machine's speed varies.
 """
 
 from __future__ import annotations
@@ -265,9 +266,10 @@ def rewrite_report(sections: Sequence[str]) -> None:
     All sections together take about half an hour. They need Linux, root, and a machine that runs nothing else.
     """
     with _show_progress("checking the machine") as show_status:
-        failed = report.rewrite(sections, _parse_servers("redis,redis8,valkey,hashslot"), show_status)
-    if failed:
-        sys.exit(f"Some sections failed. Fix the errors above, and run: python -m tests.bench report {' '.join(failed)}")
+        remaining = report.rewrite(sections, _parse_servers("redis,redis8,valkey,hashslot"), show_status)
+    if remaining:
+        command = f"python -m tests.bench report {' '.join(remaining)}"
+        sys.exit(f"Some sections have no figures now. Fix any errors above, and run: {command}")
 
 
 @main.command()

@@ -84,13 +84,16 @@ def wait_until_quiet() -> None:
 
 
 def rewrite(names: Sequence[str], kinds: Sequence[ServerProgram], show_status: Callable[[str], None]) -> list[str]:
-    """Measure and write the sections `names`, or all if there are none. Return the names of those that failed."""
+    """Measure and write the sections `names`, or all if there are none.
+
+    Returns: the names of the sections that are left without figures, because of a failure or Ctrl-C.
+    """
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # An installation has bytecode, which matters for startup.
     caption = describe_conditions(kinds)
     is_same_setup = split_page(REPORT, CAPTION)[1] == caption
     require(is_same_setup or not names, "the report is from another version or platform: name no section, to measure all")
     wait_until_quiet()
-    names, failed = names or list(SECTIONS), []
+    names, failed = list(dict.fromkeys(names or SECTIONS)), []
     for name in names:
         write_section(SECTIONS[name].page, name, NOT_MEASURED)
     write_section(REPORT, CAPTION, caption)
@@ -101,6 +104,8 @@ def rewrite(names: Sequence[str], kinds: Sequence[ServerProgram], show_status: C
             wait_until_quiet()
             plan = BenchPlan(kinds, section.rounds, section.share, (), list(MODES), show_status)
             write_section(section.page, name, "\n".join(table.to_markdown() for table in section.measure(plan)))
+        except KeyboardInterrupt:
+            return [*failed, *names[names.index(name) :]]
         except Exception:  # One failure must not cost the rest of a long run.
             traceback.print_exc()
             failed.append(name)

@@ -49,6 +49,20 @@ def test_single_section_is_measured_only_under_the_conditions_of_the_others(page
     assert [report.split_page(page, name)[1] for name in ("broken", "working")] == ["old", TABLE.to_markdown().strip()]
 
 
+def test_repeated_name_is_measured_once(page):
+    report.write_section(page, "caption", "new")
+    assert rewrite("broken", "broken") == ["broken"]
+
+
+def test_interrupted_run_names_every_section_without_figures(page):
+    def interrupt(plan):
+        raise KeyboardInterrupt
+
+    report.SECTIONS["broken"] = Section(interrupt, page=page)
+    assert rewrite() == ["broken", "working"]
+    assert report.split_page(page, "working")[1] == report.NOT_MEASURED
+
+
 def test_busy_machine_leaves_the_report_unchanged(page, monkeypatch):
     monkeypatch.setattr(report.psutil, "cpu_percent", lambda interval, percpu: [100, 0])
     before = page.read_text()
