@@ -25,7 +25,7 @@ from tests.bench import (
     synchronous,
     time_to_usable,
 )
-from tests.bench.command_rows import MODULE_ROWS, ROWS
+from tests.bench.command_rows import ROWS
 from tests.bench.comparison import BenchPlan, require
 from tests.bench.pauses_plan import PausePlan
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS
@@ -69,7 +69,9 @@ def _measure_apps(part: str, plan: BenchPlan) -> list[ResultTable]:
 
 def _measure_core_commands(plan: BenchPlan) -> list[ResultTable]:
     """Measure the command table without the modules' commands, which only Redis Stack could be compared with."""
-    return _measure_apps("commands", replace(plan, only=[text.split()[0] for text in ROWS if text not in MODULE_ROWS]))
+    names = [text.split()[0] for text in ROWS]
+    core_names = [name for name in names if "." not in name]  # A module's commands have a prefix, as in JSON.GET.
+    return _measure_apps("commands", replace(plan, only=core_names))
 
 
 def _measure_pauses(name: str, plan: BenchPlan) -> list[ResultTable]:
