@@ -148,10 +148,14 @@ class Pods:
         """
         for pod in pods:
             self._machine.signal_container(pod.container_id, "SIGSTOP")
-        self._api.kubectl("delete", "pods", *(pod.name for pod in pods), "--force", "--grace-period=0")
+        self._api.kubectl("delete", "pods", *(pod.name for pod in pods), "--force", "--grace-period=0", "--wait=false")
 
     def wait_until_gone(self, pods: list[Pod]) -> None:
-        """Wait until the containers of `pods` have ended and their addresses are free."""
+        """Wait until the deleted `pods` have left the API, their containers have ended and their addresses are free.
+
+        Delete them with `--wait=false`. kubectl 1.34 can mistake a StatefulSet's new pod for the old one, and wait forever.
+        """
+        self.wait("removed pods", lambda: not any(pod.is_deleted for pod in self.list_nodes()))
         self.wait("stopped pods", lambda: not any(self._machine.is_ip_in_use(pod.ip) for pod in pods))
 
     @contextmanager

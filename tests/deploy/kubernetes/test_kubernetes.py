@@ -289,7 +289,7 @@ def test_nodes_find_each_other_after_all_addresses_change(
                     for pod, ip in zip(old_pods, exchanged_ips, strict=True):
                         machine.plan_ip(pod.name, ip)
                 else:
-                    api.kubectl("delete", "pods", f"--selector={SELECTOR}")
+                    api.kubectl("delete", "pods", f"--selector={SELECTOR}", "--wait=false")
                 pods.wait_until_gone(old_pods)
             wait_until_started(pods, 6)
             assert pods.resolve("hashslot-3") == old_ips[3]
