@@ -11,6 +11,10 @@ class LaunchError(Exception):
     """The cluster cannot be started. The message is one line with the reason and a remedy."""
 
 
+class ProcessRefused(LaunchError, OSError):
+    """The operating system has refused to create a node's process, for example for lack of memory."""
+
+
 class LauncherExited(LaunchError):
     """The launcher of a cluster has exited instead of answering a request, as it does when its last node has ended."""
 

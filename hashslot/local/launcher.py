@@ -24,7 +24,7 @@ from hashslot.gossip.ids import Address
 from hashslot.local import cluster_dir, ports
 from hashslot.local.children import ChildNode, format_node_command
 from hashslot.local.cluster_setup import ClusterSetup
-from hashslot.local.errors import LaunchError
+from hashslot.local.errors import LaunchError, ProcessRefused
 from hashslot.local.health import StatusFields
 from hashslot.local.messages import LaunchOptions
 from hashslot.local.start_requests import lock_starts
@@ -130,7 +130,7 @@ class Launcher(NodeSupervisor):
     def add_node(self, zone: str = "") -> ChildNode:
         """Start and return one more node in the availability `zone`. It responds, but is not yet a member of the cluster.
 
-        Raises: LaunchError if its ports are unavailable, or it does not start.
+        Raises: LaunchError if its ports are unavailable, or it does not start. In the latter case it counts as removed.
         """
         port = max(child.address.port for child in self.children) + 1 if self.setup.manifest.port else 0
         address = self._spare_addresses.pop(0) if self._spare_addresses else self.setup.allocate_addresses(port, 1)[0]
@@ -143,21 +143,24 @@ class Launcher(NodeSupervisor):
             self.setup.manifest = replace(
                 self.setup.manifest, node_zones=self.setup.manifest.node_zones | {address.port: zone}
             )
-        self._spawn(child)
-        child.id = self._wait_for_id(child)
+        try:
+            self._spawn(child)
+            child.id = self._wait_for_id(child)
+        except LaunchError:
+            self.kill_node(child)
+            child.is_removed = True
+            raise
         return child
 
     def _wait_for_id(self, child: ChildNode) -> str:
         """Wait until the new node `child` responds, and return the ID that it has chosen.
 
-        Raises: LaunchError if it exits or does not respond in time. It then counts as removed.
+        Raises: LaunchError if it exits or does not respond in time.
         """
         deadline = time.monotonic() + READY_TIMEOUT_S
         with closing(self.setup.open_probe(child.address)) as probe:
             while not (node_id := probe.fetch_status().get("id")):
                 if (exit_message := child.check_exited()) or time.monotonic() > deadline:
-                    self.kill_node(child)
-                    child.is_removed = True
                     raise LaunchError(exit_message or f"The new node {child.name} does not respond. See {child.log_path}")
                 time.sleep(0.01)
         return node_id
@@ -189,18 +192,33 @@ class Launcher(NodeSupervisor):
             self._spawn(child)
 
     def _spawn(self, child: ChildNode, options: Sequence[str] = ()) -> None:
-        """Start the node `child` in a new process and record its PID. Uses fork where that is safe."""
+        """Start the node `child` in a new process and record its PID. Uses fork where that is safe.
+
+        Raises: ProcessRefused if the process cannot be created.
+        """
         arguments = [*self.setup.build_node_arguments(child), *options]
         if not self.setup.is_persistent:
             child.command = format_node_command(arguments)
-        if not can_fork_without_exec():
-            child.spawn(_build_program(arguments))
-            return
+        try:
+            if can_fork_without_exec():
+                self._fork_node(child, arguments)
+            else:
+                child.spawn(_build_program(arguments))
+        except OSError as error:
+            remedy = "Check the free memory, and the limits on processes and open files."
+            raise ProcessRefused(f"Cannot start node {child.name}: {error.strerror}. {remedy}") from error
+
+    def _fork_node(self, child: ChildNode, arguments: list[str]) -> None:
+        """Run the node `child` with `arguments` in a fork of this process, and record its PID."""
         sys.stdout.flush()
         # Block these signals until the child has installed its handlers and the parent has recorded its PID.
         blocked = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
         signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
-        pid = os.fork()
+        try:
+            pid = os.fork()
+        except OSError:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
+            raise
         if pid:
             child.pid = pid
             signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
@@ -298,7 +316,11 @@ class Launcher(NodeSupervisor):
         """Start `child` again unless it has lost its identity, and return a message for the user."""
         if self.setup.is_clustered and not (child.directory / cluster_dir.NODES_CONF).exists():
             return f"node {child.name} is not restarted, because its files are missing. {self.explain_start(child)}"
-        self.start_node(child)
+        try:
+            self.start_node(child)
+        except ProcessRefused as error:  # The other nodes would end with this process.
+            child.restart_at = time.monotonic() + _RESTART_PAUSE_S
+            return f"{error} Trying again shortly."
         return f"node {child.name} started again (pid {child.pid})"
 
     def shut_down(self) -> None:
