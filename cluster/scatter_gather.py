@@ -82,7 +82,7 @@ def select_slots(slotmap: SlotMap, request: ShardRequest) -> int:
 
     That depends on `request.role`, which the module's docstring explains. An OWNER answers for its slots that are not
     migrating, and a SOURCE for those that are migrating to `request.peer`. A TARGET answers only if it imports every
-    requested slot or owns it without migrating it. A CONFIRM request is always answered in full.
+    requested slot or owns it without migrating it. For CONFIRM, all requested slots are returned.
     """
     owned = slotmap.bits(request.node)
     if request.role is Role.SOURCE:

@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Any
 
 from hashslot.local.background import start_in_background
+from hashslot.local.errors import describe_refused_process
 from hashslot.local.run_directory import LocalServerError, has_launcher, is_locked, list_run_files, open_run_directory
 from hashslot.local.supervisor import STOP_TIMEOUT_S, STOPPED_LINE, is_process_running
 from hashslot.node.base.files import acquire_lock
@@ -78,7 +79,10 @@ class DetachedCluster:
             variables: dict[str, str] = {}
             if sys.platform == "darwin":  # It would delete the nodes' files from the temporary directory after three days.
                 variables["TMPDIR"] = str(self._directory)
-            process = start_in_background(["up", "--json", *arguments], run_up, variables, output, log, lock.fileno())
+            try:
+                process = start_in_background(["up", "--json", *arguments], run_up, variables, output, log, lock.fileno())
+            except OSError as error:
+                raise LocalServerError(describe_refused_process("the cluster", error.strerror)) from error
         try:
             while not self.read_description():
                 if process.poll() is not None:

@@ -24,3 +24,8 @@ def describe_failed_start(error: BaseException) -> str | None:
     if isinstance(error, ImportError) and error.name == "hashslot.node.native.core":
         return str(error)  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
     return describe_missing_package(error)
+
+
+def describe_refused_process(name: str, reason: str | None) -> str:
+    """Return the message, with a remedy, for the process `name` that the system has refused to create for `reason`."""
+    return f"Cannot start {name}: {reason}. Check the free memory, and the limits on processes and open files."

@@ -24,7 +24,7 @@ from hashslot.gossip.ids import Address
 from hashslot.local import cluster_dir, ports
 from hashslot.local.children import ChildNode, format_node_command
 from hashslot.local.cluster_setup import ClusterSetup
-from hashslot.local.errors import LaunchError, ProcessRefused
+from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_process
 from hashslot.local.health import StatusFields
 from hashslot.local.messages import LaunchOptions
 from hashslot.local.start_requests import lock_starts
@@ -205,8 +205,7 @@ class Launcher(NodeSupervisor):
             else:
                 child.spawn(_build_program(arguments))
         except OSError as error:
-            remedy = "Check the free memory, and the limits on processes and open files."
-            raise ProcessRefused(f"Cannot start node {child.name}: {error.strerror}. {remedy}") from error
+            raise ProcessRefused(describe_refused_process(f"node {child.name}", error.strerror)) from error
 
     def _fork_node(self, child: ChildNode, arguments: list[str]) -> None:
         """Run the node `child` with `arguments` in a fork of this process, and record its PID."""
@@ -283,8 +282,8 @@ class Launcher(NodeSupervisor):
     def start_again(self, node: SupervisedProcess) -> None:
         """Start the stopped `node`."""
         assert isinstance(node, ChildNode)
-        node.restart_at = 0.0
         self.start_node(node)
+        node.restart_at = 0.0
 
     def wait(self, timeout_s: float) -> None:
         """Wait for `timeout_s` between two checks of the nodes. If there is a control port, serve it meanwhile."""

@@ -16,7 +16,7 @@ from typing import IO
 from hashslot.local import cluster_dir
 from hashslot.local.children import ChildNode
 from hashslot.local.cluster_setup import ClusterSetup
-from hashslot.local.errors import LauncherExited, LaunchError
+from hashslot.local.errors import LauncherExited, LaunchError, describe_refused_process
 from hashslot.local.health import StatusFields
 from hashslot.local.run_directory import has_launcher
 from hashslot.local.startup import ClusterStartup
@@ -75,9 +75,12 @@ class RunningLauncher:
 
     def _start_node(self, child: ChildNode) -> None:
         """Have the launcher start `child`, and set its `pid`. Raises: LaunchError if it does not."""
-        child.pid = self._send_request(child.name).get(child.name, 0)
-        if not child.pid:
+        pids = self._send_request(child.name)
+        if child.name not in pids:
             raise LaunchError(f"{child.name} has joined after the cluster was started. Restart the cluster to include it.")
+        child.pid = pids[child.name]
+        if not child.pid:
+            raise LaunchError(describe_refused_process(f"node {child.name}", "the system has refused a new process"))
 
     def _send_request(self, name: str) -> dict[str, int]:
         """Ask the launcher to start the node `name`, and return each node's process ID by name (0 if it is stopped).

@@ -212,11 +212,14 @@ class NodeSupervisor:
         except OSError:
             return []
         messages = []
-        try:
-            for node in self.nodes:
-                if node.name in names and not node.pid:
+        for node in self.nodes:
+            if node.name in names and not node.pid:
+                try:
                     self.start_again(node)
                     messages.append(f"node {node.name} started again (pid {node.pid})")
+                except OSError as error:
+                    messages.append(f"A request to start {node.name} has failed. {error}")
+        try:
             with open(f"{reply}.tmp", "w", encoding="utf-8") as file:
                 print(os.getpid(), *(f"{node.name} {node.pid}" for node in self.nodes), sep="\n", file=file)
             os.replace(f"{reply}.tmp", reply)

@@ -2,6 +2,7 @@
 
 import errno
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from unittest.mock import patch
 
@@ -10,6 +11,7 @@ import pytest
 from hashslot.local.errors import LaunchError
 from hashslot.local.launcher import Launcher
 from hashslot.local.messages import LaunchOptions
+from hashslot.local.start_requests import RunningLauncher
 from tests.support.processes.polling import until
 
 
@@ -56,3 +58,14 @@ def test_restart_is_tried_again_until_it_succeeds(launcher):
     assert launcher.has_live_nodes()
     assert launcher.poll_nodes() == [f"node {child.name} started again (pid {child.pid})"]
     assert launcher.wait_until_usable(print)
+
+
+def test_second_command_learns_of_the_refusal_and_does_not_cancel_a_restart(launcher):
+    launcher.finish_start()
+    launcher.children[0].restart_at = 1.0
+    with refusing_processes(uses_fork=True), ThreadPoolExecutor() as pool:
+        command = pool.submit(RunningLauncher(launcher.setup).start_missing_nodes, print)
+        until(launcher._serve_start_request, "a refused request")
+        with pytest.raises(LaunchError, match="refused a new process"):
+            command.result()
+    assert "started again" in launcher.poll_nodes()[0]
