@@ -1,6 +1,6 @@
-"""Keep scenario files and notebooks that were written for commit 988fe00 working.
+"""Keep scenario files and notebooks that were written for version 0.1.0 working.
 
-In that commit the packages `node`, `cluster` and `gossip` were top-level, and many names were different. Users copy the
+In that version the packages `node`, `cluster` and `gossip` were top-level, and many names were different. Users copy the
 built-in scenarios with `--show`, so their files import those modules. `execute_user_file` gives such a file its own
 `__import__`, which resolves the old names without touching `sys.path` or `sys.modules`. `with_old_names` keeps the old
 names of renamed methods and attributes. New code must not use any of these names.

@@ -1,6 +1,6 @@
 """The Compose cluster opens the volumes of an earlier release, and keeps its data without one volume or after a kill.
 
-The files in `tests/system/released/of_988fe00/compose` were written by the entry point and nodes of commit 988fe00, in six
+The files in `tests/system/released/of_0_2_0_dev1/compose` were written by the entry point and nodes of 0.2.0.dev1, in six
 containers with the command and environment of its Compose file. The keys `old:0` to `old:299` were set to their numbers,
 node-3 replaced node-0 with CLUSTER FAILOVER, and the containers were stopped. That release wrote no AOF.
 """
@@ -27,7 +27,7 @@ from tests.support.containers.engine import Engine, compose_commands
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
 
-STORED = ROOT / "tests/system/released/of_988fe00/compose"
+STORED = ROOT / "tests/system/released/of_0_2_0_dev1/compose"
 FILES_BY_SHARD = [("nodes.conf", "dump.rdb"), ("nodes.conf",), ("dump.rdb",)]
 """A clean stop leaves both files. Containers that were killed before their first snapshot have only nodes.conf."""
 SLOTS_WITHOUT_SNAPSHOT = range(5461, 10923)

@@ -9,7 +9,7 @@ import pytest
 from hashslot.lab.recording import InvalidRecordingError, read_frames
 from tests.support.tools import ROOT
 
-RECORDING = ROOT / "tests/system/released/of_988fe00/lab.jsonl"
+RECORDING = ROOT / "tests/system/released/of_0_2_0_dev1/lab.jsonl"
 TEXT = "".join(RECORDING.read_text(encoding="utf-8").splitlines(keepends=True)[:3])
 
 

@@ -148,7 +148,7 @@ def test_zone_can_be_selected_and_a_long_action_shows_its_step(browser: Any) -> 
 
 
 def test_recording_of_an_earlier_release_is_displayed(browser: Any) -> None:
-    recording = ROOT / "tests/system/released/of_988fe00/lab.jsonl"
+    recording = ROOT / "tests/system/released/of_0_2_0_dev1/lab.jsonl"
     with start_lab("--replay", str(recording), "--speed", "2") as url, open_page(browser, url) as page:
         page.locator("#clock", has_text="2 s").wait_for()
         page.locator("#chart .line").first.wait_for(state="attached")

@@ -9,7 +9,7 @@ import pytest
 from hashslot.local.cluster_dir import CorruptManifestError, read_manifest
 from tests.support.tools import ROOT
 
-RELEASED = ROOT / "tests/system/released/of_988fe00/cluster"
+RELEASED = ROOT / "tests/system/released/of_0_2_0_dev1/cluster"
 TEXT = (RELEASED / "cluster.json").read_text()
 
 

@@ -5,13 +5,14 @@ import importlib
 import inspect
 import json
 import textwrap
-from pathlib import Path
 
 import click
 import pytest
 from _pytest.fixtures import FixtureFunctionMarker, getfixturemarker
 
-COMMITS = ("988fe00", "bfa17184", "3203ee8d", "a8091a72", "12f997a7")
+from tests.system.released.versions import get_directory, list_versions_since
+
+VERSIONS = list_versions_since("0.2.0.dev1")
 CONTAINERS_MODULE = "hashslot.containers"
 MODULES = (
     "hashslot",
@@ -108,9 +109,9 @@ def _list_parameters(name, function):
             yield f"{name}({parameter.name})"
 
 
-def load_released(commit):
-    """Return what the functions above listed at `commit`."""
-    return json.loads((Path(__file__).with_name(f"of_{commit}") / "interface.json").read_text(encoding="utf-8"))
+def load_released(version):
+    """Return what the functions above listed in `version`."""
+    return json.loads((get_directory(version) / "interface.json").read_text(encoding="utf-8"))
 
 
 def find_missing_entries(released, module_name):

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 COMMAND = [sys.executable, "-m", "hashslot"]
-RDB_WITH_EVERY_TYPE = Path(__file__).with_name("of_7e64a04") / "dump.rdb"
+RDB_WITH_EVERY_TYPE = Path(__file__).with_name("of_0_1_0") / "dump.rdb"
 MONITOR_LOG = """\
 1700000000.000001 [0 127.0.0.1:50000] "SET" "user:1:name" "a"
 1700000000.500001 [0 127.0.0.1:50000] "MGET" "user:1:name" "user:1:mail"

@@ -6,7 +6,7 @@ from tests.support.tools import require_library
 from tests.system.released import interface
 
 
-@pytest.mark.parametrize("commit", interface.COMMITS)
-def test_python_names_members_and_parameters_still_exist(commit):
+@pytest.mark.parametrize("version", interface.VERSIONS)
+def test_python_names_members_and_parameters_still_exist(version):
     require_library("testcontainers", "testcontainers")
-    assert interface.find_missing_entries(interface.load_released(commit), interface.CONTAINERS_MODULE) == []
+    assert interface.find_missing_entries(interface.load_released(version), interface.CONTAINERS_MODULE) == []

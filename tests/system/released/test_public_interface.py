@@ -1,6 +1,6 @@
 """Every released flag, Redis command, setting, environment variable, pytest option, fixture and Python name still exists.
 
-Each `interface.json` is what the functions of `interface.py` listed at its commit. The environment variables are those of
+Each `interface.json` is what the functions of `interface.py` listed in its version. The environment variables are those of
 its manual.
 """
 
@@ -14,9 +14,10 @@ from hashslot.node.settings.config import BY_NAME
 from tests.support.sources import Source
 from tests.support.tools import ROOT
 from tests.system.released import interface
+from tests.system.released.versions import list_versions_since
 
 
-@pytest.fixture(scope="module", params=interface.COMMITS)
+@pytest.fixture(scope="module", params=interface.VERSIONS)
 def released(request):
     return interface.load_released(request.param)
 
@@ -42,23 +43,25 @@ def test_python_names_members_and_parameters_still_exist(released, module_name):
     assert interface.find_missing_entries(released, module_name) == []
 
 
-@pytest.mark.parametrize("commit", ["3203ee8d", "a8091a72", "12f997a7"])
-def test_python_names_of_the_planner_still_exist(commit):
-    assert interface.find_missing_entries(interface.load_released(commit), "hashslot.plan") == []
+@pytest.mark.parametrize("version", list_versions_since("0.2.0"))
+def test_python_names_of_the_planner_still_exist(version):
+    assert interface.find_missing_entries(interface.load_released(version), "hashslot.plan") == []
 
 
-def test_documented_members_of_the_planners_report_still_exist():
-    assert interface.find_missing_entries(interface.load_released("12f997a7"), "hashslot.plan.report") == []
+@pytest.mark.parametrize("version", list_versions_since("0.4.0"))
+def test_members_of_the_planners_report_still_exist(version):
+    assert interface.find_missing_entries(interface.load_released(version), "hashslot.plan.report") == []
 
 
-def test_fixtures_still_exist():
-    assert set(interface.load_released("12f997a7")["fixtures"]) <= set(interface.list_fixtures())
+@pytest.mark.parametrize("version", list_versions_since("0.4.0"))
+def test_fixtures_still_exist(version):
+    assert set(interface.load_released(version)["fixtures"]) <= set(interface.list_fixtures())
 
 
 def test_environment_variables_are_still_named_in_the_code():
     sources = [
         Source(path) for directory in ("hashslot", "node/native", "deploy") for path in (ROOT / directory).rglob("*.py")
     ]
-    for name in {name for commit in interface.COMMITS for name in interface.load_released(commit).get("environment", ())}:
+    for name in {name for version in interface.VERSIONS for name in interface.load_released(version).get("environment", ())}:
         nodes = (node for source in sources if name in source.text for node in ast.walk(source.tree))
         assert any(isinstance(node, ast.Constant) and node.value == name for node in nodes), name

@@ -1,6 +1,6 @@
-"""Simulator scenarios that were written for commit 988fe00 still run, and their reports can be pickled.
+"""Simulator scenarios that were written for version 0.2.0.dev1 still run, and their reports can be pickled.
 
-`of_988fe00/scenarios` holds unchanged copies of that commit's built-in scenarios, as `hashslot simulate NAME --show`
+`of_0_2_0_dev1/scenarios` holds unchanged copies of that version's built-in scenarios, as `hashslot simulate NAME --show`
 printed them, and the two examples from its docs/simulation.md.
 """
 
@@ -16,7 +16,7 @@ import pytest
 from hashslot import simulate
 from tests.support.tools import ROOT
 
-SCENARIOS = Path(__file__).with_name("of_988fe00") / "scenarios"
+SCENARIOS = Path(__file__).with_name("of_0_2_0_dev1") / "scenarios"
 SHOP = str(ROOT / "docs" / "simulation" / "shop.json")
 
 SMALL_RUNS: dict[str, dict[str, Any]] = {
@@ -48,7 +48,7 @@ def test_built_in_what_if_evens_the_load_at_least_as_well_as_the_released_copy()
 
 
 def test_copy_of_what_if_that_imports_the_planners_from_the_cluster_package_still_runs() -> None:
-    copy = Path(__file__).with_name("of_12f997a7") / "scenarios" / "what_if.py"
+    copy = Path(__file__).with_name("of_0_4_0") / "scenarios" / "what_if.py"
     parameters = {"of": SHOP, "plan": ["rebalance", "even load"], "jobs": 1}
     assert simulate.run(copy, **parameters).rows() == simulate.run("what-if", **parameters).rows()
 

@@ -1,4 +1,4 @@
-"""Cluster directories that commit a8091a72 wrote during and just after slot migrations still open, with all their keys.
+"""Cluster directories that version 0.3.0 wrote during and just after slot migrations still open, with all their keys.
 
 Each is from `hashslot up --cluster-node-timeout 3000 --port PORT --dir DIRECTORY`, whose first three nodes are the primaries
 A, B and C. It received `contents.MIGRATED_STRINGS` and `MIGRATED_STREAM`, and then all its processes got
@@ -37,7 +37,7 @@ from tests.system.released.contents import MIGRATED_STRINGS, MIGRATED_TAGS
 from tests.system.released.migrated import has_one_copy_per_shard, has_values
 from tests.system.released.recordings import check_replay
 
-STORED = Path(__file__).with_name("of_a8091a72")
+STORED = Path(__file__).with_name("of_0_3_0")
 A, B, C = range(3)
 DIRECTORIES = {
     "migrated": (19347, {"b": B, "f": C, "j": A}, [b" taken ", b"RESTORE-CHUNK"]),

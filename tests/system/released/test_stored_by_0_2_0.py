@@ -1,4 +1,4 @@
-"""A cluster directory with indexes, suggestions, time series and zones, written by commit 3203ee8d, still opens.
+"""A cluster directory with indexes, suggestions, time series and zones, written by version 0.2.0, still opens.
 
 `hashslot up --nodes 4 --replicas 1 --zones 2 --port 19337 --dir cluster` received `contents.SEARCH_AND_SERIES`, an atomic
 migration of the slot of `{b}`, and SIGTERM. `replies.json` has its replies to `contents.SEARCH_AND_SERIES_QUERIES`.
@@ -15,7 +15,7 @@ import redis
 from tests.support.processes.up import UpProcess
 from tests.system.released.contents import SEARCH_AND_SERIES_QUERIES
 
-STORED = Path(__file__).with_name("of_3203ee8d")
+STORED = Path(__file__).with_name("of_0_2_0")
 PORTS = range(19337, 19341)
 
 

@@ -1,4 +1,4 @@
-"""A synchronous cluster's directory, written by commit 12f997a7 after both kinds of migration, opens with all its keys.
+"""A synchronous cluster's directory, written by version 0.4.0 after both kinds of migration, opens with all its keys.
 
 It is from `hashslot up --sync --cluster-node-timeout 3000 --port 19383 --dir cluster` on the Python engine, whose first
 three nodes are the primaries A, B and C. It received `contents.MIGRATED_STRINGS` and `MIGRATED_STREAM`, and A's shard
@@ -26,7 +26,7 @@ from tests.support.processes.up import UpProcess
 from tests.system.released.contents import MIGRATED_STRINGS, MIGRATED_TAGS
 from tests.system.released.migrated import has_one_copy_per_shard, has_values
 
-STORED = Path(__file__).with_name("of_12f997a7")
+STORED = Path(__file__).with_name("of_0_4_0")
 PORTS = range(19383, 19389)
 ADDRESS = f"127.0.0.1:{PORTS[0]}"
 A, B, C = range(3)

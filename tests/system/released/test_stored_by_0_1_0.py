@@ -1,6 +1,6 @@
 """Files written by an earlier release still load completely.
 
-The files in `of_7e64a04` were written by commit 7e64a04 on the Python engine. `hashslot node --port 19306` received
+The files in `of_0_1_0` were written by version 0.1.0 on the Python engine. `hashslot node --port 19306` received
 `contents.STANDALONE` and SAVE. `hashslot up --nodes 4 --replicas 1 --port 19307 --dir cluster --save "3600 1"` received
 `contents.CLUSTER` and Ctrl-C. The files are unmodified; logs and lock files were left out.
 """
@@ -22,7 +22,7 @@ from tests.support.processes.up import UpProcess
 from tests.support.simulated.world import WorldNode, load
 from tests.system.released.contents import CLUSTER, EXTRA_QUERIES, STANDALONE
 
-STORED = Path(__file__).with_name("of_7e64a04")
+STORED = Path(__file__).with_name("of_0_1_0")
 UNORDERED = ("table", "hashtable", "bloom", "cuckoo", "count-min", "top-k", "t-digest", "stream")
 """Keys whose DUMP may differ in element order or in stored access times."""
 

@@ -1,4 +1,4 @@
-"""A synchronous cluster's directory and a lab recording written by commit bfa17184 still open, with all their contents.
+"""A synchronous cluster's directory and a lab recording written by version 0.2.0.dev2 still open, with all their contents.
 
 `hashslot up --sync --nodes 4 --replicas 1 --port 19327 --dir cluster --cluster-node-timeout 3000` received half of
 `contents.CLUSTER`, CLUSTER FAILOVER on port 19329, the other half, and SIGTERM. Logs, locks and `dump.rdb` were left out.
@@ -18,7 +18,7 @@ from tests.support.processes.up import UpProcess
 from tests.system.released.contents import CLUSTER
 from tests.system.released.recordings import check_replay
 
-STORED = Path(__file__).with_name("of_bfa17184")
+STORED = Path(__file__).with_name("of_0_2_0_dev2")
 PROMOTED_ID = "385815ff773f954eac603811dfa472eecca16171"
 DEMOTED_ID = "ebc40c0fd97b50bac28e45341e3133d635aba352"
 

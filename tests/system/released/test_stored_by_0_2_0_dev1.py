@@ -1,4 +1,4 @@
-"""A cluster directory and a lab recording written by commit 988fe00 still open, with all their contents.
+"""A cluster directory and a lab recording written by version 0.2.0.dev1 still open, with all their contents.
 
 `hashslot up --nodes 4 --replicas 1 --port 19317 --dir cluster --cluster-node-timeout 3000` received half of
 `contents.CLUSTER`, BGREWRITEAOF, the other half, CLUSTER FAILOVER on port 19319, and SIGTERM. Logs, locks and `dump.rdb`
@@ -16,7 +16,7 @@ from tests.support.processes.up import UpProcess
 from tests.system.released.contents import CLUSTER
 from tests.system.released.recordings import check_replay
 
-STORED = Path(__file__).with_name("of_988fe00")
+STORED = Path(__file__).with_name("of_0_2_0_dev1")
 
 
 def test_cluster_directory_starts_with_its_data_roles_and_options(tmp_path):

@@ -1,0 +1,26 @@
+"""How long does a failover take when a primary dies?
+
+p1 is killed at a random moment between two pings. The outage ends when a write to one of its slots is acknowledged
+again. With fault=power-off, its peers do not see its connections close. With zones=3, fault=kill-zone kills all hosts in
+the zone of p1. The run ends after at most 20 node timeouts: a shard that is still down then has no replica, or no majority
+that could elect one.
+"""
+
+from __future__ import annotations
+
+from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.network import random_below
+from hashslot.simulation.values import resolve_name
+
+CHART = {"y": "without_owner_ms", "x": "node_timeout"}
+FAULTS = ("kill", "power_off", "partition", "kill_zone", "power_off_zone", "partition_zone")
+
+
+def scenario(cluster: SimulatedCluster, fault: str = "kill") -> None:
+    """Inject `fault` into the primary p1 or its zone at a random moment, and run until all slots are served again."""
+    method, is_zone, _ = resolve_name(fault, FAULTS, "fault").partition("_zone")
+    cluster.run(1000 + random_below(cluster.random, cluster.timeout_ms))
+    getattr(cluster, method)("zone-1" if is_zone else "p1")
+    if method == "partition":
+        cluster.run(2 * cluster.timeout_ms)  # At first, p1 still counts as serving.
+    cluster.run_until_served()

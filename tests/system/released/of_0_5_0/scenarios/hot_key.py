@@ -1,0 +1,98 @@
+"""How much does a hot key load the busiest node, and what helps?
+
+Requests to 10,000 keys follow Zipf's law: the key of rank n gets 1/n**skew of the first key's requests. `keys` is
+another number of keys, or a source of `hashslot plan`, such as a MONITOR log, whose requests are used instead. The metric
+is the busiest node's share of all requests in percent, which is 100/nodes under even load. `cure` selects a mitigation:
+
+- client caching: clients cache a key until it is written (CLIENT TRACKING). Only a client's first read after a write
+  reaches the node.
+- replica reads: reads alternate between a primary and its replica. The replica also applies all writes.
+- split key: the hottest key is split into `parts` keys, like a hash split by field, and each request uses one of them.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.plan.tags import remove_braces
+from hashslot.simulation.keys import KeySource, zipf_weights
+from hashslot.simulation.values import ScenarioError, coerce_parameter
+
+CHART = {"y": "busiest_percent", "x": "skew", "by": "cure"}
+CURES = ("none", "client caching", "replica reads", "split key")
+DEFAULT_KEYS = 10_000
+
+
+def select_parameters(values: dict[str, list[Any]], _given: set[str]) -> None:
+    """Prepare the scenario's parameter `values` in place, by opening each file or server that `keys` names.
+
+    The parameter `skew` is removed if no keys are generated.
+    """
+    values["keys"] = list(map(_resolve_keys, values["keys"]))
+    if all(isinstance(each, KeySource) for each in values["keys"]):
+        del values["skew"]
+
+
+def _resolve_keys(keys: Any) -> int | KeySource:
+    """Convert the scenario parameter `keys` to a `KeySource` if it names a file or server, or else to a key count."""
+    if isinstance(keys, KeySource | str):
+        return KeySource(keys) if isinstance(keys, str) else keys
+    return DEFAULT_KEYS if keys is None else int(coerce_parameter("keys", keys, DEFAULT_KEYS))
+
+
+def scenario(
+    seed: int,
+    skew: float = (0.0, 0.5, 0.8, 1.0, 1.2, 1.5, 2.0),  # type: ignore[assignment]
+    cure: str = CURES,  # type: ignore[assignment]
+    nodes: int = 6,
+    keys: Any = None,
+    written: float = 0.01,
+    clients: int = 20,
+    parts: int = 8,
+) -> dict[str, Any]:
+    """Compute the load on the busiest node for one Zipf exponent `skew` and one mitigation `cure`.
+
+    A tuple as a default lists the values that the simulator tries, one per call. `cure` is "none", "client caching" (by
+    `clients` clients), "replica reads" or "split key" (the hottest key becomes `parts` keys). `written` is the fraction
+    of requests that are writes. Returns two percentages of all requests: `busiest_percent` reach the busiest node, and
+    `reaching_a_node_percent` are not answered from a client's cache.
+    """
+    if cure not in CURES:
+        raise ScenarioError(f"Unknown cure {cure!r}. Choose from: {', '.join(CURES)}.")
+    keys = _resolve_keys(keys)
+    if not 0 <= written <= 1 or min(nodes, keys if isinstance(keys, int) else 1, clients, parts) < 1:
+        raise ScenarioError("written must be between 0 and 1, and nodes, keys, clients and parts must be at least 1.")
+    reads = 1 - written
+    uncached_reads = reads
+    if cure == "client caching":
+        # Among one client's reads and all clients' writes of a key, a read reaches the node if it directly follows a
+        # write.
+        uncached_reads = reads * written / (written + reads / clients) if reads else 0.0
+    loads = [0.0] * nodes
+    shares = _compute_shares(keys, seed, skew)
+    hottest = max(shares, key=shares.__getitem__)
+    for key, share in shares.items():
+        count = parts if cure == "split key" and key == hottest else 1
+        for part in range(count):
+            name = b"%b:%d" % (remove_braces(key), part) if count > 1 else key
+            loads[key_slot(name) * nodes // SLOT_COUNT] += share / count
+    busiest = max(loads)
+    served = busiest * (written + reads / 2) if cure == "replica reads" else busiest * (written + uncached_reads)
+    return {
+        "busiest_percent": round(100 * served, 2),
+        "reaching_a_node_percent": round(100 * (written + uncached_reads), 2),
+        **({"source": keys.description} if isinstance(keys, KeySource) else {}),
+    }
+
+
+def _compute_shares(keys: int | KeySource, seed: int, skew: float) -> dict[bytes, float]:
+    """Return each key's share of all requests.
+
+    `keys` is either a source of real keys, or the number of keys to generate with the Zipf exponent `skew`.
+    """
+    if isinstance(keys, int):
+        return {b"key:%d:%d" % (seed, rank): share for rank, share in enumerate(zipf_weights(keys, skew))}
+    total = sum(keys().values())
+    return {key: weight / total for key, weight in keys().items()}

@@ -1,0 +1,47 @@
+"""Which faults lose acknowledged writes, with and without WAIT?
+
+Clients write continuously while p1 fails. Then all faults are healed, and every acknowledged write is looked up on the
+current owner of its slot. With `wait=1`, a write counts as acknowledged only once a replica has confirmed it. With
+fault="all killed", p1 dies together with its replica, and all data in their memory is lost.
+"""
+
+from __future__ import annotations
+
+from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.network import random_below
+from hashslot.simulation.values import ScenarioError
+
+CHART = {"y": "lost", "x": "fault", "by": "wait"}
+FAULTS = ("kill", "power-off", "pause", "partition", "partition with replica")
+
+
+def scenario(
+    cluster: SimulatedCluster,
+    fault: str = FAULTS,  # type: ignore[assignment]
+    wait: int = (0, 1),  # type: ignore[assignment]
+    writes: int = 200,
+) -> None:
+    """Simulate `fault` (such as "kill" or "pause") on the primary p1 while clients write, then heal the cluster.
+
+    `cluster` counts the acknowledged writes that were lost. The runner has already used `writes` and `wait` to create
+    it: its clients send `writes` writes per second to each shard, and WAIT for `wait` replicas.
+    """
+    timeout_ms = cluster.timeout_ms
+    cluster.run(1000 + random_below(cluster.random, timeout_ms))
+    if fault == "kill":
+        cluster.kill("p1")
+    elif fault == "power-off":
+        cluster.power_off("p1")
+    elif fault == "pause":
+        cluster.pause("p1", lasts=3 * timeout_ms)
+    elif fault in ("partition", "cut"):  # "cut" is the name in earlier versions.
+        cluster.partition("p1", lasts=3 * timeout_ms)
+    elif fault in ("partition with replica", "cut with replica"):
+        cluster.partition("p1, r1", lasts=3 * timeout_ms)
+    elif fault == "all killed":
+        cluster.kill("p1, r1")
+    else:
+        raise ScenarioError(f"Unknown fault {fault!r}. Choose from: {', '.join(FAULTS)}, all killed.")
+    cluster.run(4 * timeout_ms)
+    cluster.heal()
+    cluster.run(2 * timeout_ms)

@@ -1,0 +1,99 @@
+"""How do hash slots compare with other placement schemes in balance and keys moved?
+
+`scheme` is slots, ring (consistent hashing with 160 virtual nodes per node), rendezvous, jump, modulo, or
+FILE.py:FUNCTION, a function that receives a key and the names of all nodes and returns one of the names.
+
+`keys` is uniform, zipf, tagged, FILE.py:FUNCTION (a function that returns keys), or a source of `hashslot plan`, such as
+a MONITOR log, a list of keys or an RDB file. With a source and several `nodes`, `start` defaults to the first of them.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from hashslot.simulation.keys import GENERATED_KEY_SETS, KeySource, load_function, load_key_weights, wrap_key_source
+from hashslot.simulation.placement import SCHEMES, CustomScheme, HashedKeys, PlacementScheme
+from hashslot.simulation.values import ScenarioError, resolve_name
+
+CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
+
+
+def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
+    """Prepare the scenario's parameter `values` in place, by opening each file or server that `keys` names.
+
+    The parameter `count` is removed if no keys are generated. `start` is removed unless the user has `given` it. However,
+    when several numbers of nodes are compared on real keys, `start` defaults to the first number.
+    """
+    keys = values["keys"] = list(map(wrap_key_source, values["keys"]))
+    if not any(each in GENERATED_KEY_SETS for each in keys):
+        del values["count"]
+    if "start" not in given:
+        del values["start"]
+        if len(values["nodes"]) > 1 and all(isinstance(each, KeySource) for each in keys):
+            values["start"] = values["nodes"][:1]
+
+
+def scenario(
+    seed: int,
+    keys: Any = GENERATED_KEY_SETS,
+    scheme: Any = tuple(SCHEMES),
+    nodes: int = 10,
+    count: int = 50_000,
+    start: int = 0,
+) -> dict[str, Any]:
+    """Measure how evenly the placement `scheme` (such as "slots" or "ring") spreads `keys` over `nodes` nodes.
+
+    `keys` names a source, a function or a generated set of `count` keys. Returns the busiest node's load relative to
+    the mean, and the percentages of keys that move when a node is added or removed, and on the way from `start` nodes.
+    """
+    if nodes < 2 or start < 0:
+        raise ScenarioError("Placement needs at least two nodes. Use nodes=2 or more.")
+    keys = wrap_key_source(keys)
+    weights = load_key_weights(keys, count, seed)
+    names = [f"node{index + 1}" for index in range(nodes)]
+    hashed_keys = HashedKeys(list(weights))
+    before = _create_scheme(scheme, names).place(hashed_keys)
+    loads = dict.fromkeys(names, 0.0)
+    for key, node in zip(weights, before, strict=True):
+        loads[node] += weights[key]
+    grown, shrunk = _create_scheme(scheme, names), _create_scheme(scheme, names)
+    grown.add("new")
+    shrunk.remove(names[nodes // 2])
+    metrics: dict[str, Any] = {
+        "largest_over_mean": round(max(loads.values()) * nodes / sum(loads.values()), 4),
+        "moved_by_new_node_percent": _percent_moved(before, grown.place(hashed_keys)),
+        "moved_by_lost_node_percent": _percent_moved(before, shrunk.place(hashed_keys)),
+    }
+    if start:
+        metrics["moved_from_start_percent"] = _measure_resize(scheme, start, nodes, hashed_keys)
+    if isinstance(keys, KeySource):
+        total = sum(loads.values())
+        shares = " ".join(f"{load / total:.1%}" for load in loads.values())
+        metrics |= {"source": keys.description, "shares": f"{getattr(scheme, '__name__', scheme)}, {nodes} nodes: {shares}"}
+    return metrics
+
+
+def _measure_resize(scheme: Any, start: int, nodes: int, keys: HashedKeys) -> float:
+    """Return the percentage of `keys` that end up on another node if `start` nodes become `nodes`, one at a time."""
+    names = [f"node{index + 1}" for index in range(max(start, nodes))]
+    resized = _create_scheme(scheme, names[:start])
+    before = resized.place(keys)
+    for name in names[start:]:
+        resized.add(name)
+    for name in reversed(names[nodes:]):
+        resized.remove(name)
+    return _percent_moved(before, resized.place(keys))
+
+
+def _create_scheme(scheme: Any, names: list[str]) -> PlacementScheme:
+    """Create the placement `scheme` (a built-in name, a function or `FILE.py:FUNCTION`) for the nodes in `names`."""
+    if callable(scheme) or ".py:" in scheme:
+        return CustomScheme(names, scheme if callable(scheme) else load_function(scheme))
+    return SCHEMES[resolve_name(scheme, list(SCHEMES), "scheme")](names)
+
+
+def _percent_moved(before: list[str], after: list[str]) -> float:
+    """Return the percentage of keys that changed nodes. `before` and `after` list the node of each key,
+    in the same order.
+    """
+    return round(100 * sum(old != new for old, new in zip(before, after, strict=True)) / len(before), 2)
