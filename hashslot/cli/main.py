@@ -178,7 +178,6 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
       hashslot up --valkey-version 8.1    or as this version of Valkey
     """
     from hashslot.local.suggestions import find_invalid_argument
-    from hashslot.local.supervisor import CAN_WATCH_PARENT
 
     flags = {parameter.name: parameter for parameter in ctx.command.params if isinstance(parameter, click.Option)}
     own_names = [name.lstrip("-") for flag in flags.values() for name in flag.opts]
@@ -188,20 +187,28 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
         options += (f"--{name}", value)
     if problem := find_invalid_argument(options, own_names):
         _fail("up", problem)
-    if given["standalone"] and (
-        given["directory"] or given["replicas"] or given["shards"] or given["nodes"] not in (None, 1)
-    ):
-        _fail("up", "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`.")
-    if given["standalone"] and given["sync"]:
-        _fail("up", "--sync needs a cluster with replicas. Remove --standalone or --sync.")
-    if given["with_parent"] and not CAN_WATCH_PARENT:
-        _fail("up", "--with-parent is not available on Windows. End this process instead: its nodes then shut down.")
-    if detach and given["with_parent"]:
-        _fail("up", "--detach cannot be combined with --with-parent. Stop the cluster with `hashslot down`.")
+    if problem := _find_option_conflict(given, detach):
+        _fail("up", problem)
     from hashslot.cli.up import run_up
 
     arguments = [argument for name, value in given.items() for argument in _format_flag(flags[name], value)]
     run_up(given, options, arguments, detach=detach, as_json=as_json)
+
+
+def _find_option_conflict(given: dict[str, Any], detach: bool) -> str:
+    """Return why the options `given` to `hashslot up` cannot be used together or on this system, or "" if they can."""
+    from hashslot.local.supervisor import CAN_WATCH_PARENT
+
+    has_several_nodes = given["replicas"] or given["shards"] or given["nodes"] not in (None, 1)
+    if given["standalone"] and (given["directory"] or has_several_nodes):
+        return "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`."
+    if given["standalone"] and given["sync"]:
+        return "--sync needs a cluster with replicas. Remove --standalone or --sync."
+    if given["with_parent"] and not CAN_WATCH_PARENT:
+        return "--with-parent is not available on Windows. End this process instead: its nodes then shut down."
+    if detach and given["with_parent"]:
+        return "--detach cannot be combined with --with-parent. Stop the cluster with `hashslot down`."
+    return ""
 
 
 def _fail(command: str, problem: str) -> NoReturn:

@@ -132,34 +132,52 @@ class ClusterSetup:
         self._adopt_options(requested, stored)
         if (target := self.settings.loaded_target) is not None:
             self._adopt_options(self._fit_to_target(requested, target), stored)
-        is_durable_and_new = stored is None and not self._temporary and self.settings.sync_eligible
-        if is_durable_and_new and "appendfsync" not in list_option_names(requested.options):
-            # All nodes are on this machine and lose power together. Only an fsynced AOF then keeps a node in its set.
-            self.manifest = replace(self.manifest, options=(*requested.options, "--appendfsync", "always"))
-            self.settings = self._parse_node_options()
-        notices = self._plan_new_cluster() if stored is None else self._load_existing_cluster()
+        if self.is_new:
+            self._choose_default_fsync()
+        notices = self._plan_new_cluster() if self.is_new else self._load_existing_cluster()
         self._check_ports()
-        notices += filter(
-            None, (ports.warn_of_other_listener(child.address) for child in self.children if not child.is_left_running)
-        )
+        notices += self._warn_of_other_listeners()
         for child in self.children:
             if not child.is_lost:  # `mv` would put the original directory inside an empty one.
                 child.directory.mkdir(exist_ok=True)
         self._set_up_tls()
         if not self._temporary:
             self.save_manifest()
-        has_running_nodes = any(child.is_left_running for child in self.children)
-        if self.settings.enable_rehearse_command and not has_running_nodes:
+        self._prepare_shared_state()
+        return notices + self._describe_settings()
+
+    def _choose_default_fsync(self) -> None:
+        """Give a new synchronous cluster that keeps its data `appendfsync always`, unless the user has chosen a policy.
+
+        All nodes are on this machine and lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
+        """
+        options = self.manifest.options
+        if self.is_persistent and self.settings.sync_eligible and "appendfsync" not in list_option_names(options):
+            self.manifest = replace(self.manifest, options=(*options, "--appendfsync", "always"))
+            self.settings = self._parse_node_options()
+
+    def _warn_of_other_listeners(self) -> list[str]:
+        """Return a warning for each node that is about to start on a port that another program uses on another address."""
+        warnings = [ports.warn_of_other_listener(child.address) for child in self.children if not child.is_left_running]
+        return [warning for warning in warnings if warning]
+
+    def _prepare_shared_state(self) -> None:
+        """Create the launcher's secret and the directory of the test clock, unless running nodes already use them."""
+        if any(child.is_left_running for child in self.children):
+            self._read_secret()
+        elif self.settings.enable_rehearse_command:
             shutil.rmtree(self.directory / REHEARSE_DIR, ignore_errors=True)  # The clock of an earlier run must not apply.
             (self.directory / REHEARSE_DIR).mkdir()
             if self._temporary:
                 RehearseDirectory(self.directory / REHEARSE_DIR).mark_temporary()
-        if has_running_nodes:
-            self._read_secret()
         if needs_launcher_login(self.settings) and not self.secret:
             self.secret = os.urandom(20).hex()
             write_atomically(self.directory / SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
-        if target is not None:
+
+    def _describe_settings(self) -> list[str]:
+        """Return notices about the target, and about settings that are skipped or have no effect."""
+        notices = []
+        if (target := self.settings.loaded_target) is not None:
             notices.append(f"The restrictions of {target.name} apply to clients. They are listed in {target.path}.")
         if skipped := self.settings.skipped_settings:
             notices.append(

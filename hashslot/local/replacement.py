@@ -16,8 +16,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.admin.planning.checks import format_slots
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
-from hashslot.cluster.saved_state import SavedState
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
+from hashslot.cluster.saved_state import SavedNode, SavedState
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 
@@ -55,13 +56,26 @@ def plan_replacement(lost: Collection[NodeId], observed: ObservedCluster, state:
     saved = next((each for each in state.nodes if each.id == node), None)
     if saved is None or node not in observed.members:
         return ReplacementStep(node, ReplacementAction.WAIT, f"the running nodes do not know {node[:8]}")
-    shard = {each.id for each in state.nodes if saved.shard_id and each.shard_id == saved.shard_id}
-    shard |= {saved.primary or node, *(each.id for each in observed.replicas_of(node))}
-    peers = [member for member in observed.members.values() if member.id in shard and member.id != node]
+    peers = _list_shard_peers(saved, observed, state)
     if observed.slots.get(node):
         return _plan_succession(node, [peer for peer in peers if peer.id not in lost], lost, observed, state)
     if saved.slots != NO_SLOTS:
         return ReplacementStep(node, ReplacementAction.WAIT, "the nodes have not saved the result of the failover yet")
+    return _plan_start(saved, peers, observed, state)
+
+
+def _list_shard_peers(saved: SavedNode, observed: ObservedCluster, state: SavedState) -> list[ObservedNode]:
+    """Return the other members of the shard of `saved`, according to either `state` or the running nodes."""
+    shard = {each.id for each in state.nodes if saved.shard_id and each.shard_id == saved.shard_id}
+    shard |= {saved.primary or saved.id, *(each.id for each in observed.replicas_of(saved.id))}
+    return [member for member in observed.members.values() if member.id in shard and member.id != saved.id]
+
+
+def _plan_start(
+    saved: SavedNode, peers: Sequence[ObservedNode], observed: ObservedCluster, state: SavedState
+) -> ReplacementStep:
+    """Decide the role in which the lost node `saved`, which owns no slots, starts. `peers` are the rest of its shard."""
+    node = saved.id
     primaries = [peer for peer in peers if peer.is_primary and (observed.slots.get(peer.id) or peer.id == saved.primary)]
     if not primaries:
         return ReplacementStep(node, ReplacementAction.START, "and without slots", state)
