@@ -138,8 +138,8 @@ def _check_membership(node: BitnamiNode, entry: str, arguments: Sequence[str]) -
 def _fetch_report(address: tuple[str, int], login: ConnectOptions) -> MemberReport:
     """Return whether the node at `address` belongs to a complete cluster, which then cannot list a node with a new ID."""
     from hashslot.admin.connection import AdminConnection, AdminError
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.replies import parse_info_fields
+    from hashslot.formats.host_port import HostPort
 
     try:
         with closing(AdminConnection(HostPort(*address), login)) as connection:
@@ -153,8 +153,8 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
     """Wait for all members, create the cluster unless it exists, and then delete the file `pending`."""
     from hashslot.admin.connection import AdminConnection, AdminError
     from hashslot.admin.create import ClusterCreator
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.replies import parse_info_fields
+    from hashslot.formats.host_port import HostPort
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:

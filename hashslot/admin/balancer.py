@@ -23,13 +23,14 @@ from hashslot.admin.options import to_command_line_args
 from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.planning.load_plan import LoadPlan
 from hashslot.admin.planning.moves import MoveError
-from hashslot.admin.planning.observed import HostPort
 from hashslot.admin.planning.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover
 from hashslot.admin.synchronous import require_synchronous_targets
 from hashslot.client.options import ConnectOptions
+from hashslot.formats.host_port import HostPort
+from hashslot.formats.quantities import format_count
 
 _POLL_S = 0.05
 _MEMORY_DUTY_CYCLE = 0.1
@@ -253,7 +254,7 @@ class Balancer:
             require_moved(cluster, plan.moves)
         finally:
             self._policy.on_moved(log.slots_moved, time.monotonic())
-        text = f"Moved {len(slots):,} slot{'s' if len(slots) > 1 else ''} in {time.monotonic() - began_s:.1f} s."
+        text = f"Moved {format_count(len(slots), 'slot')} in {time.monotonic() - began_s:.1f} s."
         self._report(replace(event, kind="moved", text=text))
 
 

@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from rich.filesize import decimal
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn
 
 from hashslot.admin.display import make_console
+from hashslot.formats.quantities import format_bytes
 
 _LINE_INTERVAL_S = 10.0
 
@@ -30,8 +30,8 @@ def show_progress(activity: str, total_bytes: int | None) -> Iterator[Advance]:
         bar.advance(task, count)
         if not console.is_terminal and time.monotonic() > printed_s + _LINE_INTERVAL_S:
             printed_s = time.monotonic()
-            total = f" of {decimal(total_bytes)}" if total_bytes else ""
-            console.print(f"{activity}: {decimal(int(bar.tasks[0].completed))}{total}", markup=False)
+            total = f" of {format_bytes(total_bytes)}" if total_bytes else ""
+            console.print(f"{activity}: {format_bytes(int(bar.tasks[0].completed))}{total}", markup=False)
 
     if console.is_terminal:
         with bar:

@@ -24,8 +24,8 @@ from hashslot.admin.options import (
 from hashslot.formats.option_types import ADDRESS, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
 
 if TYPE_CHECKING:
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.options import ConnectOptions
+    from hashslot.formats.host_port import HostPort
 
 
 @click.group("cluster")
@@ -538,6 +538,55 @@ def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacua
     from hashslot.admin.membership_commands import run_del_node
 
     run_del_node(entry, connect_options, node, evacuate=evacuate, **more_options)
+
+
+@admin_command(cluster, "add-shard")
+@click.option("--slots", type=click.IntRange(0, 16_384), help="Number of slots to move to it.  [default: an equal share]")
+@PLAN_OPTIONS
+@_MOVE_OPTIONS
+@CLUSTER_ARGUMENT
+@click.argument("nodes", nargs=-1, required=True, metavar="ADDRESS...", type=ADDRESS)
+def add_shard(
+    connect_options: ConnectOptions,
+    entry: HostPort,
+    nodes: tuple[HostPort, ...],
+    slots: int | None,
+    yes: bool,
+    dry_run: bool,
+    **move_args: Any,
+) -> None:
+    """Add empty nodes as a new shard, and move slots to it.
+
+    The first ADDRESS becomes the primary, and the others its replicas.
+
+    \b
+      hashslot cluster add-shard 127.0.0.1:7000 127.0.0.1:7006 127.0.0.1:7007
+    """
+    from hashslot.admin.resharding import build_move_options
+    from hashslot.admin.shard_commands import run_add_shard
+
+    run_add_shard(entry, nodes, connect_options, build_move_options(**move_args), slots=slots, yes=yes, dry_run=dry_run)
+
+
+@admin_command(cluster, "del-shard")
+@PLAN_OPTIONS
+@_MOVE_OPTIONS
+@CLUSTER_ARGUMENT
+@click.argument("nodes", nargs=-1, required=True, metavar="NODE...", type=NODE)
+def del_shard(
+    connect_options: ConnectOptions, entry: HostPort, nodes: tuple[str, ...], yes: bool, dry_run: bool, **move_args: Any
+) -> None:
+    """Move a shard's slots away, and remove its nodes.
+
+    Name all nodes of the shard. They are reset, and keep running until you stop them.
+
+    \b
+      hashslot cluster del-shard 127.0.0.1:7000 127.0.0.1:7006 127.0.0.1:7007
+    """
+    from hashslot.admin.resharding import build_move_options
+    from hashslot.admin.shard_commands import run_del_shard
+
+    run_del_shard(entry, nodes, connect_options, build_move_options(**move_args), yes=yes, dry_run=dry_run)
 
 
 @admin_command(cluster, "forget")

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from hashslot.admin.planning.observed import HostPort
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import NodeReplyError, is_connection_refusal, parse_info_fields
 from hashslot.formats.addresses import ServerAddress, parse_address
+from hashslot.formats.host_port import HostPort
 
 UNEXPECTED_PASSWORD = "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): omit it"
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"

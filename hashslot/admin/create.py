@@ -12,12 +12,13 @@ from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, N
 from hashslot.admin.membership import require_compatible_servers
 from hashslot.admin.planning.checks import Problem, find_zone_problems
 from hashslot.admin.planning.layout import PlannedShard, plan_layout
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.admin.results import require_working
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import expand_ranges
 from hashslot.cluster.topology import TopologyError
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 
 

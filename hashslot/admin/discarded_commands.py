@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import CLUSTER_ARGUMENT, OPTIONAL_CLUSTER_ARGUMENT, PLAN_OPTIONS, admin_command, confirm_plan
+from hashslot.formats.quantities import format_count
 
 if TYPE_CHECKING:
     from hashslot.admin.discarded_restore import SetRestorer
     from hashslot.admin.planning.discarded import DiscardedListing, StoredSet
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.admin.remote_cluster import RemoteCluster
     from hashslot.client.options import ConnectOptions
+    from hashslot.formats.host_port import HostPort
 
 discarded_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""
@@ -111,7 +112,7 @@ def dismiss_discarded(
         if chosen and confirm_plan(yes, dry_run, "Delete these sets? Their keys cannot be restored afterwards."):
             for each in chosen:
                 remote.execute(each.node, "DISCARDED", "DELETE", each.record.name)
-            display.print_line(f"Deleted {len(chosen):,} set{'s' * (len(chosen) > 1)}.")
+            display.print_line(f"Deleted {format_count(len(chosen), 'set')}.")
         if listing.unlisted and not names and not dry_run:
             raise AdminError("the nodes that have not listed their sets may still keep some: repeat this when they answer")
 

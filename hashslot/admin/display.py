@@ -3,31 +3,34 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Self
 
+import click
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
-from rich.table import Table
-from rich.text import Text
 
 from hashslot.admin.planning.checks import KeyCounts, Problem, Severity, format_slots
 from hashslot.admin.planning.layout import PlannedShard
 from hashslot.admin.planning.load_plan import LoadPlan
 from hashslot.admin.planning.moves import Move
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.planning.repairs import RepairPlan
-from hashslot.cluster.slots import format_range, slots_to_ranges
+from hashslot.cluster.slots import format_range
+from hashslot.formats.host_port import HostPort
+from hashslot.formats.quantities import format_count
+from hashslot.formats.tables import format_table
 
 _PIPE_WIDTH = 110
 """The line width when the output is not a terminal."""
+_RANGES_SHOWN = 6
 
 
 def make_console(*, stderr: bool = False) -> Console:
     """Return a rich console that writes to stdout, or to stderr if `stderr` is true.
 
-    If the output is not a terminal, the console is made wide enough for the tables.
+    If the output is not a terminal, the console has a fixed width.
     """
     out = Console(stderr=stderr, highlight=False)
     return out if out.is_terminal else Console(stderr=stderr, highlight=False, width=_PIPE_WIDTH)
@@ -38,17 +41,9 @@ def print_line(text: str) -> None:
     make_console().print(text, markup=False, soft_wrap=True)
 
 
-def _make_table(*columns: str, right: Sequence[str] = ()) -> Table:
-    """Return an empty table with the headers `columns`. Those listed in `right` are right-aligned."""
-    table = Table(header_style="bold")
-    for column in columns:
-        table.add_column(column, justify="right" if column in right else "left", overflow="fold")
-    return table
-
-
-def _add_row(table: Table, *cells: str | Text) -> None:
-    """Add a row to `table`. Strings are not parsed as markup, so an address such as [fd00::1] is printed as is."""
-    table.add_row(*(Text(cell) if isinstance(cell, str) else cell for cell in cells))
+def print_table(headings: Sequence[str], rows: Iterable[Sequence[str]], *, right: Collection[str] = ()) -> None:
+    """Print `rows` as a table with a blank line after it. The columns whose headings are in `right` are right-aligned."""
+    click.echo(format_table(headings, rows, right=right) + "\n")
 
 
 # The cluster --------------------------------------------------------------------------------------------------------
@@ -65,45 +60,41 @@ def _order_by_shard(observed: ObservedCluster) -> list[ObservedNode]:
 
 
 def _format_node_state(observed: ObservedCluster, member: ObservedNode) -> str:
-    """Return the "state" cell for `member` in the node table, as rich markup.
+    """Return the "state" cell for `member` in the node table, in colour.
 
     It shows "unreachable", a failure flag or a replication link that is not up, and otherwise the node's
     `cluster_state`, followed by its `sync_state` in a synchronous shard.
     """
     if not member.is_reachable:
-        return "[red]unreachable[/]"
+        return click.style("unreachable", fg="red")
     flags = observed.reported_flags(member.id) & {"fail", "fail?"}
     if flags:
-        return "[red]failed[/]" if "fail" in flags else "[yellow]fail?[/]"
+        return click.style("failed", fg="red") if "fail" in flags else click.style("fail?", fg="yellow")
     if not member.is_primary and member.link_status != "up":
-        return f"[yellow]link {member.link_status or 'unknown'}[/]"
+        return click.style(f"link {member.link_status or 'unknown'}", fg="yellow")
     return ", ".join([member.state or "unknown", *filter(None, [member.sync_state])])
 
 
 def print_nodes(observed: ObservedCluster) -> None:
     """Print a table with one row per node, with replicas below their primary."""
-    has_zones = any(member.zone for member in observed.members.values())
-    columns = ("node", "id", "role", *["zone"] * has_zones, "slots", "keys", "epoch", "server", "state")
-    table = _make_table(*columns, right=("slots", "keys", "epoch"))
+    headings = ["node", "id", "role", "zone", "slots", "keys", "epoch", "server", "state"]
+    if not any(member.zone for member in observed.members.values()):
+        headings.remove("zone")
+    rows = []
     for member in _order_by_shard(observed):
-        role = "primary" if member.is_primary else "replica"
-        slots = f"{len(observed.slots.get(member.id, ())):,}" if member.is_primary else ""
-        keys = "" if member.keys is None else f"{member.keys:,}"
-        name = member.name if member.is_primary else f"└ {member.name}"
-        epoch = str(member.entry.config_epoch)
-        _add_row(
-            table,
-            name,
-            member.id[:8],
-            role,
-            *[member.zone] * has_zones,
-            slots,
-            keys,
-            epoch,
-            member.server,
-            Text.from_markup(_format_node_state(observed, member)),
-        )
-    make_console().print(table)
+        cells = {
+            "node": member.name if member.is_primary else f"  {member.name}",
+            "id": member.id[:8],
+            "role": "primary" if member.is_primary else "replica",
+            "zone": member.zone,
+            "slots": f"{len(observed.slots.get(member.id, ())):,}" if member.is_primary else "",
+            "keys": "" if member.keys is None else f"{member.keys:,}",
+            "epoch": str(member.entry.config_epoch),
+            "server": member.server,
+            "state": _format_node_state(observed, member),
+        }
+        rows.append([cells[heading] for heading in headings])
+    print_table(headings, rows, right=("slots", "keys", "epoch"))
 
 
 def format_summary(observed: ObservedCluster) -> str:
@@ -113,15 +104,10 @@ def format_summary(observed: ObservedCluster) -> str:
     keys = sum(member.keys or 0 for member in owning)
     replicas = sum(not member.is_primary for member in observed.members.values())
     return (
-        f"{_pluralize(len(owning), 'primary owns', 'primaries own')} {covered:,} of 16,384 slots with "
-        f"{_pluralize(keys, 'key', 'keys')}; {_pluralize(replicas, 'replica', 'replicas')}, "
-        f"{_pluralize(len(observed.members), 'node', 'nodes')} in all."
+        f"{format_count(len(owning), 'primary owns', 'primaries own')} {covered:,} of 16,384 slots with "
+        f"{format_count(keys, 'key')}; {format_count(replicas, 'replica')}, "
+        f"{format_count(len(observed.members), 'node')} in all."
     )
-
-
-def _pluralize(count: int, singular: str, plural: str) -> str:
-    """Return `count` followed by the `singular` or `plural` text, as in "1 key" or "2,000 keys"."""
-    return f"{count:,} {singular if count == 1 else plural}"
 
 
 def print_problems(problems: Sequence[Problem]) -> None:
@@ -191,14 +177,14 @@ def problem_to_json(problem: Problem) -> dict[str, Any]:
 
 def print_layout(shards: Sequence[PlannedShard], zones: Mapping[HostPort, str] | None = None) -> None:
     """Print the shards that `create` would set up, with the availability zone of each node in `zones`."""
-    table = _make_table("slots", "primary", "replicas")
+    rows = []
     for shard in shards:
         primary, *replicas = (
             f"{node} ({zones[node]})" if zones and zones.get(node) else str(node)
             for node in (shard.primary, *shard.replicas)
         )
-        _add_row(table, format_range(shard.slots), primary, ", ".join(replicas))
-    make_console().print(table)
+        rows.append((format_range(shard.slots), primary, ", ".join(replicas)))
+    print_table(("slots", "primary", "replicas"), rows)
 
 
 def print_moves(observed: ObservedCluster, moves: Sequence[Move], protocols: Sequence[str], keys: KeyCounts) -> None:
@@ -206,20 +192,16 @@ def print_moves(observed: ObservedCluster, moves: Sequence[Move], protocols: Seq
 
     `protocols` has the method's name for each of `moves`, and `keys` the key counts per node and slot.
     """
-    table = _make_table("from", "to", "slots", "ranges", "keys", "method", right=("slots", "keys"))
+    rows = []
     for move, protocol in zip(moves, protocols, strict=True):
         count = sum(keys.get(move.source, {}).get(slot, 0) for slot in move.slots)
-        _add_row(
-            table,
-            observed.display_name(move.source),
-            observed.display_name(move.target),
-            f"{len(move.slots):,}",
-            ", ".join(format_range(slot_range) for slot_range in slots_to_ranges(move.slots)[:6])
-            + (", ..." if len(move.ranges) > 6 else ""),
-            f"{count:,}",
-            protocol,
-        )
-    make_console().print(table)
+        ranges = ", ".join(map(format_range, move.ranges[:_RANGES_SHOWN]))
+        if len(move.ranges) > _RANGES_SHOWN:
+            ranges += ", ..."
+        source = observed.display_name(move.source)
+        target = observed.display_name(move.target)
+        rows.append((source, target, f"{len(move.slots):,}", ranges, f"{count:,}", protocol))
+    print_table(("from", "to", "slots", "ranges", "keys", "method"), rows, right=("slots", "keys"))
 
 
 def print_slot_counts(observed: ObservedCluster, moves: Sequence[Move]) -> None:
@@ -228,10 +210,8 @@ def print_slot_counts(observed: ObservedCluster, moves: Sequence[Move]) -> None:
     for move in moves:
         after[move.source] -= len(move.slots)
         after[move.target] += len(move.slots)
-    table = _make_table("primary", "slots now", "afterwards", right=("slots now", "afterwards"))
-    for node, slots in observed.slots.items():
-        _add_row(table, observed.display_name(node), f"{len(slots):,}", f"{after[node]:,}")
-    make_console().print(table)
+    rows = [(observed.display_name(node), f"{len(slots):,}", f"{after[node]:,}") for node, slots in observed.slots.items()]
+    print_table(("primary", "slots now", "afterwards"), rows, right=("slots now", "afterwards"))
 
 
 _LOAD_UNITS = {"cpu": "CPU us/s", "requests": "requests/s", "memory": "bytes", "keys": "keys"}
@@ -240,11 +220,11 @@ _LOAD_UNITS = {"cpu": "CPU us/s", "requests": "requests/s", "memory": "bytes", "
 def print_loads(observed: ObservedCluster, plan: LoadPlan, by: str, total: float) -> None:
     """Print each primary's load before and after `plan`, whose loads are shares of `total` in the metric `by`."""
     columns = (_LOAD_UNITS[by], "share now", *(["afterwards"] if plan.moves else []))
-    table = _make_table("primary", *columns, right=columns)
+    rows = []
     for node, share in plan.before.items():
         cells = f"{share * total:,.0f}", f"{share:.1%}", f"{abs(plan.after[node]):.1%}"
-        _add_row(table, observed.display_name(node), *cells[: len(columns)])
-    make_console().print(table)
+        rows.append((observed.display_name(node), *cells[: len(columns)]))
+    print_table(("primary", *columns), rows, right=columns)
 
 
 def print_repairs(observed: ObservedCluster, plan: RepairPlan) -> None:
@@ -252,17 +232,17 @@ def print_repairs(observed: ObservedCluster, plan: RepairPlan) -> None:
     for meeting in plan.meetings:
         print_line(f"{observed.display_name(meeting.initiator)} meets {observed.display_name(meeting.target)}.")
     if plan.slots:
-        table = _make_table("slots", "problem", "owner", "new owner", "keys from")
-        for repair in plan.slots:
-            _add_row(
-                table,
+        rows = [
+            (
                 format_slots(repair.slots),
                 repair.reason,
                 observed.display_name(repair.current_owner),
                 observed.display_name(repair.new_owner),
                 ", ".join(observed.display_name(node) for node in repair.key_sources) or "-",
             )
-        make_console().print(table)
+            for repair in plan.slots
+        ]
+        print_table(("slots", "problem", "owner", "new owner", "keys from"), rows)
 
 
 # Progress -----------------------------------------------------------------------------------------------------------
@@ -313,4 +293,4 @@ class ProgressBars:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         """Stop the bars and print how many slots were done."""
         self._bars.stop()
-        self.print_line(f"{_pluralize(self.slots_moved, 'slot', 'slots')} done.")
+        self.print_line(f"{format_count(self.slots_moved, 'slot')} done.")

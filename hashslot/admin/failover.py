@@ -8,10 +8,11 @@ from hashslot.admin import display, resharding
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.planning.checks import format_slots
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.admin.results import require_working
 from hashslot.client.options import ConnectOptions
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 
 _ATTEMPT_S = 7.0

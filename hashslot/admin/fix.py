@@ -12,7 +12,7 @@ from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.planning.checks import has_errors
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.planning.repairs import (
     RepairPlan,
     describe_surviving_replica,
@@ -24,6 +24,7 @@ from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.repairer import Repairer, introduce_nodes
 from hashslot.admin.results import report_evictions
 from hashslot.client.options import ConnectOptions
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.messages import SLOT_COUNT
 

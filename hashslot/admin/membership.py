@@ -6,16 +6,17 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 
-from hashslot.admin.connection import UNEXPECTED_PASSWORD, AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.connection import UNEXPECTED_PASSWORD, AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.discarded_sets import list_sets
 from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.planning.durability import format_options
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import NodeEntry, ObservedCluster, ObservedNode
 from hashslot.admin.planning.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.admin.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query_node, reply_to_dict
 from hashslot.admin.results import require_working
 from hashslot.admin.synchronous import fetch_needed_settings
-from hashslot.gossip.ids import NodeId
+from hashslot.formats.host_port import HostPort
+from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.node.net.sockets import is_loopback
 
 EMPTY_TIMEOUT_S = 5.0
@@ -157,19 +158,27 @@ def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNo
     connection = cluster.connection_to_address(member.host)
     _copy_functions(cluster, member)
     existing = next(other for other in cluster.observed.primaries if other.is_reachable)
-    entry = existing.entry
-    bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
     for ip in _list_meeting_ips(cluster, existing):
-        connection.execute("CLUSTER", "MEET", ip, entry.port, *bus)
+        _send_meet(connection, ip, existing.entry)
+    for other in cluster.observed.reachable_nodes:  # Gossip would take seconds to introduce it to them.
+        if other.id not in (existing.id, member.id):
+            with suppress(ErrorReply):  # It announces a name, and MEET takes only IP addresses.
+                _send_meet(connection, other.entry.host, other.entry)
     _wait_until_joined(cluster, member)
     if primary is not None:
         make_replica(cluster, member.id, primary)
     require_working(cluster.refresh(), [member.id], "has joined")
 
 
+def _send_meet(connection: AdminConnection, ip: str, entry: NodeEntry) -> None:
+    """Make the node behind `connection` meet the node that `entry` describes, at the address `ip`."""
+    bus = () if entry.bus_port == entry.port + BUS_PORT_OFFSET else (entry.bus_port,)
+    connection.execute("CLUSTER", "MEET", ip, entry.port, *bus)
+
+
 def _wait_until_joined(cluster: RemoteCluster, member: ObservedNode) -> None:
     """Wait until all nodes know the new `member`. If it has reached them, also wait out a ban by CLUSTER FORGET."""
-    is_known = partial(_is_known_to_all, node=member.id)
+    is_known = partial(is_known_to_all, node=member.id)
     description = f"all nodes to know {member.host}"
     try:
         cluster.wait_until(is_known, description, SETTLE_TIMEOUT_S)
@@ -202,15 +211,17 @@ def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) ->
     Raises: AdminError if that fails or times out.
     """
     cluster.check_replica(cluster.observed.members[node].host, primary)
-    cluster.execute(node, "CLUSTER", "REPLICATE", primary.id)
+    if cluster.observed.members[node].entry.primary != primary.id:
+        cluster.execute(node, "CLUSTER", "REPLICATE", primary.id)
     name = cluster.observed.display_name(node)
     cluster.wait_until(
         lambda observed: observed.members[node].link_status == "up" and observed.members[node].entry.primary == primary.id,
         f"{name} to sync with {primary.name}",
+        is_progressing=lambda observed: observed.members[node].is_receiving_data,
     )
 
 
-def _is_known_to_all(observed: ObservedCluster, node: NodeId) -> bool:
+def is_known_to_all(observed: ObservedCluster, node: NodeId) -> bool:
     """Return whether every reachable node lists `node` in CLUSTER NODES, and `node` lists each of them.
 
     Only then can `node` replicate any of them.
@@ -295,12 +306,12 @@ def _require_no_last_copy(cluster: RemoteCluster, member: ObservedNode) -> None:
         )
 
 
-def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
+def remove_member(cluster: RemoteCluster, member: ObservedNode, *, checks_copies: bool = True) -> list[str]:
     """Remove `member`, which must own no slots: move its replicas, make all nodes forget it, and reset it.
 
     Returns lines for the user that describe what was done.
 
-    Raises: AdminError if it still holds keys or a step fails.
+    Raises: AdminError if it still holds keys, a step fails or, with `checks_copies`, it may have the only copy of some keys.
     """
     lines = []
     if keys := _count_leftover_keys(cluster, member):
@@ -312,7 +323,9 @@ def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
             primary = choose_replacement_primary(cluster.observed, member, replica.zone)
             make_replica(cluster, replica.id, primary)
             lines.append(f"{replica.name} now replicates {primary.name}.")
-    _require_no_last_copy(cluster, cluster.refresh().members[member.id])  # The earlier check preceded the confirmation.
+    cluster.refresh()
+    if checks_copies:  # The earlier check preceded the confirmation.
+        _require_no_last_copy(cluster, cluster.observed.members[member.id])
     remaining = [other for other in cluster.observed.reachable_nodes if other.id != member.id]
     if not remaining:
         raise AdminError(f"{member.name} is now the only node that answers: run the command again when the others do")
@@ -327,8 +340,8 @@ def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
 def _count_leftover_keys(cluster: RemoteCluster, member: ObservedNode) -> int:
     """Return how many keys are left on the node `member`, which owns no slots; 0 if it has become a replica.
 
-    First waits up to `EMPTY_TIMEOUT_S` for the count to reach 0, because a node whose slots were just moved away may
-    still be deleting keys, or may be about to become a replica of the new owner.
+    First waits until the count is 0 or has not fallen for `EMPTY_TIMEOUT_S`, because a node whose slots were just moved
+    away may still be deleting keys, or may be about to become a replica of the new owner.
     """
 
     def key_count(observed: ObservedCluster) -> int:
@@ -336,10 +349,15 @@ def _count_leftover_keys(cluster: RemoteCluster, member: ObservedNode) -> int:
         current = observed.members[member.id]
         return (current.keys or 0) if current.is_primary else 0
 
-    if key_count(cluster.refresh()):
+    count = key_count(cluster.refresh())
+    while count:
         with suppress(AdminError):
             cluster.wait_until(lambda observed: not key_count(observed), f"{member.name} to be empty", EMPTY_TIMEOUT_S)
-    return key_count(cluster.observed)
+        before = count
+        count = key_count(cluster.observed)
+        if count >= before:
+            break
+    return count
 
 
 def check_forgettable(cluster: RemoteCluster, member: ObservedNode) -> None:

@@ -7,10 +7,10 @@ from typing import Any
 from hashslot.admin import display, membership, resharding, synchronous
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.planning.moves import plan_evacuation
-from hashslot.admin.planning.observed import HostPort
 from hashslot.admin.planning.zones import list_shard_zones
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
+from hashslot.formats.host_port import HostPort
 
 
 def run_add_node(
@@ -90,15 +90,8 @@ def run_del_node(
         display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         if owned:
             moves = plan_evacuation(cluster.observed.slots, member.id)
-            if not resharding.confirm_and_move(
-                cluster,
-                moves,
-                resharding.build_move_options(
-                    move_args["method"], move_args["pipeline"], move_args["migrate_timeout"], move_args["replace"]
-                ),
-                yes=yes,
-                dry_run=dry_run,
-            ):
+            options = resharding.build_move_options(**move_args)
+            if not resharding.confirm_and_move(cluster, moves, options, yes=yes, dry_run=dry_run):
                 return
             # A Redis or Valkey node that lost its last slot may have become a replica of the new owner.
             member = cluster.observed.members[member.id]

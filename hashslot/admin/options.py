@@ -113,8 +113,8 @@ def to_command_line_args(options: ConnectOptions) -> list[str]:
 
 def _replace_addresses(params: dict[str, Any]) -> list[ServerAddress]:
     """Replace each `ServerAddress` in click's `params` by its `HostPort`, and return the addresses of all arguments."""
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.formats.addresses import ServerAddress
+    from hashslot.formats.host_port import HostPort
 
     addresses: list[ServerAddress] = []
     for name, value in params.items():

@@ -9,11 +9,12 @@ from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply
 from hashslot.admin.planning.checks import find_problems
-from hashslot.admin.planning.observed import HostPort, ObservedCluster
+from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 
 TRANSIENT_ERRORS = ("MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING")

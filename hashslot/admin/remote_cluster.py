@@ -36,7 +36,6 @@ from hashslot.admin.planning.checks import (
 )
 from hashslot.admin.planning.observed import (
     WRITE_SETTINGS,
-    HostPort,
     NodeEntry,
     NodesReplyError,
     ObservedCluster,
@@ -48,6 +47,7 @@ from hashslot.admin.planning.observed import (
 )
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 
@@ -331,14 +331,20 @@ class RemoteCluster:
     # Waiting ------------------------------------------------------------------------------------------------------
 
     def wait_until(
-        self, condition: Callable[[ObservedCluster], bool], description: str, timeout_s: float = SETTLE_TIMEOUT_S
+        self,
+        condition: Callable[[ObservedCluster], bool],
+        description: str,
+        timeout_s: float = SETTLE_TIMEOUT_S,
+        is_progressing: Callable[[ObservedCluster], bool] | None = None,
     ) -> None:
         """Refresh repeatedly until `condition` is true of the observed cluster.
 
-        Raises: AdminError that mentions `description` after `timeout_s` seconds.
+        Raises: AdminError that mentions `description` after `timeout_s` seconds in which `is_progressing` was never true.
         """
         deadline = time.monotonic() + timeout_s
         while not condition(self.refresh()):
+            if is_progressing is not None and is_progressing(self.observed):
+                deadline = time.monotonic() + timeout_s
             if time.monotonic() > deadline:
                 raise AdminError(
                     f"timed out after {timeout_s:g} s waiting for {description}: see `hashslot cluster check {self.seed}`"

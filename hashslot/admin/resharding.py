@@ -11,7 +11,7 @@ from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.checks import find_blocking_problems
+from hashslot.admin.planning.checks import KeyCounts, find_blocking_problems
 from hashslot.admin.planning.moves import Move, MoveError
 from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster
@@ -78,12 +78,24 @@ def confirm_and_move(
     Raises: AdminError if a target lacks a database of the keys or the settings of a synchronous source, if the keys will
         not fit on a `noeviction` target, or if a move fails; Interrupted on Ctrl-C.
     """
+    keys = print_moves(cluster, moves, options, dry_run=dry_run)
+    slot_count, key_count = _count_moved(moves, keys)
+    if not confirm_plan(yes, dry_run, f"Move {slot_count:,} slots with {key_count:,} keys?"):
+        return False
+    run_moves(cluster, moves, options, keys)
+    return True
+
+
+def print_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, dry_run: bool) -> KeyCounts:
+    """Check and print the slot `moves`, and return the number of keys in their slots.
+
+    Raises: AdminError if a target lacks a database of the keys or the settings of a synchronous source or, except in a
+        `dry_run`, if the keys will not fit on a `noeviction` target.
+    """
     require_synchronous_targets(cluster, moves)
     for move in moves:
         cluster.check_transfer(move.source, move.target, move.slots)
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
-    count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)
-    slots = sum(len(move.slots) for move in moves)
     protocols = [choose_protocol(cluster, move, options.method) for move in moves]
     display.print_moves(cluster.observed, moves, protocols, keys)
     display.print_slot_counts(cluster.observed, moves)
@@ -92,13 +104,24 @@ def confirm_and_move(
         display.print_line(line)
     if not dry_run:
         require_room(cluster, overflows)
-    if not confirm_plan(yes, dry_run, f"Move {slots:,} slots with {count:,} keys?"):
-        return False
+    return keys
+
+
+def run_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, keys: KeyCounts) -> None:
+    """Run the slot `moves` with progress bars, and check the result. `keys` is the result of `print_moves`.
+
+    Raises: AdminError if a move fails; Interrupted on Ctrl-C.
+    """
     with report_evictions(cluster, {move.target for move in moves}, display.print_line):
-        with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, count) as bars:
+        with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(*_count_moved(moves, keys)) as bars:
             SlotMover(cluster, options, bars, interrupt, keys).run(moves)
         require_moved(cluster, moves)
-    return True
+
+
+def _count_moved(moves: Sequence[Move], keys: KeyCounts) -> tuple[int, int]:
+    """Return the number of slots and the number of keys that `moves` transfer."""
+    key_count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)
+    return sum(len(move.slots) for move in moves), key_count
 
 
 def parse_slot_list(text: str) -> list[int]:

@@ -1,4 +1,4 @@
-"""Plain-text output of the command line: tables, the node list and connection hints."""
+"""Plain-text output of the command line: the node list and connection hints."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
+from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
 from hashslot.local.node_options import list_option_names
 from hashslot.local.run_directory import format_url, resolve_log_path
@@ -24,25 +25,14 @@ _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")
 
 
 def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, dict[str, str]]) -> None:
-    """Print one table row per node. `statuses` holds the CLUSTER INFO and INFO replication fields by node name.
-
-    This uses plain text because a table library would stay in the launcher's memory for as long as the cluster runs.
-    """
-    rows = [_COLUMNS]
+    """Print one table row per node. `statuses` holds the CLUSTER INFO and INFO replication fields by node name."""
+    rows = []
     for child in children:
         status = statuses[child.name]
         role = "primary" if status["role"] == "master" else "replica"
         primary = "" if role == "primary" else f"{status['master_host']}:{status['master_port']}"
         rows.append((child.name, role, status.get("slots", ""), primary, str(child.pid), child.id[:8]))
-    click.echo(format_table(rows))
-
-
-def format_table(rows: Sequence[Sequence[str]]) -> str:
-    """Format `rows` of equal length as an aligned table, with the first row as the header."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = [" | ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-    lines.insert(1, "-+-".join("-" * width for width in widths))
-    return "\n".join(lines)
+    click.echo(format_table(_COLUMNS, rows))
 
 
 def describe_cluster(setup: ClusterSetup, statuses: dict[str, dict[str, str]], control: Address | None) -> dict[str, Any]:

@@ -11,9 +11,10 @@ from pathlib import Path
 
 import click
 
-from hashslot.cli.output import format_table
 from hashslot.cli.rdb_summary import RdbSummary
 from hashslot.formats.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
+from hashslot.formats.quantities import format_count
+from hashslot.formats.tables import format_table
 from hashslot.node.base.standard_streams import write_fully
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
@@ -111,7 +112,7 @@ def check(file: Path) -> None:
     """Check that a node could load the whole file."""
     summary = _summarize_file(file)
     checksum = "checksum OK" if summary.checksum_verified else "no checksum"
-    click.echo(f"{_format_path(file)} is valid: {summary.count:,} key{'s' * (summary.count != 1)}, {checksum}.")
+    click.echo(f"{_format_path(file)} is valid: {format_count(summary.count, 'key')}, {checksum}.")
 
 
 @rdb.command()
@@ -144,7 +145,7 @@ def info(file: Path, biggest: int) -> None:
 def _print_table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
     """Print `rows` as a table after a blank line. Print nothing if there are no rows."""
     if rows:
-        click.echo("\n" + format_table([headings, *rows]))
+        click.echo("\n" + format_table(headings, rows))
 
 
 def _escape_unprintable(text: str) -> str:

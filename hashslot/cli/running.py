@@ -108,13 +108,13 @@ def _check_server(server: RunningServer, login: Sequence[str]) -> tuple[RunningS
 def _print_statuses(checked: Sequence[tuple[RunningServer, HealthSummary]]) -> None:
     """Print a table of the `checked` servers, and the reason and the remedies for each that is not healthy."""
     from hashslot.admin.planning.remedies import format_remedies
-    from hashslot.cli.output import format_table
+    from hashslot.formats.tables import format_table
 
     rows = [
         (server.url, server.kind, str(len(server.nodes)), summary.health, server.command, server.directory)
         for server, summary in checked
     ]
-    click.echo(format_table([("url", "kind", "nodes", "health", "started by", "directory"), *rows]))
+    click.echo(format_table(("url", "kind", "nodes", "health", "started by", "directory"), rows))
     for server, summary in checked:
         if summary.reason:
             click.echo(f"{server.url}: {summary.reason}.")

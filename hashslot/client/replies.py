@@ -7,6 +7,8 @@ from typing import Any, NamedTuple, TypeGuard
 
 import hiredis
 
+from hashslot.formats.host_port import split_host_port
+
 Address = tuple[str, int]
 Request = Sequence[Any]
 
@@ -77,8 +79,8 @@ def parse_redirection(error: NodeReplyError, sender: Address) -> Redirection | N
     text = str(error)
     if not text.startswith(("MOVED ", "ASK ")):
         return None
-    host, _, port = text.split()[-1].rpartition(":")
-    return Redirection((sender[0] if host in ("", "?") else host, int(port)), text.startswith("ASK "))
+    host, port = split_host_port(text.split()[-1])
+    return Redirection((sender[0] if host in ("", "?") else host, port), text.startswith("ASK "))
 
 
 def reply_to_text(reply: Any) -> str:

@@ -6,8 +6,11 @@ import re
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-_HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]@/]*?)):(?P<port>[0-9]{1,5})")
-_DEFAULT_HOST, _DEFAULT_PORT = "127.0.0.1", 6379
+from hashslot.formats.host_port import split_host_port
+
+_HOST_AND_PORT = re.compile(r"(\[[^\]]+\]:|[^\[\]@/]*:)?[0-9]{1,5}")
+_DEFAULT_HOST = "127.0.0.1"
+_DEFAULT_PORT = 6379
 _PLAIN_SCHEMES = ("redis", "valkey")
 TLS_SCHEMES = ("rediss", "valkeys")
 REDIS_PY_ARGUMENTS = {"cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile"}
@@ -41,19 +44,22 @@ def parse_address(text: str, *, allows_database: bool = False) -> ServerAddress:
     Raises: ValueError for anything else, or for a database above 0 without `allows_database`. The message has no password.
     """
     text = text.strip()
-    if "://" in text:
-        address = _parse_url(text)
-    elif match := _HOST_AND_PORT.fullmatch(f":{text}" if text.isdecimal() else text):
-        address = ServerAddress(match["bracketed"] or match["name"] or _DEFAULT_HOST, int(match["port"]))
-    else:
-        raise ValueError(f"{re.sub('.*@', '...@', text)!r} is not HOST:PORT or a redis:// URL")
-    if not 0 < address.port < 65_536:
-        raise ValueError(f"{address.port} is not a valid port")
+    address = _parse_url(text) if "://" in text else _parse_host_and_port(text)
+    if not address.port:
+        raise ValueError("0 is not a valid port")
     if address.database and not allows_database:
         raise ValueError(
             f"the URL names database {address.database}, but this command covers all databases. Remove it from the URL"
         )
     return address
+
+
+def _parse_host_and_port(text: str) -> ServerAddress:
+    """Parse the address `text`, which is no URL. Raises: ValueError if it is malformed."""
+    if not _HOST_AND_PORT.fullmatch(text):
+        raise ValueError(f"{re.sub('.*@', '...@', text)!r} is not HOST:PORT or a redis:// URL")
+    host, port = split_host_port(text if ":" in text else f":{text}")
+    return ServerAddress(host or _DEFAULT_HOST, port)
 
 
 def _parse_url(text: str) -> ServerAddress:

@@ -21,6 +21,7 @@ from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.slots import hash_tag, key_slot
+from hashslot.formats.host_port import HostPort
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import InvalidLoadError, parse_load
@@ -198,23 +199,22 @@ class LabActions:
     async def _add_nodes(self, count: int) -> str:
         """Start `count` nodes in different zones, and add them as a primary and its replicas. Return the shell commands.
 
-        Raises: ActionError if slots are unserved, in which case `add-node` would refuse the nodes after they have started.
+        Raises: ActionError if slots are unserved, in which case `add-shard` would refuse the nodes after they have started.
         """
         assert self.own_nodes is not None
-        frame, commands, primary = self._monitor.frame, list[str](), ""
+        frame = self._monitor.frame
         if frame["unserved"]:
             raise ActionError("some slots are unserved. Heal the cluster first.")
         zones = {node["id"]: node["zone"] for node in frame["nodes"]}
+        commands: list[str] = []
+        names: list[str] = []
         for zone in choose_zones_for_shard([[zones[node] for node in shard["nodes"]] for shard in frame["shards"]], count):
-            with self._show_activity(f"Starting a {'replica' if primary else 'primary'}{f' in {zone}' if zone else ''}"):
-                (host, port), command = await self.own_nodes.start_new_node(zone)
-                role = ("--replica-of", primary) if primary else ()
-                commands += [
-                    command,
-                    await self._run_admin_command("add-node", f"{host}:{port}", self._find_entry_node(), *role),
-                ]
-            primary = primary or f"{host}:{port}"
-        self._monitor.add_event("hint", f"{primary} has no slots yet. Even out the slots, or turn on automatic balancing.")
+            address, command = await self.own_nodes.start_new_node(zone)
+            commands.append(command)
+            names.append(str(HostPort(*address)))
+        with self._show_activity(f"Joining the cluster: {', '.join(names)}"):
+            commands.append(await self._run_admin_command("add-shard", self._find_entry_node(), *names, "--slots", "0"))
+        self._monitor.add_event("hint", f"{names[0]} has no slots yet. Even out the slots, or turn on automatic balancing.")
         return "\n".join(commands)
 
     def _find_entry_id(self, excluded_id: str = "") -> str:

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from hashslot.formats.quantities import format_count
+
 if TYPE_CHECKING:
     from hashslot.lab.samples import NodeStats
 
@@ -45,7 +47,7 @@ class CacheMeasurement(Struct, frozen=True):
 
     def __str__(self) -> str:
         """Return the hit rate and the number of shards, such as "61.5 % on 3 shards"."""
-        return f"{self.hit_rate * 100:.1f} % on {self.shards} shard{'s' * (self.shards > 1)}"
+        return f"{self.hit_rate * 100:.1f} % on {format_count(self.shards, 'shard')}"
 
 
 def judge_new_shard(before: CacheMeasurement, after: CacheMeasurement) -> str:

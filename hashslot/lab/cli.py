@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import with_connection_options
+from hashslot.formats.host_port import split_host_port
 from hashslot.formats.option_types import ADDRESS, TAG_OPTION, OptionType
 from hashslot.local.cluster_options import (
     CommandWithSettings,
@@ -26,8 +27,8 @@ from hashslot.local.cluster_options import (
 )
 
 if TYPE_CHECKING:
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.options import ConnectOptions
+    from hashslot.formats.host_port import HostPort
     from hashslot.lab.load_spec import LoadSpec
     from hashslot.lab.metrics import Frame
 
@@ -182,10 +183,14 @@ def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
     """
     if is_disabled:
         return None
-    host, separator, port = text.rpartition(":")
-    if not separator or not port.isdecimal() or int(port) > 65_535 or "/" in host:
-        raise click.UsageError(f"Invalid --page {text!r}. Use HOST:PORT, such as 127.0.0.1:8080.")
-    return host.strip("[]") or "127.0.0.1", int(port)
+    invalid = click.UsageError(f"Invalid --page {text!r}. Use HOST:PORT, such as 127.0.0.1:8080.")
+    try:
+        host, port = split_host_port(text)
+    except ValueError:
+        raise invalid from None
+    if "/" in host:
+        raise invalid
+    return host or "127.0.0.1", port
 
 
 def _make_frame_listener(watch: bool, as_json: bool, exit_stack: ExitStack) -> Callable[[Frame], None] | None:

@@ -18,6 +18,7 @@ from msgspec import to_builtins
 from hashslot.admin.planning.observed import NodesReply, NodesReplyError, parse_nodes_reply
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
+from hashslot.formats.quantities import choose_form
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.lost_writes import LostWriteCounter
@@ -306,7 +307,7 @@ class ClusterMonitor:
             if self._lost_count == previous_count:  # The writers find one loss at different times.
                 lost, logged_count = previous_count - logged_count, previous_count
                 if lost > 0:
-                    self.add_event("lost", f"{lost:,} acknowledged {'write was' if lost == 1 else 'writes were'} lost")
+                    self.add_event("lost", f"{lost:,} acknowledged {choose_form(lost, 'write was', 'writes were')} lost")
 
     async def _count_lost_writes(self) -> int:
         """Return the total of lost writes, without those that an eviction may explain."""

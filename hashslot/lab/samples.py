@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from hashslot.admin.planning.observed import NodeEntry, NodesReply, get_server_name
 from hashslot.admin.remote_cluster import reply_to_dict
 from hashslot.cluster.slots import expand_ranges
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 
 MIGRATION_QUERIES = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
@@ -85,7 +86,7 @@ class NodeSample(Struct, frozen=True):
     @property
     def name(self) -> str:
         """The node's address as `host:port`."""
-        return f"[{self.entry.host}]:{self.entry.port}" if ":" in self.entry.host else f"{self.entry.host}:{self.entry.port}"
+        return str(HostPort(self.entry.host, self.entry.port))
 
     @property
     def state(self) -> str:

@@ -6,11 +6,11 @@ import base64
 from collections import deque
 
 from rich.console import Console, Group
-from rich.filesize import decimal
 from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from hashslot.formats.quantities import format_bytes
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.metrics import Frame, find_common_host_prefix
 
@@ -102,7 +102,7 @@ class TerminalView:
                 f"{node['cpu']:.1f} %",
                 f"{node['keys']:,}",
                 _render_lag(node) if is_replica else "",
-                decimal(node["memory"]),
+                format_bytes(node["memory"]),
                 str(node["epoch"]),
             )
             table.add_row(*cells[: len(columns)])
@@ -141,7 +141,7 @@ class TerminalView:
 def _render_lag(node: Frame) -> Text:
     """Return the table cell for the replica `node`: its lag in bytes, or its link status in red if the link is not up."""
     is_linked = node["link"] in ("up", "")
-    return Text(decimal(node["lag"]) if is_linked else node["link"], "" if is_linked else "red")
+    return Text(format_bytes(node["lag"]) if is_linked else node["link"], "" if is_linked else "red")
 
 
 def _render_metrics(frame: Frame) -> Text:
@@ -160,7 +160,7 @@ def _render_metrics(frame: Frame) -> Text:
     summary += f"\nbusiest node / mean {metrics['largest_to_mean'] or '-'}   keys moved {metrics['keys_moved']:,}"
     summary += f"   last outage {metrics['last_outage_s']} s, longest {metrics['longest_outage_s']} s"
     if metrics["bus_bytes"] is not None:
-        summary += f"   bus {decimal(metrics['bus_bytes'])}/s"
+        summary += f"   bus {format_bytes(metrics['bus_bytes'])}/s"
     text = Text(summary)
     if metrics["slots_without_owner"]:
         text.append(f"   {metrics['slots_without_owner']:,} slots unavailable", "red")

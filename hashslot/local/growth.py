@@ -10,12 +10,8 @@ from msgspec.structs import replace
 from hashslot.local import tls_setup
 from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LaunchError
-from hashslot.local.node_options import (
-    format_arguments,
-)
-from hashslot.node.base.subprocesses import (
-    build_hashslot_command,
-)
+from hashslot.local.node_options import format_arguments
+from hashslot.node.base.subprocesses import build_hashslot_command
 
 
 def join_new_nodes(setup: ClusterSetup) -> None:
@@ -27,14 +23,20 @@ def join_new_nodes(setup: ClusterSetup) -> None:
     """
     joining = [child for child in setup.children if child.is_joining]
     entry = next(child for child in setup.children if not child.is_joining)
-    primaries = len(joining) // (setup.manifest.replicas + 1)
-    for index, child in enumerate(joining):
-        _run_admin_command(setup, "add-node", child.name, entry.name, *([] if index < primaries else ["--replica"]))
+    shard_size = setup.manifest.replicas + 1
+    shard_count = len(joining) // shard_size
+    in_new_shards = joining[: shard_count * shard_size]
+    for index in range(shard_count):
+        shard = in_new_shards[index::shard_count]  # As `plan_zones` expects: the primaries first, then replicas in turn.
+        _run_admin_command(setup, "add-shard", entry.name, *(child.name for child in shard), "--slots", "0")
+    if shard_count:
+        _run_admin_command(setup, "rebalance", entry.name, "--use-empty-primaries")
+    for child in joining[len(in_new_shards) :]:
+        _run_admin_command(setup, "add-node", child.name, entry.name, "--replica")
+    for child in joining:
         child.is_joining = False
         with closing(setup.open_probe(child.address)) as probe:
             child.id = probe.fetch_status().get("id", "")
-        if index == primaries - 1:
-            _run_admin_command(setup, "rebalance", entry.name, "--use-empty-primaries")
     setup.manifest = replace(setup.manifest, nodes=len(setup.children))
     setup.save_manifest()
 

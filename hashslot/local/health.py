@@ -17,7 +17,7 @@ from hashslot.admin.planning.observed import (
 )
 from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.outage_advice import explain_outage, explain_wait
-from hashslot.cluster.slots import SlotRange
+from hashslot.cluster.slots import SlotRange, format_range
 from hashslot.gossip.messages import SLOT_COUNT
 
 STATUS_REQUESTS = (
@@ -44,8 +44,11 @@ def parse_status(replies: Sequence[Any]) -> StatusFields:
             return {"refusal": str(reply)}
     *sections, nodes = (reply_to_text(reply) if isinstance(reply, bytes) else "" for reply in replies)
     fields = parse_info_fields("".join(sections))
-    own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
-    return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
+    if not nodes:  # A standalone server.
+        return {**fields, "id": "", "slots": "", "nodes": ""}
+    view = parse_nodes_reply(nodes)
+    slots = " ".join(map(format_range, view.nodes[view.myself].slots))
+    return {**fields, "id": view.myself, "slots": slots, "nodes": nodes}
 
 
 def parse_members(nodes: str) -> dict[str, NodeEntry]:

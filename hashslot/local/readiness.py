@@ -7,6 +7,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import Address
 from hashslot.local.cluster_dir import StoredMember
 from hashslot.local.health import StatusFields, explain_not_ready, parse_members
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 def format_address(address: Address) -> str:
     """Return `address` as `host:port`, with brackets around an IPv6 host."""
-    return f"[{address.ip}]:{address.port}" if ":" in address.ip else f"{address.ip}:{address.port}"
+    return str(HostPort(address.ip, address.port))
 
 
 class ReadinessCheck:

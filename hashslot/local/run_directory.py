@@ -16,6 +16,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from hashslot.formats.host_port import HostPort
+
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
 
@@ -182,7 +184,7 @@ def has_launcher(directory: Path) -> bool:
 
 def format_url(host: str, port: int, uses_tls: bool) -> str:
     """Return the URL with which clients connect to `host` and `port`."""
-    return f"{'rediss' if uses_tls else 'redis'}://{f'[{host}]' if ':' in host else host}:{port}"
+    return f"{'rediss' if uses_tls else 'redis'}://{HostPort(host, port)}"
 
 
 def resolve_log_path(directory: Path, logfile: str) -> str | None:

@@ -9,7 +9,6 @@ from msgspec import Struct
 from hashslot.admin.planning.checks import AOF_ERROR, Problem, find_problems
 from hashslot.admin.planning.discarded import DiscardedListing
 from hashslot.admin.planning.observed import (
-    HostPort,
     ObservedCluster,
     ObservedNode,
     build_observed_node,
@@ -18,6 +17,7 @@ from hashslot.admin.planning.observed import (
 )
 from hashslot.admin.planning.remedies import Remedy
 from hashslot.admin.planning.verdict import Health, judge_cluster
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.local.health import StatusFields, explain_not_ready, explain_not_serving
 

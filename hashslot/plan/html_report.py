@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 
 from hashslot.formats.charts import draw_bar_chart
+from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
 from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, ShardLayout, ShardLoad, TagMatches, TagProposal
@@ -105,7 +106,7 @@ def _format_problems(report: PlanReport) -> Iterator[str]:
             yield _format_problem_table(report, problems[:shown])
         if others := problems[shown:]:
             count = sum(problem.count for problem in others)
-            groups = wording.format_count(len(others), "more group" if shown else "group")
+            groups = format_count(len(others), "more group" if shown else "group")
             yield f"<details><summary>{count:,} in {groups}</summary>"
             yield _format_problem_table(report, others[:_MAX_PROBLEMS])
             yield "<p>--json lists the smaller ones too.</p></details>" if len(others) > _MAX_PROBLEMS else "</details>"
@@ -156,7 +157,7 @@ def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]
         what = f"<b>{escape(group.command)}</b> {' '.join(map(_code, group.patterns))}"
         rows.append([f"{group.count:,}", f'{what}<br><span class="dim">{escape(group.remedy)}</span>'])
     if rows:
-        groups = wording.format_count(len(proposal.remaining), "group")
+        groups = format_count(len(proposal.remaining), "group")
         yield f"<details{' open' * (len(rows) <= _OPEN_PROBLEMS)}><summary>It leaves {groups}</summary>"
         yield _format_table(["count", "command, key patterns and what to do"], rows, 1) + "</details>"
 
@@ -238,6 +239,6 @@ def _format_spots(report: PlanReport, title: str, noun: str, spots: Sequence[Hot
             f"{spot.requests:,} ({wording.format_request_share(report, spot.requests)})" for spot in spots
         ]
     if report.memory:
-        columns["memory"] = [wording.format_bytes(spot.memory) for spot in spots]
+        columns["memory"] = [format_bytes(spot.memory) for spot in spots]
     if spots:
         yield f"<h3>{title}</h3>" + _format_table(list(columns), zip(*columns.values(), strict=True), 0)

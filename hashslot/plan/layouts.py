@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from hashslot.admin.planning.layout import plan_layout
 from hashslot.admin.planning.moves import Move, SlotsByNode, plan_rebalance
-from hashslot.admin.planning.observed import HostPort
 from hashslot.cluster.slots import expand_ranges
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 
 

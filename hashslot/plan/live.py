@@ -20,12 +20,12 @@ from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, r
 from hashslot.admin.databases import count_database_keys, parse_keyspace
 from hashslot.admin.load_sampler import KEY_COUNT, MEMORY_BYTES
 from hashslot.admin.memory_usage import measure_keys
-from hashslot.admin.planning.observed import HostPort
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.host_port import HostPort
 from hashslot.formats.input_file import BLOCK_BYTES
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.plan.files import split_lines

@@ -6,6 +6,8 @@ import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 
+from hashslot.formats.quantities import format_bytes, format_count
+from hashslot.formats.tables import format_table
 from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
 from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, RemainingGroup, TagMatches, TagProposal
@@ -64,7 +66,7 @@ def _format_problems(report: PlanReport) -> Iterator[str]:
             yield from _format_problem(problem)
         if others := problems[_MAX_PROBLEMS:]:
             count = sum(problem.count for problem in others)
-            yield f"  {count:>9,}  in {wording.format_count(len(others), 'more group')}, which -o report.html lists"
+            yield f"  {count:>9,}  in {format_count(len(others), 'more group')}, which -o report.html lists"
     for kind, warnings in wording.group_by_kind(report.warnings).items():
         commands = _shorten(", ".join(dict.fromkeys(warning.command for warning in warnings)), 60)
         yield f"  {format_title(kind)}"
@@ -122,7 +124,7 @@ def _format_remaining(remaining: Sequence[RemainingGroup]) -> Iterator[str]:
             yield _shorten(f"    leaves {group.count:,}  {group.command} {' '.join(group.patterns)}")
         if others := groups[_MAX_PROBLEMS:]:
             count = sum(group.count for group in others)
-            yield f"    leaves {count:,}  in {wording.format_count(len(others), 'more group')}"
+            yield f"    leaves {count:,}  in {format_count(len(others), 'more group')}"
         yield f"      {remedy}"
 
 
@@ -140,9 +142,10 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
                 "" if layout.moved is None else wording.describe_moved(report, layout.moved),
             ]
         )
-    columns = list(zip(*rows, strict=True))[: None if len(report.layouts) > 1 else -1]
-    widths = [max(map(len, column)) for column in columns]
-    yield from (f"  {'  '.join(map(str.rjust, row, widths))}".rstrip() for row in rows)
+    if len(report.layouts) == 1:  # Nothing moves.
+        rows = [row[:-1] for row in rows]
+    headings, *body = rows
+    yield from (f"  {line}" for line in format_table(headings, body, right=headings).splitlines())
     metric = wording.METRIC_NAMES[report.metric]
     yield f"  The ratios compare {metric}, with even slot ranges and after balancing. Totals are the most on one shard."
     yield from (f"  {caveat}" for caveat in wording.list_layout_caveats(report))
@@ -153,12 +156,12 @@ def format_limits(report: PlanReport) -> Iterator[str]:
 
     def describe_share(spot: HotSpot) -> str:
         """Format the share of all requests that go to the key or tag `spot`, or its memory use if it gets no requests."""
-        return wording.format_request_share(report, spot.requests) if spot.requests else wording.format_bytes(spot.memory)
+        return wording.format_request_share(report, spot.requests) if spot.requests else format_bytes(spot.memory)
 
     about = " (estimated)" if "hot_keys" in report.estimated else ""
     yield from _format_spots(f"Hottest keys{about}", report.hot_keys, describe_share)
     yield from _format_spots(f"Busiest tags{about}", report.hot_tags, describe_share)
-    yield from _format_spots("Largest keys", report.large_keys, lambda spot: wording.format_bytes(spot.memory))
+    yield from _format_spots("Largest keys", report.large_keys, lambda spot: format_bytes(spot.memory))
     yield from (f"  {wording.describe_limit(limit)}" for limit in report.limits)
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hashslot.formats.quantities import format_count
 from hashslot.node.settings.target import Target
 from hashslot.plan.monitor_log import CLOSED_BY_SERVER
 from hashslot.plan.problems import BROADCAST, UNKNOWN_COMMAND
 from hashslot.plan.report import ClusterProblem, SourceSummary, Verdict
 from hashslot.plan.sources import AOF
-from hashslot.plan.wording import format_count
 from hashslot.plan.workload import CheckCoverage
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS
 from hashslot.plan.records import EMPTY_KEY
@@ -18,20 +19,6 @@ METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys"
 _SHARE_A_TAG = "Build the keys of each {commands} from one hash tag, or split the request by slot."
 _FAR_LIMIT_SHARDS = 100
 _NOTABLE_SLOT_SHARE = 0.1
-
-
-def format_count(count: int, noun: str) -> str:
-    """Return `count` with `noun`, in the plural unless it is 1."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
-def format_bytes(size: float) -> str:
-    """Return `size` with a decimal unit, such as "1.2 MB"."""
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5:
-            return f"{size:.3g} {unit}"
-        size /= 1000
-    return f"{size:,.1f} TB"
 
 
 def format_metric(metric: str, value: int) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import mode
 from typing import TYPE_CHECKING
 
-from hashslot.admin.planning.observed import HostPort
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.local.messages import LauncherCommand, NodeHandle

@@ -10,8 +10,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from hashslot.admin.planning.observed import HostPort, NodesReply, parse_nodes_reply
+from hashslot.admin.planning.observed import NodesReply, parse_nodes_reply
 from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.local.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER

@@ -27,8 +27,8 @@ from hashslot.local.cluster_options import (
 from hashslot.verify.fault_names import FAULTS, RELEASED_NAMES
 
 if TYPE_CHECKING:
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.options import ConnectOptions
+    from hashslot.formats.host_port import HostPort
     from hashslot.verify.report import VerifyReport
     from hashslot.verify.run import ShowProgress, VerifyOptions
 

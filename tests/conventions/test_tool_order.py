@@ -16,7 +16,8 @@ TOOL_ORDER = (
     "testing verify simulation",
     "plan",
     "admin local",
-    "admin.planning client formats released.scenario_files",
+    "admin.planning client released.scenario_files",
+    "formats",
     " ".join(LAYERS),
 )
 """Highest rank first. Tools of the same rank do not import each other."""

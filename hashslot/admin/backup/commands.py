@@ -17,8 +17,8 @@ from hashslot.formats.option_types import ADDRESS
 
 if TYPE_CHECKING:
     from hashslot.admin.backup.restore import ExistingKeys
-    from hashslot.admin.planning.observed import HostPort
     from hashslot.client.options import ConnectOptions
+    from hashslot.formats.host_port import HostPort
 
 backup_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""

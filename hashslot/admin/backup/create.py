@@ -14,8 +14,6 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from rich.filesize import decimal
-
 from hashslot.admin import display
 from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition
 from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, ShardBackup, encode_manifest
@@ -28,6 +26,7 @@ from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.primaries import Primaries, find_unsettled_slots
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import slots_to_ranges
+from hashslot.formats.quantities import format_bytes
 from hashslot.node.base.files import fsync_directory, open_descriptor, sync_file, write_atomically
 
 _UNFINISHED_SUFFIX = ".part"
@@ -109,7 +108,7 @@ def create_backup(primaries: Primaries, directory: Path) -> None:
         keys = sum(entry.keys.values())
         display.print_line(f"{entry.file}: {keys:,} keys of {entry.address} as of {entry.snapshot_time}")
     keys, size = sum(sum(entry.keys.values()) for entry in entries), sum(entry.size for entry in entries)
-    display.print_line(f"The backup in {directory} is complete: {keys:,} keys, {decimal(size)}.")
+    display.print_line(f"The backup in {directory} is complete: {keys:,} keys, {format_bytes(size)}.")
 
 
 def _warn_about_missing_data(primaries: Primaries) -> None:

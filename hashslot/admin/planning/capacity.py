@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from hashslot.admin.planning.moves import Move
+from hashslot.formats.quantities import format_bytes
 from hashslot.gossip.ids import NodeId
 
 
@@ -42,8 +43,8 @@ class Overflow(Struct, frozen=True):
         memory = self.memory
         outcome = "refuse writes" if memory.refuses_writes_when_full else f"evict keys ({memory.policy})"
         return (
-            f"the keys will not fit on {name}: it would need about {self.peak_bytes / 2**20:,.1f} MB, but its maxmemory "
-            f"is {memory.max_bytes / 2**20:,.1f} MB, so it would {outcome}"
+            f"the keys will not fit on {name}: it would need about {format_bytes(self.peak_bytes)}, but its maxmemory "
+            f"is {format_bytes(memory.max_bytes)}, so it would {outcome}"
         )
 
 

@@ -15,6 +15,7 @@ from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.planning.zones import ShardZones, find_zone_risks, list_shard_zones
 from hashslot.cluster.outage_advice import Reason, explain_outage
 from hashslot.cluster.slots import SlotRange, format_range, slots_to_ranges
+from hashslot.formats.quantities import choose_form
 from hashslot.gossip.ids import NodeId
 
 KeyCounts = Mapping[NodeId, Mapping[int, int]]
@@ -339,7 +340,7 @@ def find_zone_problems(primaries: Sequence[ObservedNode], shards: Sequence[Shard
     for risk in find_zone_risks(shards):
         if lost := [primaries[index] for index in risk.lost_shards]:
             names = ", ".join(primary.name for primary in lost)
-            text = f"losing the zone {risk.zone} would lose the shard{'s' * (len(lost) > 1)} of {names}"
+            text = f"losing the zone {risk.zone} would lose the {choose_form(len(lost), 'shard')} of {names}"
             advice = "add a replica in another zone with `add-node --replica-of`"
             problems.append(Problem("zone-shard", text, advice, Severity.WARNING, nodes=tuple(node.id for node in lost)))
         if lost := [primaries[index] for index in risk.lost_primaries]:

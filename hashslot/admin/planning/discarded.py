@@ -10,6 +10,7 @@ from hashslot.admin.planning.checks import Problem, Severity, format_slots
 from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.cluster.discarded_keys import DiscardCause, DiscardedSet, DiscardState
 from hashslot.cluster.slots import expand_ranges, slots_to_ranges
+from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import NodeId
 
 _CAUSES = {
@@ -72,7 +73,7 @@ def describe_set(observed: ObservedCluster, stored: StoredSet) -> str:
         DiscardState.PARTIAL: f"only {record.saved_count:,} saved, because {record.error}",
         DiscardState.UNSAVED: f"not saved, because {record.error}",
     }[record.state]
-    keys = f"{_count_keys(record.key_count)} of {format_slots(expand_ranges(record.slots))}"
+    keys = f"{format_count(record.key_count, 'key')} of {format_slots(expand_ranges(record.slots))}"
     return f"{head}: {keys} ({_CAUSES[record.cause]}; owner then: {_name_claimants(observed, [record])}), {outcome}"
 
 
@@ -92,7 +93,7 @@ def _build_problem(observed: ObservedCluster, node: NodeId, records: Sequence[Di
     slots = {slot for record in records for slot in expand_ranges(record.slots)}
     keys = "keys"
     if slots:
-        count = _count_keys(sum(record.key_count for record in records))
+        count = format_count(sum(record.key_count for record in records), "key")
         keys = f"{count} of {format_slots(slots)}, claimed by {_name_claimants(observed, records)}"
     text = f"{observed.display_name(node)} has discarded {keys}"
     if failed := [record for record in records if record.error]:
@@ -102,11 +103,6 @@ def _build_problem(observed: ObservedCluster, node: NodeId, records: Sequence[Di
     advice = "see `list-discarded`, bring them back with `restore-discarded`, then" if can_restore else "to clear this,"
     severity = Severity.WARNING if all(record.cause in _LIKELY_COPIES for record in records) else Severity.ERROR
     return Problem("discarded", text, f"{advice} run `dismiss-discarded`", severity, tuple(slots_to_ranges(slots)), (node,))
-
-
-def _count_keys(count: int) -> str:
-    """Return `count` as in "1 key" or "2,000 keys"."""
-    return f"{count:,} key{'s' * (count != 1)}"
 
 
 def _name_claimants(observed: ObservedCluster, records: Sequence[DiscardedSet]) -> str:

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from hashslot.admin.planning.observed import HostPort
 from hashslot.cluster.slots import SlotRange
 from hashslot.cluster.topology import TopologyError
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 
 MIN_PRIMARIES_FOR_FAILOVER = 3

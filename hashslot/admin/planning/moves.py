@@ -168,19 +168,21 @@ def plan_reshard_of_slots(slots: SlotsByNode, wanted: Iterable[int], target: Nod
     return moves
 
 
-def plan_evacuation(slots: SlotsByNode, leaving: NodeId) -> list[Move]:
-    """Return the moves that give away all slots of the node `leaving`, leaving the recipients as even as possible.
+def plan_evacuation(slots: SlotsByNode, *leaving: NodeId) -> list[Move]:
+    """Return the moves that give away all slots of the nodes `leaving`, leaving the recipients as even as possible.
 
     The recipients are the other primaries that own slots or, if there are none, all other primaries.
 
     Raises: MoveError if there is no other primary.
     """
-    others = [node for node in slots if node != leaving and slots[node]] or [node for node in slots if node != leaving]
+    staying = [node for node in slots if node not in leaving]
+    others = [node for node in staying if slots[node]] or staying
     if not others:
         raise MoveError("there is no other primary to take its slots: add one first with `add-node`")
-    counts = level_slot_counts({node: len(slots[node]) for node in others}, len(slots[leaving]))
+    surplus = {node: list(slots[node]) for node in leaving}
+    counts = level_slot_counts({node: len(slots[node]) for node in others}, sum(map(len, surplus.values())))
     wanted = {node: counts[node] - len(slots[node]) for node in others}
-    return _distribute_surplus({leaving: list(slots[leaving])}, wanted)
+    return _distribute_surplus(surplus, wanted)
 
 
 def level_slot_counts(current: Mapping[NodeId, int], extra: int) -> dict[NodeId, int]:

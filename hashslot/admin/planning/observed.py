@@ -7,13 +7,14 @@ Nodes may contradict each other, which is what the checks look for. So `Observed
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 
 from msgspec import Struct, field
 
 from hashslot.cluster.outage_advice import Reason, find_wait_reason
 from hashslot.cluster.slots import SlotRange, expand_ranges, slots_to_ranges
+from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId, is_id
 from hashslot.gossip.messages import SLOT_COUNT
 
@@ -106,11 +107,11 @@ def _parse_node_entry(fields: list[str]) -> NodeEntry:
     """
     address, *names = fields[1].split(",")
     client, _, bus = address.partition("@")
-    host, _, port_text = client.rpartition(":")
     try:
-        port = int(port_text)
+        host, port = split_host_port(client)
         ranges = [_parse_range(token) for token in fields[_MIN_FIELDS:] if not token.startswith("[")]
-        bus_port, epoch = int(bus) if bus else port + BUS_PORT_OFFSET, int(fields[6])
+        bus_port = int(bus) if bus else port + BUS_PORT_OFFSET
+        epoch = int(fields[6])
     except ValueError:
         raise NodesReplyError(f"{' '.join(fields)[:80]!r} is not a valid CLUSTER NODES line") from None
     return NodeEntry(
@@ -137,17 +138,6 @@ def _parse_range(text: str) -> SlotRange:
     if not 0 <= start <= end < SLOT_COUNT:
         raise ValueError(text)
     return start, end
-
-
-class HostPort(Struct, frozen=True):
-    """The host name or IP address and the client port of a node."""
-
-    name: str
-    port: int
-
-    def __str__(self) -> str:
-        """Return `host:port`, with brackets around an IPv6 address."""
-        return f"[{self.name}]:{self.port}" if ":" in self.name else f"{self.name}:{self.port}"
 
 
 class ObservedNode(Struct, frozen=True):
@@ -178,6 +168,8 @@ class ObservedNode(Struct, frozen=True):
     """Its `sync_warnings` in INFO replication."""
     sync_waiting_for: tuple[NodeId, ...] = ()
     """The nodes that it waits for, from INFO replication."""
+    voter_count: int = 0
+    """The number of shards in its voter list. 0 unless it replicates synchronously."""
     zone: str = ""
     """Its `availability_zone` in INFO server. "" if it has none, or could not be queried."""
     is_loading: bool = False
@@ -208,6 +200,11 @@ class ObservedNode(Struct, frozen=True):
     def is_reachable(self) -> bool:
         """Whether the node answered this tool's queries."""
         return self.view is not None
+
+    @property
+    def is_receiving_data(self) -> bool:
+        """Whether the node is loading its files or a full sync, which takes as long as the dataset requires."""
+        return self.is_loading or self.link_status == "syncing"
 
     @property
     def may_hold_replies(self) -> bool:
@@ -257,6 +254,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         sync_state=fields.get("sync_state", "").replace("off", ""),
         sync_warnings=tuple(fields.get("sync_warnings", "").split()),
         sync_waiting_for=tuple(map(NodeId, fields.get("sync_waiting_for", "").split())),
+        voter_count=int(fields.get("sync_voters", 0)),
         zone=fields.get("availability_zone", ""),
         is_loading=fields.get("loading") == "1",
         is_directory_deleted=fields.get("dir_deleted") == "1",
@@ -412,22 +410,7 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         Raises: NodeLookupError if it matches no node or several.
         """
         members = self.members.values()
-        text = name.strip()
-        exact = [
-            member
-            for member in members
-            if text in (member.id, str(member.host), member.nodename, f"{member.entry.host}:{member.entry.port}")
-            or (member.entry.hostname and text in (member.entry.hostname, f"{member.entry.hostname}:{member.entry.port}"))
-            or (text.startswith("localhost:") and str(member.host) == text.replace("localhost", "127.0.0.1", 1))
-        ]
-        found = exact if text else []
-        if not found and text.isdecimal():
-            by_port = [member for member in members if str(member.host.port) == text]
-            found = by_port if len(by_port) == 1 else []
-        if not found and len(text) >= _MIN_ID_PREFIX_LENGTH:
-            found = [member for member in members if member.id.startswith(text.lower())]
-        if not found:
-            found = [member for member in members if _is_short_hostname(text, member)]
+        found = _match_nodes(name.strip(), members)
         if len(found) == 1:
             return found[0]
         if found:
@@ -435,6 +418,32 @@ class ObservedCluster(Struct, frozen=True, dict=True):
                 f"{name!r} matches several nodes: {_format_node_list(found)}; use a longer ID prefix or HOST:PORT"
             )
         raise NodeLookupError(f"no node matches {name!r}; the nodes are: {_format_node_list(members)}")
+
+
+def _match_nodes(text: str, members: Collection[ObservedNode]) -> list[ObservedNode]:
+    """Return the `members` that `text` names, by the most exact kind of name that matches any."""
+    if not text:
+        return []
+    if exact := [member for member in members if text in _list_full_names(member)]:
+        return exact
+    by_port = [member for member in members if str(member.host.port) == text]
+    if len(by_port) == 1:
+        return by_port
+    by_id_prefix = [member for member in members if member.id.startswith(text.lower())]
+    if by_id_prefix and len(text) >= _MIN_ID_PREFIX_LENGTH:
+        return by_id_prefix
+    return [member for member in members if _is_short_hostname(text, member)]
+
+
+def _list_full_names(member: ObservedNode) -> list[str]:
+    """Return the ID, the addresses and the names of `member`."""
+    entry = member.entry
+    names = [member.id, str(member.host), member.nodename, f"{entry.host}:{entry.port}"]
+    if entry.hostname:
+        names += [entry.hostname, f"{entry.hostname}:{entry.port}"]
+    if member.host.name == "127.0.0.1":
+        names.append(f"localhost:{member.host.port}")
+    return names
 
 
 def _is_short_hostname(text: str, member: ObservedNode) -> bool:

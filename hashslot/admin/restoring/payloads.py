@@ -14,12 +14,11 @@ from collections.abc import Iterator
 from functools import cache
 from itertools import count
 
-from rich.filesize import decimal
-
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
 from hashslot.admin.primaries import Primaries
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.quantities import format_bytes
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.binary.primitives import RdbCursor
 from hashslot.node.persistence.encodings import hashes
@@ -185,5 +184,5 @@ class PayloadChooser:
             self._size_limits[owner] = min(limits, default=MAX_STRING)
         if len(key) + len(value) + 1024 > self._size_limits[owner]:
             raise UnsupportedKeyError(
-                f"it needs one command of {decimal(len(value))}: raise {' and '.join(_SIZE_SETTINGS)} on {owner.host}"
+                f"it needs one command of {format_bytes(len(value))}: raise {' and '.join(_SIZE_SETTINGS)} on {owner.host}"
             )

@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
 from msgspec import Struct
-from rich.filesize import decimal
 
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.restoring.inspector import KeySurvey, PendingKey
 from hashslot.client.replies import parse_info_fields
+from hashslot.formats.quantities import format_bytes
 
 _RESERVE_BYTES = 256 << 10
 """Left free for the buffers of connections, and for tables that grow in steps."""
@@ -61,7 +61,8 @@ def find_shortages(needed_bytes: Mapping[AdminConnection, int], *, may_overlap: 
         room = state.limit if may_overlap else state.room
         if state.limit and needed > room:
             shortages.append(
-                f"{server.host} needs at least {decimal(needed)} for its keys, but maxmemory leaves it {decimal(room)}"
+                f"{server.host} needs at least {format_bytes(needed)} for its keys, "
+                f"but maxmemory leaves it {format_bytes(room)}"
             )
     return shortages
 
@@ -77,8 +78,9 @@ def require_room_for_large_values(survey: KeySurvey, *, may_overlap: bool) -> No
         needed = peak + _RESERVE_BYTES
         if needed > room and _can_evict(server, state, gets_ttls=server in survey.owners_with_ttls):
             raise AdminError(
-                f"{server.host} may need {decimal(needed)} while it takes a large value, and would evict keys beyond "
-                f"{decimal(room)}. Raise its maxmemory, or set maxmemory-policy to noeviction until the restore has ended"
+                f"{server.host} may need {format_bytes(needed)} while it takes a large value, and would evict keys beyond "
+                f"{format_bytes(room)}. Raise its maxmemory, or set maxmemory-policy to noeviction "
+                "until the restore has ended"
             )
 
 
@@ -114,8 +116,8 @@ class EvictionGuard:
             if not _can_evict(server, state, gets_ttls=keys[0].record.expire_ms is not None):
                 return 1  # If the key does not fit, the server refuses it.
             raise AdminError(
-                f"{server.host} has only {decimal(state.room)} left under maxmemory, and would evict keys to take more. "
-                "Raise its maxmemory, and run this command again"
+                f"{server.host} has only {format_bytes(state.room)} left under maxmemory, and would evict keys "
+                "to take more. Raise its maxmemory, and run this command again"
             )
         return count
 

@@ -13,7 +13,7 @@ from contextlib import closing
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.admin.create import ClusterCreator
 from hashslot.admin.planning.checks import Problem, Severity, find_problems
-from hashslot.admin.planning.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleError, ConsoleOptions, encode_arguments
 from hashslot.cli.console.connection import ServerUnavailable, build_tls_options
@@ -24,6 +24,7 @@ from hashslot.cli.console.typed_replies import ERROR
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
 from hashslot.formats.addresses import parse_address
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.standard_streams import get_standard_input
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
 
+from hashslot.formats.quantities import format_count
 from hashslot.testing.exploration.effects import Baseline, SideEffect, has_asserted_repeated_delete
 from hashslot.testing.exploration.faults import (
     LASTING_FAULTS,
@@ -404,7 +405,7 @@ class BlockExplorer:
         if self._limit_gap:
             self._findings.gaps.remove(self._limit_gap)
         self._limit_gap = (
-            f"The limit of {self._options.max_runs} run{'s' * (self._options.max_runs != 1)} "
+            f"The limit of {format_count(self._options.max_runs, 'run')} "
             f"left out {-self._runs_left} more. Raise `max_runs`, or explore a smaller block."
         )
         self._findings.gaps.append(self._limit_gap)

@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from hashslot.formats.quantities import format_count
 from hashslot.testing.exploration.acceptance import AcceptedFile, parse_entry
 from hashslot.testing.exploration.call_sites import pin_directory
 from hashslot.testing.exploration.explorer import KnownFindings
@@ -26,7 +27,6 @@ from hashslot.testing.exploration.pytest_options import read_options, read_suite
 from hashslot.testing.exploration.pytest_phases import INTERRUPTS, tear_down_fixtures
 from hashslot.testing.exploration.pytest_summary import ExplorationOutcome
 from hashslot.testing.exploration.pytest_workers import WorkerDirectory
-from hashslot.testing.exploration.report import format_count
 from hashslot.testing.exploration.termination import interrupt_on_sigterm
 
 _DIRECTORY_INPUT = "hashslot_explore_directory"

@@ -6,9 +6,10 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypedDict
 
+from hashslot.formats.quantities import format_count
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import RunPlan
-from hashslot.testing.exploration.report import format_count, list_entries, list_omissions, summarize
+from hashslot.testing.exploration.report import list_entries, list_omissions, summarize
 
 _GAPS_MAX = 2
 _TESTS_MAX = 3

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 
+from hashslot.formats.quantities import format_count
 from hashslot.node.rehearse.recent_requests import format_request
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.explorer import Findings
@@ -185,8 +186,3 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
 def _format_request(request: Request) -> str:
     """Format `request` for the report as "request -> reply", or without the reply if it has none."""
     return f"{request.arrived.text} -> {request.reply}" if request.reply else request.arrived.text
-
-
-def format_count(number: int, noun: str) -> str:
-    """Return `number` with `noun` in the singular or plural."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from hashslot.formats.quantities import format_count
 from hashslot.node.settings.target import Target
 from hashslot.plan import wording
 from hashslot.plan.analysis import build_report
@@ -49,12 +50,12 @@ class _Cause:
         if is_verbose:
             yield from (f"{'':13}at {site or _UNKNOWN_SITE}" for site in sites)
         else:
-            others = f", and {wording.format_count(len(sites) - 1, 'more line')}" if sites[1:] else ""
+            others = f", and {format_count(len(sites) - 1, 'more line')}" if sites[1:] else ""
             yield f"{'':13}at {sites[0] or _UNKNOWN_SITE}{others}"
         tests = sorted(self.tests)[: None if is_verbose or len(self.tests) <= _MAX_TESTS else 1]
         yield from (f"{'':13}in {test}" for test in tests)
         if hidden := len(self.tests) - len(tests):
-            yield f"{'':13}in {wording.format_count(hidden, 'more test')}, which -v lists"
+            yield f"{'':13}in {format_count(hidden, 'more test')}, which -v lists"
 
 
 class SuiteSummary:
@@ -122,7 +123,7 @@ class SuiteSummary:
                 yield from cause.format_lines(is_verbose=is_verbose)
             if not is_verbose and (others := causes[_MAX_CAUSES:]):
                 count = sum(cause.tests.total() for cause in others)
-                yield f"  {count:>9,}  at {wording.format_count(len(others), 'more line')}, which -v lists"
+                yield f"  {count:>9,}  at {format_count(len(others), 'more line')}, which -v lists"
         yield from format_doubts(report)
         if report.problems:
             yield from ("", "What would fix it?", *_format_fixes(report, is_verbose=is_verbose))
@@ -150,7 +151,7 @@ def _format_fixes(report: PlanReport, *, is_verbose: bool) -> Iterator[str]:
         yield "  If the application chooses these keys, and not the tests, it can rename them:"
         yield from format_proposals(report, proposals, lambda tags: f"hash tags {' '.join(tags)}")
     if hidden := len(report.proposals) - len(proposals):
-        yield f"  -v lists {wording.format_count(hidden, 'proposal')} whose hash tags may fit only the tests' own keys."
+        yield f"  -v lists {format_count(hidden, 'proposal')} whose hash tags may fit only the tests' own keys."
     yield "  To accept a known problem, pass --hashslot-plan-accept KIND[:COMMAND[:KEYS]]."
 
 

@@ -23,10 +23,10 @@ from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, NodeUnreachable
 from hashslot.admin.planning.layout import PlannedShard
 from hashslot.admin.planning.moves import MoveError
-from hashslot.admin.planning.observed import HostPort
 from hashslot.admin.resharding import parse_slot_list
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.host_port import HostPort
 from tests.support.admin_tool import run
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until

@@ -92,7 +92,7 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
         do("heal")
         until(lambda frame: set(states(frame).values()) == {"up"} and not frame["figures"]["slots_without_owner"])
         log.clear()
-        assert "hashslot cluster add-node" in do("add")
+        assert "hashslot cluster add-shard" in do("add")
         new = next(iter(states(until(lambda frame: len(frame["nodes"]) == 4)).keys() - {a, b, c}))
         assert "hashslot cluster rebalance" in do("rebalance")
         until(lambda frame: {node["slots"] for node in frame["nodes"]} == {4096})

@@ -105,8 +105,8 @@ def test_heal_reaches_a_partitioned_node_that_has_closed_the_connection_of_the_l
 def test_switch_for_full_coverage_reaches_a_restarted_node_and_a_new_shard_in_two_zones(lab: LabClient) -> None:
     known = {node["id"] for node in lab.until(lambda frame: True)["nodes"]}
     assert lab.do("full-coverage", state="off").count("cluster-require-full-coverage no") == 6
-    assert "--replica-of" in lab.do("add-shard")
-    lab.until(lambda frame: frame["activity"].startswith("Starting a replica in zone-"))
+    assert "hashslot cluster add-shard" in lab.do("add-shard")
+    lab.until(lambda frame: frame["activity"].startswith("Joining the cluster: 127.0.0.1:"))
     frame = lab.until(lambda frame: len(find_nodes(frame, role="replica", link="up")) == 4)
     primary, replica = sorted((node for node in frame["nodes"] if node["id"] not in known), key=lambda node: node["role"])
     assert replica["follows"] == primary["id"] and len({"", primary["zone"], replica["zone"]}) == 3

@@ -61,3 +61,10 @@ def test_ready_nodes_are_healthy_only_if_they_agree_and_suspect_no_failure():
 def test_summary_has_a_reason_unless_the_members_are_healthy(statuses, health):
     summary = summarize_health({("127.0.0.1", port): status for port, status in zip((1, 3, 5), statuses, strict=False)})
     assert (summary.health, bool(summary.reason)) == (health, health != "healthy")
+
+
+def test_status_has_the_own_id_although_a_peer_is_named_myself():
+    peer = f"{'b' * 40} 127.0.0.1:3@4,myself.test master - 0 0 1 connected 0-5"
+    own = f"{'a' * 40} 127.0.0.1:1@2 myself,master - 0 0 2 connected 6-9 11"
+    status = parse_status([b"", f"{peer}\n{own}\n".encode()])
+    assert (status["id"], status["slots"]) == ("a" * 40, "6-9 11")

@@ -15,7 +15,6 @@ from hashslot.admin.planning import moves
 from hashslot.admin.planning.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
 from hashslot.admin.planning.layout import plan_layout
 from hashslot.admin.planning.observed import (
-    HostPort,
     NodeEntry,
     NodeLookupError,
     NodesReply,
@@ -28,6 +27,7 @@ from hashslot.admin.planning.repairs import PlannedMeet, find_broken_slots, plan
 from hashslot.admin.resharding import find_source_or_target
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.cluster.topology import TopologyError
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from tests.hashslot.admin.planning.model import apply_moves
