@@ -6,7 +6,7 @@ Example:
     report = simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)  # a notebook displays the chart
     report.rows()
 
-    cluster = simulate.Cluster(seed=1, nodes=6)  # or step by step
+    cluster = simulate.Cluster(seed=1, shards=3)  # or step by step
     cluster.kill("p1")
     cluster.run("5s")
     cluster.figures()
@@ -18,11 +18,17 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulation.bus_traffic import measure_bus_traffic
 from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.keys import KeySource, load_key_weights, wrap_key_source
+from hashslot.simulation.placement import place_keys
 from hashslot.simulation.report import Report
 from hashslot.simulation.scenario import READY, load_scenario
+from hashslot.simulation.slot_layout import SlotLayout
 from hashslot.simulation.sweep import run_sweep
-from hashslot.simulation.values import ScenarioError
+from hashslot.simulation.values import ScenarioError, resolve_name
 
 Cluster = SimulatedCluster
 
@@ -38,7 +44,7 @@ def run(
         seed: The first random seed. The same seed gives the same results.
         seeds: The number of consecutive seeds to run for each combination.
         jobs: The number of worker processes, or 0 for one per CPU. Functions always run in the calling process.
-        **parameters: Values for the scenario's parameters, such as `nodes=12`. A list is swept value by value.
+        **parameters: Values for the scenario's parameters, such as `shards=6`. A list is swept value by value.
 
     Raises: ScenarioError if the scenario or a parameter is invalid.
 
@@ -50,4 +56,20 @@ def run(
     return Report(loaded, run_sweep(loaded, parameters, range(seed, seed + seeds), jobs))
 
 
-__all__ = ["READY", "Cluster", "Report", "ScenarioError", "SimulatedCluster", "run"]
+__all__ = [
+    "READY",
+    "Cluster",
+    "Report",
+    "ScenarioError",
+    "SimulatedCluster",
+    "run",
+    "SLOT_COUNT",
+    "KeySource",
+    "SlotLayout",
+    "key_slot",
+    "load_key_weights",
+    "measure_bus_traffic",
+    "place_keys",
+    "resolve_name",
+    "wrap_key_source",
+]

@@ -6,6 +6,7 @@ import inspect
 import re
 import textwrap
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Any
 
 from deploy.manual.markup import escape_text, format_block, format_table, join_page
@@ -44,6 +45,7 @@ The signatures use these further types:
 | `ClientT` | The type of the client that `connect` creates. |
 | `ConnectOptions` | A login and TLS settings. A `redis://` or `rediss://` URL as the source can give the login instead. |
 | `DataLoader` | A function that receives a redis-py client and writes data through it. |
+| `Duration` | A string such as `"500ms"` or `"2min"`, or a number, which the simulator reads as milliseconds. |
 | `InjectedFault` | One of the names that [`answer`](#answer) lists, such as `"LOST"`. |
 | `Key` | A key, as `str` or `bytes`. |
 | `Moment` | A `datetime`, a Unix time in seconds, or an ISO 8601 string. Without a time zone, it is local time. |
@@ -82,7 +84,10 @@ _FACTORIES = (
     "redis_cluster_proc redis_cluster_noproc redis_cluster redis_cluster_async redis_node_proc redis_node redis_node_async "
     "redis_sentinel_proc redis_sentinel redis_sentinel_async"
 )
-_SIMULATED_MEMBERS = "run run_until_served kill power_off restart pause partition lag slow lose failover heal figures"
+_SIMULATED_MEMBERS = (
+    "time_ms run run_until_served kill power_off restart start pause partition lag slow lose failover heal figures"
+)
+_SCENARIO_HELPERS = "resolve_name key_slot measure_bus_traffic wrap_key_source load_key_weights place_keys"
 _SIGNATURE_WIDTH = 80
 
 
@@ -121,7 +126,7 @@ def convert_docstring(docstring: str) -> Iterator[str]:
 def _describe(level: int, name: str, target: Any, *, is_called: bool = True) -> Iterator[str]:
     """Yield the heading, signature and documentation of `target`. The signature is left out unless `is_called`."""
     yield f"{'#' * level} `{name}`"
-    if is_called and not isinstance(target, property):
+    if is_called and not isinstance(target, property | cached_property):
         yield _format_signature(name.rpartition(".")[2], target)
     yield from convert_docstring(inspect.getdoc(target) or "")
 
@@ -160,6 +165,7 @@ def _describe_tools() -> Iterator[str]:
     yield from _describe(3, "PlanReport", PlanReport, is_called=False)
     yield from _describe_members(4, "PlanReport.", PlanReport, "passes_check text json html")
     yield from _describe(3, "plan.PlanError", plan.PlanError, is_called=False)
+    yield from _describe_members(4, "plan.PlanError.", plan.PlanError, "with_source without_excerpt")
     yield from (
         "## `simulate`",
         "This module runs [the simulator](simulation.md). `simulate.READY` names the built-in scenarios.",
@@ -167,10 +173,21 @@ def _describe_tools() -> Iterator[str]:
     )
     yield from _describe_members(3, "simulate.", simulate, "run")
     yield from _describe(3, "simulate.Report", simulate.Report, is_called=False)
-    yield from _describe_members(4, "simulate.Report.", simulate.Report, "rows table csv json_lines svg")
+    yield from _describe_members(
+        4, "simulate.Report.", simulate.Report, "rows table csv json_lines svg timeline swept figures seeds"
+    )
     yield from _describe(3, "simulate.Cluster", simulate.Cluster)
     yield from _describe_members(4, "simulate.Cluster.", simulate.Cluster, _SIMULATED_MEMBERS)
     yield from _describe(3, "simulate.ScenarioError", simulate.ScenarioError, is_called=False)
+    yield "## Helpers for scenarios"
+    yield "The built-in scenarios use these names of `simulate`, and yours can too. `simulate.SLOT_COUNT` is 16,384."
+    yield from _describe_members(3, "simulate.", simulate, _SCENARIO_HELPERS)
+    yield from _describe(3, "simulate.KeySource", simulate.KeySource)
+    yield from _describe_members(4, "simulate.KeySource.", simulate.KeySource, "description")
+    yield from _describe(3, "simulate.SlotLayout", simulate.SlotLayout)
+    yield from _describe_members(
+        4, "simulate.SlotLayout.", simulate.SlotLayout, "shares moved_keys save measure_by rebalance resize"
+    )
 
 
 def render_page() -> str:

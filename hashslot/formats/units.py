@@ -25,6 +25,12 @@ def parse_value(given: Any) -> int | float | str:
     return int(number) if number.is_integer() and "." not in match[1] and match[2] != "%" else round(number, 9)
 
 
+def has_time_unit(text: str) -> bool:
+    """Return whether `text` is a number with a unit of time, such as "500ms"."""
+    match = _NUMBER.fullmatch(text.strip())
+    return match is not None and match[2] not in ("", "%")
+
+
 def parse_duration(text: str, unit: str) -> float:
     """Return a duration such as "500ms", "30s", "2min" or "1h" in `unit`, which is also the unit of a bare number.
 

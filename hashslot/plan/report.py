@@ -132,6 +132,14 @@ class PlanReport(Struct):
     """Whether a workload runs on a cluster, which hash tags would fix it, and how it spreads over shards.
 
     Attributes:
+        sources: A summary of each source.
+        duration_s: The time that the requests span.
+        distinct_keys: The number of different keys. `memory` is their size in bytes.
+        problems: The operations that a cluster would refuse or answer differently.
+        layouts: The load of each shard, for each number of shards.
+        hot_keys: The busiest keys. `hot_tags` has the busiest hash tags, and `large_keys` the largest keys.
+        tag_matches: What each of `tags` has matched.
+        hides_keys: Whether placeholders stand for the names of keys.
         requests: The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not.
         checked_requests: The part of them that was checked for problems. A key list has no commands.
         estimated: The names of the fields that are estimates, because there were too many keys to count.

@@ -1,9 +1,10 @@
-"""Keep scenario files and notebooks that were written for version 0.1.0 working.
+"""Keep scenario files and notebooks that were written for earlier versions working.
 
-In that version the packages `node`, `cluster` and `gossip` were top-level, and many names were different. Users copy the
+In version 0.1.0 the packages `node`, `cluster` and `gossip` were top-level, and many names were different. Users copy the
 built-in scenarios with `--show`, so their files import those modules. `execute_user_file` gives such a file its own
 `__import__`, which resolves the old names without touching `sys.path` or `sys.modules`. `with_old_names` keeps the old
-names of renamed methods and attributes. New code must not use any of these names.
+names of renamed methods and attributes, `with_members_of_world` the internals that `simulate.Cluster` exposed up to
+0.5.0, and `accepts_who` a renamed keyword. New code must not use any of these names.
 
 Performs I/O: executes files.
 """
@@ -14,13 +15,14 @@ import builtins
 import importlib
 import importlib.util
 import inspect
-from collections.abc import Mapping, Sequence
-from functools import cache
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, wraps
 from pathlib import Path
 from types import ModuleType
-from typing import TypeVar
+from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
+MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 
 _OLD_MODULES: dict[str, tuple[str, dict[str, str]]] = {
     "cluster.admin.moves": ("hashslot.admin.planning.moves", {"rebalance": "plan_rebalance"}),
@@ -79,7 +81,13 @@ _OLD_MEMBERS = {
         "story": "recorder",
         "waiting": "unsent_messages",
     },
-    "Report": {"groups": "group_runs", "spread": "summarize", "time_line": "timeline"},
+    "Report": {
+        "group_runs": "_group_runs",
+        "groups": "_group_runs",
+        "spread": "_summarize",
+        "summarize": "_summarize",
+        "time_line": "timeline",
+    },
     "ScenarioRun": {"tale": "timeline"},
     "Timeline": {"moments": "events"},
     "SimulatedHost": {
@@ -117,6 +125,15 @@ _OLD_MEMBERS = {
     "SlotLoads": {"best": "choose_default_metric"},
 }
 """Class name -> {old: current} for its renamed methods and attributes."""
+
+_WORLD_MEMBERS = """
+    acknowledged add_node after_step age_ms are_fully_meshed before_send clock close connect count_lost_writes
+    create_cluster_by_meet disk_ms find_host find_hosts find_lost_writes forget_unsent get_perceived_state
+    get_slot_owners has_converged hosts is_seen_by_all_as list_running_nodes longest_outage_ms meet network new_host
+    nodes now_ms on_the_wire on_write_reply primary_count recorder refused revive_nodes run_until seed
+    set_network_faults settings start_new_nodes start_planned_cluster unknown unsent_messages watch zones
+"""
+"""The undocumented members of `simulate.Cluster` in 0.5.0, which now belong to its `ClientWorld`."""
 
 
 def execute_user_file(path: Path, module_name: str) -> ModuleType:
@@ -186,7 +203,53 @@ def with_old_names(cls: type[T]) -> type[T]:
     for old_name, current_name in _OLD_MEMBERS[cls.__name__].items():
         member = getattr(cls, current_name, None)
         setattr(cls, old_name, member if inspect.isfunction(member) else _forward_attribute(current_name))
+    _hide_from_completion(cls, set(_OLD_MEMBERS[cls.__name__]))
     return cls
+
+
+def with_members_of_world(world_class: type) -> Callable[[type[T]], type[T]]:
+    """Return a class decorator that forwards each of `_WORLD_MEMBERS` to the instance's `_world`, a `world_class`."""
+
+    def add_members(cls: type[T]) -> type[T]:
+        """Add the forwarding members to `cls`, and return it."""
+        names = _WORLD_MEMBERS.split()
+        for name in names:
+            member = getattr(world_class, name, None)
+            setattr(cls, name, _forward_call_to_world(member) if inspect.isfunction(member) else _forward_to_world(name))
+        _hide_from_completion(cls, set(names))
+        return cls
+
+    return add_members
+
+
+def accepts_who(method: MethodT) -> MethodT:
+    """Let callers of `method` pass its parameter `which` by its former name, `who`."""
+
+    @wraps(method)
+    def call(*args: Any, **keywords: Any) -> Any:
+        """Call `method`, with the keyword `who` renamed."""
+        if "who" in keywords and "which" not in keywords:
+            keywords["which"] = keywords.pop("who")
+        return method(*args, **keywords)
+
+    vars(call)["released_keywords"] = ("who",)  # The signature does not show it, so the tests of released names read this.
+    return cast(MethodT, call)
+
+
+def _hide_from_completion(cls: Any, names: set[str]) -> None:
+    """Leave `names` out of `dir()` for the instances of `cls`, so that a notebook does not suggest them."""
+    list_names = cls.__dir__
+    cls.__dir__ = lambda self: [name for name in list_names(self) if name not in names]
+
+
+def _forward_call_to_world(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a method with the signature of `method`, which calls it on the instance's `_world`."""
+    return wraps(method)(lambda self, *args, **keywords: method(self._world, *args, **keywords))
+
+
+def _forward_to_world(name: str) -> property:
+    """Return a property that reads and writes the attribute `name` of the instance's `_world`."""
+    return property(lambda self: getattr(self._world, name), lambda self, value: setattr(self._world, name, value))
 
 
 def _forward_attribute(name: str) -> property:

@@ -14,7 +14,6 @@ from hashslot.formats.option_types import COUNTS
 
 if TYPE_CHECKING:
     from hashslot.simulation.report import Report
-    from hashslot.simulation.scenario import Scenario
 
 _WIDTH = 120
 """The output width when standard output is not a terminal."""
@@ -149,8 +148,6 @@ def _run_and_report(
             raise ScenarioError(f"Invalid argument {setting!r}. Use PARAMETER=VALUE.")
         parameters.setdefault(parameter, []).extend(split_values(value))
     scenario = load_scenario(name)
-    if "shards" in parameters and "shards" not in scenario.defaults and "nodes" in scenario.defaults:
-        parameters = _convert_shards_to_nodes(scenario, parameters)
     with _create_progress_bar() as on_progress:
         report = Report(scenario, run_sweep(scenario, parameters, seeds, jobs, on_progress))
     _print_report(report)
@@ -162,27 +159,6 @@ def _run_and_report(
         except OSError as error:
             raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
         click.echo(f"Wrote {path}")
-
-
-def _convert_shards_to_nodes(scenario: Scenario, parameters: dict[str, list[str]]) -> dict[str, list[str]]:
-    """Return `parameters` with "shards" replaced by the equivalent "nodes" counts, including replicas.
-
-    Raises: ScenarioError if "nodes" is given too, there are several replica counts, or a shard count is below 1.
-    """
-    from hashslot.simulation.values import ScenarioError, coerce_parameter
-
-    default = scenario.defaults.get("replicas", 0)
-    replicas = parameters.get("replicas") or (default if isinstance(default, tuple) else [default])
-    if "nodes" in parameters:
-        raise ScenarioError("Give the number of shards or the number of nodes, not both.")
-    if len(replicas) > 1:
-        raise ScenarioError("--shards needs a single number of replicas. Give one with --replicas, or use --nodes.")
-    shard_size = 1 + coerce_parameter("replicas", replicas[0], 1)
-    shards = [coerce_parameter("shards", count, 3) for count in parameters["shards"]]
-    if any(count < 1 for count in shards):
-        raise ScenarioError("A cluster needs at least one shard.")
-    nodes = [str(count * shard_size) for count in shards]
-    return {name: values for name, values in parameters.items() if name != "shards"} | {"nodes": nodes}
 
 
 def _create_progress_bar() -> Any:

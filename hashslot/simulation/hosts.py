@@ -19,7 +19,7 @@ from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.serving import ServingNode
 
 if TYPE_CHECKING:
-    from hashslot.simulation.cluster import SimulatedCluster
+    from hashslot.simulation.client_world import ClientWorld
 
 
 class SimReplicationLink:
@@ -116,9 +116,9 @@ class SimulatedHost(ServingNode):
     `stream` is its link to its primary while it is a replica, and `followers` are the links of its own replicas.
     """
 
-    world: SimulatedCluster
+    world: ClientWorld
 
-    def __init__(self, world: SimulatedCluster, name: str, ip: str, settings: MachineSettings) -> None:
+    def __init__(self, world: ClientWorld, name: str, ip: str, settings: MachineSettings) -> None:
         """Create a stopped host called `name` at `ip` in the simulated cluster `world`, with no replication links yet."""
         super().__init__(world, name, ip, settings)
         self.stream: SimReplicationLink | None = None

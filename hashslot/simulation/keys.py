@@ -29,7 +29,14 @@ GENERATED_KEY_SETS = ("uniform", "zipf", "tagged")
 class KeySource:
     """A source of `hashslot plan`, such as a MONITOR log, as the value of a scenario's parameter.
 
-    It is read only once. Being callable, it keeps all runs in this process, and results show its `__name__`.
+    It is read only once. Call it to get the weight of each key: its number of requests or, if the source has no requests,
+    its memory usage. As a parameter's value, it keeps all runs in the calling process.
+
+    Args:
+        name: A file, or the address of a server.
+        assumes_keys: Whether ambiguous lines are read as key names.
+
+    Raises: ScenarioError if `name` is neither a file nor a server.
     """
 
     def __init__(self, name: str, *, assumes_keys: bool = False) -> None:
@@ -44,7 +51,7 @@ class KeySource:
         self.__name__ = self._source.name
 
     @cached_property
-    def workload(self) -> WorkloadTotals:
+    def _workload(self) -> WorkloadTotals:
         """The request and key statistics read from this file or server.
 
         Raises: ScenarioError if it cannot be read or understood.
@@ -66,13 +73,13 @@ class KeySource:
         from hashslot.plan.text_report import format_limits, format_sources
 
         with convert_plan_errors():
-            report = build_report(self.workload, [summarize_source(self._source)], [1])
+            report = build_report(self._workload, [summarize_source(self._source)], [1])
         return "\n".join([*format_sources(report), *format_limits(report)])
 
     @cached_property
     def _weights(self) -> dict[bytes, float]:
         """The weight of each key: its number of requests or, if the source has no requests, its memory usage."""
-        table = self.workload.keys
+        table = self._workload.keys
         usages = table.usage if table.is_exact else table.draw_representatives(table.sum_slots())
         for metric in ("requests", "memory"):
             if any(getattr(usage, metric) for usage in usages.values()):
@@ -89,6 +96,11 @@ class KeySource:
         return self._weights
 
 
+def read_workload(source: KeySource) -> WorkloadTotals:
+    """Return the request and key statistics of `source`. Raises: ScenarioError if it cannot be read or understood."""
+    return source._workload
+
+
 @contextmanager
 def convert_plan_errors() -> Iterator[None]:
     """Raise a ScenarioError in place of any PlanError, with the same message."""
@@ -101,7 +113,7 @@ def convert_plan_errors() -> Iterator[None]:
 def wrap_key_source(keys: Any) -> Any:
     """Return a `KeySource` if the scenario parameter `keys` names a file or a server, and otherwise `keys` unchanged.
 
-    Ambiguous lines of a file are read as key names, as `placement` has always done. The source's description says so.
+    Ambiguous lines of a file are read as key names. The source's description says so.
     """
     is_source = isinstance(keys, str) and keys not in GENERATED_KEY_SETS and ".py:" not in keys
     return _open_key_source(keys, assumes_keys=True) if is_source else keys
@@ -129,10 +141,11 @@ def zipf_weights(count: int, skew: float) -> list[float]:
 def load_key_weights(source: str | Callable[[], Iterable[str | bytes]], count: int, seed: int) -> Mapping[bytes, float]:
     """Return the keys that `source` describes, each with its relative request frequency.
 
-    `source` is one of:
-    - `uniform`, `zipf` or `tagged` (keys share hash tags of uneven popularity), which generate `count` keys;
-    - a source of `hashslot plan`, such as a MONITOR log or a list of keys;
-    - a function that returns keys, or its name as `FILE.py:FUNCTION`.
+    Args:
+        source: "uniform", "zipf" or "tagged" (keys share hash tags of uneven popularity), which generate keys. Or a source
+            of `hashslot plan`, such as a MONITOR log. Or a function that returns keys, or its name as `FILE.py:FUNCTION`.
+        count: The number of keys to generate.
+        seed: The same seed generates the same keys.
 
     Raises: ScenarioError if the source does not exist, is empty or is not understood.
     """

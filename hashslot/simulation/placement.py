@@ -7,14 +7,16 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect
-from collections.abc import Callable, Sequence
-from functools import cached_property
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property, lru_cache
 from hashlib import blake2b
 
 from hashslot.admin.planning import moves
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulation.keys import load_function
+from hashslot.simulation.values import resolve_name
 
 VIRTUAL_NODES = 160
 """The number of points that each node has on the ring, as in Ketama."""
@@ -142,7 +144,8 @@ class JumpHashScheme(PlacementScheme):
 
 def jump_hash(key: int, count: int) -> int:
     """Return the bucket, from 0 to `count` - 1, that jump consistent hashing assigns to the 64-bit `key`."""
-    bucket, next_bucket = -1, 0
+    bucket = -1
+    next_bucket = 0
     while next_bucket < count:
         bucket = next_bucket
         key = (key * 2862933555777941757 + 1) & _MASK
@@ -178,3 +181,41 @@ SCHEMES: dict[str, type[PlacementScheme]] = {
     "jump": JumpHashScheme,
     "modulo": ModuloScheme,
 }
+
+_hash_keys = lru_cache(maxsize=1)(HashedKeys)  # A scenario places the same keys several times.
+
+
+def place_keys(
+    keys: Iterable[bytes],
+    scheme: str | Callable[[bytes, list[str]], str],
+    nodes: Sequence[str],
+    *,
+    add: Iterable[str] = (),
+    remove: Iterable[str] = (),
+) -> list[str]:
+    """Return the name of the node on which a placement scheme puts each of `keys`.
+
+    Args:
+        scheme: "slots", "ring", "rendezvous", "jump" or "modulo". Or a function, or its name as `FILE.py:FUNCTION`, that
+            receives a key and the names of all nodes, and returns one of the names.
+        nodes: The names of the nodes with which the scheme starts.
+        add: The nodes that then join, one at a time.
+        remove: The nodes that leave after that, one at a time.
+
+    Raises: ScenarioError if there is no such scheme.
+    """
+    placement = _create_scheme(scheme, nodes)
+    for node in add:
+        placement.add(node)
+    for node in remove:
+        placement.remove(node)
+    return placement.place(_hash_keys(tuple(keys)))
+
+
+def _create_scheme(scheme: str | Callable[[bytes, list[str]], str], nodes: Sequence[str]) -> PlacementScheme:
+    """Create the placement `scheme` (a built-in name, a function or `FILE.py:FUNCTION`) for `nodes`."""
+    if callable(scheme):
+        return CustomScheme(nodes, scheme)
+    if ".py:" in scheme:
+        return CustomScheme(nodes, load_function(scheme))
+    return SCHEMES[resolve_name(scheme, list(SCHEMES), "scheme")](nodes)

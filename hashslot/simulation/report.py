@@ -27,6 +27,10 @@ class Report:
 
     A notebook displays a report as its chart. Reports can be pickled.
 
+    Attributes:
+        scenario: The scenario that ran. Its `question` is the report's title.
+        runs: One entry per run, with its `parameters`, its `seed` and its metrics (`figures`).
+
     Example:
         report = simulate.run("failover", node_timeout=["1s", "2s"], seeds=10)
         pandas.DataFrame(report.rows())
@@ -64,12 +68,12 @@ class Report:
         """Return one dict per run with its parameters, seed and metrics, suitable for `pandas.DataFrame`."""
         return [{**run.parameters, "seed": run.seed, **run.figures} for run in self.runs]
 
-    def summarize(self, figure: str, runs: Iterable[ScenarioRun]) -> tuple[float, float, float]:
+    def _summarize(self, figure: str, runs: Iterable[ScenarioRun]) -> tuple[float, float, float]:
         """Return the minimum, median and maximum of the metric `figure` over those `runs` that have it."""
         values = _collect(figure, runs)
         return min(values), median(values), max(values)
 
-    def group_runs(self) -> dict[tuple[Any, ...], list[ScenarioRun]]:
+    def _group_runs(self) -> dict[tuple[Any, ...], list[ScenarioRun]]:
         """Group the runs that differ only in their seed, keyed by the values of the parameters that vary between runs."""
         grouped: dict[tuple[Any, ...], list[ScenarioRun]] = {}
         for run in self.runs:
@@ -88,13 +92,13 @@ class Report:
         if len(self.runs) == 1:
             return ["metric", "value"], [[format_label(name), format_value(self.runs[0].figures[name])] for name in names]
         rows = []
-        for values, runs in self.group_runs().items():
+        for values, runs in self._group_runs().items():
             cells = []
             for name in names:
                 if not _collect(name, runs):
                     cells.append("-")
                     continue
-                lowest, middle, highest = self.summarize(name, runs)
+                lowest, middle, highest = self._summarize(name, runs)
                 cells.append(
                     format_value(middle)
                     if lowest == highest
@@ -117,7 +121,8 @@ class Report:
 
     def csv(self) -> str:
         """Return the results as CSV with a header and one line per run."""
-        rows, text = self.rows(), io.StringIO()
+        rows = self.rows()
+        text = io.StringIO()
         writer = csv.DictWriter(text, list(dict.fromkeys(name for row in rows for name in row)), lineterminator="\n")
         writer.writeheader()
         writer.writerows(rows)
@@ -154,7 +159,7 @@ class Report:
         xs: list[Any] = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
         y_label, y_unit = _choose_unit(metric, _collect(metric, self.runs))
         summaries = {
-            name: {x_value: [value / y_unit for value in self.summarize(metric, runs)] for x_value, runs in row.items()}
+            name: {x_value: [value / y_unit for value in self._summarize(metric, runs)] for x_value, runs in row.items()}
             for name, row in self._group_into_series(metric, x).items()
         }
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:

@@ -14,14 +14,22 @@ import re
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
 from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 from hashslot.released.scenario_files import execute_user_file, with_old_names
-from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster
+from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster, get_world
 from hashslot.simulation.timeline import Timeline
-from hashslot.simulation.values import ScenarioError, coerce_parameter, format_name, parse_duration_ms, resolve_name
+from hashslot.simulation.values import (
+    ScenarioError,
+    coerce_parameter,
+    count_nodes,
+    format_name,
+    parse_duration_ms,
+    resolve_name,
+)
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if")
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
@@ -98,18 +106,34 @@ class Scenario:
 
         Raises: ScenarioError for an unknown parameter or an invalid value.
         """
+        if "shards" in given and "shards" not in self.defaults and "nodes" in self.defaults:
+            given = self._convert_shards_to_nodes(given)
         resolved = {name: list(value) if isinstance(value, tuple) else [value] for name, value in self.defaults.items()}
         for given_name, values in given.items():
             name = resolve_name(given_name, list(self.defaults), "parameter")
             default = self.defaults[name]
             example = default[0] if isinstance(default, tuple) else default
-            given_values = list(values) if isinstance(values, list | tuple | range) else [values]
+            given_values = _list_values(values)
             if not given_values:
                 raise ScenarioError(f"{given_name} has no value. Example: {given_name}={example}")
             resolved[name] = [coerce_parameter(name, value, example) for value in given_values]
         if self.select_parameters is not None:
             self.select_parameters(resolved, {resolve_name(name, list(self.defaults), "parameter") for name in given})
         return resolved
+
+    def _convert_shards_to_nodes(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the `given` parameters with "shards" replaced by the equivalent "nodes" counts, including replicas.
+
+        Raises: ScenarioError if "nodes" is given too, there are several replica counts, or a shard count is below 1.
+        """
+        replica_counts = _list_values(given.get("replicas", self.defaults.get("replicas", 0)))
+        if len(replica_counts) != 1:
+            raise ScenarioError("shards needs a single number of replicas. Give one, or give nodes instead of shards.")
+        replicas = coerce_parameter("replicas", replica_counts[0], 1)
+        converted = dict(given)
+        shard_counts = [coerce_parameter("shards", count, 3) for count in _list_values(converted.pop("shards"))]
+        converted["nodes"] = [count_nodes(count, replicas, has_node_count="nodes" in given) for count in shard_counts]
+        return converted
 
     def run_once(self, parameters: dict[str, Any], seed: int, *, record_timeline: bool = False) -> ScenarioRun:
         """Run the scenario once with `parameters` (one value each) and the random `seed`, and return the run's metrics.
@@ -126,8 +150,14 @@ class Scenario:
             return ScenarioRun(parameters, seed, _check_metrics(self.function(**arguments)))
         cluster = SimulatedCluster(seed, **{name: parameters[name] for name in DEFAULTS}, tells=record_timeline)
         metrics = _check_metrics(self.function(cluster, **arguments))
-        timeline = cluster.recorder.finish() if cluster.recorder is not None else None
+        recorder = get_world(cluster).recorder
+        timeline = recorder.finish() if recorder is not None else None
         return ScenarioRun(parameters, seed, {**cluster.figures(), **metrics}, timeline)
+
+
+def _list_values(given: Any) -> list[Any]:
+    """Return the values to sweep for a parameter that was `given` as one value or as several."""
+    return list(given) if isinstance(given, list | tuple | range) else [given]
 
 
 def _name_if_callable(value: Any) -> Any:
@@ -189,7 +219,8 @@ def scenario_from_function(function: Callable[..., Any], module: Any = None, sou
     for name, parameter in parameters.items():
         if name not in ("cluster", "seed"):
             defaults[name] = None if parameter.default is parameter.empty else parameter.default
-    chart, in_process = ChartSpec(**getattr(module, "CHART", {})), getattr(module, "HERE", False)
+    chart = ChartSpec(**getattr(module, "CHART", {}))
+    in_process = getattr(module, "HERE", False)
     select = getattr(module, "select_parameters", None)
     return Scenario(source, docstring.split("\n")[0], function, defaults, chart, in_process, select)
 
@@ -248,13 +279,13 @@ def _load_toml_scenario(path: Path) -> Scenario:
     lasts_ms = (
         parse_duration_ms(document["lasts"])
         if "lasts" in document
-        else max((at_ms for at_ms, _ in faults), default=0) + 10_000
+        else max((fault.at_ms for fault in faults), default=0) + 10_000
     )
 
     def scenario(cluster: SimulatedCluster) -> None:
         """Schedule each fault of the TOML file on `cluster` at its start time, and run for the file's duration."""
-        for at_ms, begin in faults:
-            cluster.clock.call_later(at_ms, lambda begin=begin: begin(cluster))  # type: ignore[misc]
+        for fault in faults:
+            get_world(cluster).clock.call_later(fault.at_ms, partial(fault.inject, cluster))
         cluster.run(lasts_ms)
 
     question = str(document.get("question", f"What happens in {path.name}?"))
@@ -276,46 +307,76 @@ def _are_strings(items: list[Any]) -> bool:
     return all(isinstance(item, str) for item in items)
 
 
-def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedCluster], None]]:
-    """Parse one `[[faults]]` table into its start time in milliseconds and a function that injects the fault.
+@dataclass(frozen=True, slots=True)
+class _ScheduledFault:
+    """One `[[faults]]` table: a call of the cluster's method `action` at `at_ms`. `number` is its position in the file."""
 
-    `number` is the fault's position in the file, counted from 1, for error messages.
-    """
-    if not isinstance(table, dict):
-        raise ScenarioError(f'Fault {number} is {table!r}, not a table. Write [[faults]], then at = "2s" and kill = "p1".')
-    released = [key for key in map(str.lower, table) if key in _RELEASED_FAULT_KEYS]
-    keys = [*FAULT_KEYS, *released, "at", *_FAULT_OPTIONS]
-    try:
-        fields = {resolve_name(key, keys, "key", _FAULT_SYNONYMS): value for key, value in table.items()}
-    except ScenarioError as error:
-        raise ScenarioError(f"Fault {number}: {error}") from None
-    actions = [name for name in fields if name in (*FAULT_KEYS, *released)]
-    if len(actions) != 1:
-        choices = ", ".join(map(format_name, FAULT_KEYS))
-        raise ScenarioError(f"Fault {number} has {len(actions) or 'no'} actions. Give it exactly one of: {choices}.")
-    options = {name: fields[name] for name in _FAULT_OPTIONS if name in fields}
-    if not isinstance(options.get("clients", False), bool):
-        raise ScenarioError(f"Fault {number}: clients must be true or false, without quotes.")
-    who = fields[actions[0]]
-    if actions[0] == "heal":
-        if who is not True and who != "all":
-            raise ScenarioError(f'Fault {number}: heal ends all faults. Write heal = "all", or give one fault `lasts`.')
-    elif actions[0] != "lose" and not _are_strings(who if isinstance(who, list) else [who]):
-        raise ScenarioError(f'Fault {number}: {actions[0]} = {who!r} is not a host name. Use "p1" or "p1, r1".')
-    arguments = [] if actions[0] == "heal" else [who]
+    number: int
+    at_ms: int
+    action: str
+    arguments: list[Any]
+    options: dict[str, Any]
 
-    def begin(cluster: SimulatedCluster) -> None:
-        """Inject the fault of one `[[faults]]` table into `cluster`, such as killing or partitioning the hosts it names.
-
-        Calls the matching method of `cluster`, such as `kill`, with the table's options.
+    def inject(self, cluster: SimulatedCluster) -> None:
+        """Call the method of `cluster` that injects this fault.
 
         Raises: ScenarioError if that method does not accept the options.
         """
         try:
-            getattr(cluster, actions[0])(*arguments, **options)
+            getattr(cluster, self.action)(*self.arguments, **self.options)
         except TypeError:
-            raise ScenarioError(
-                f"Fault {number}: {actions[0]} does not accept {' with '.join(map(repr, options))}."
-            ) from None
+            names = " with ".join(map(repr, self.options))
+            raise ScenarioError(f"Fault {self.number}: {self.action} does not accept {names}.") from None
 
-    return parse_duration_ms(fields.get("at", 0)), begin
+
+def _parse_fault(table: Any, number: int) -> _ScheduledFault:
+    """Parse one `[[faults]]` table. `number` is its position in the file, counted from 1, for error messages.
+
+    Raises: ScenarioError if it is invalid.
+    """
+    if not isinstance(table, dict):
+        raise ScenarioError(f'Fault {number} is {table!r}, not a table. Write [[faults]], then at = "2s" and kill = "p1".')
+    fields = _resolve_fault_keys(table, number)
+    action = _find_action(fields, number)
+    options = _parse_fault_options(fields, number)
+    arguments = _parse_fault_arguments(action, fields[action], number)
+    return _ScheduledFault(number, parse_duration_ms(fields.get("at", 0)), action, arguments, options)
+
+
+def _resolve_fault_keys(table: dict[str, Any], number: int) -> dict[str, Any]:
+    """Return a fault's `table` with each key in its standard spelling. Raises: ScenarioError for an unknown key."""
+    # A former name is accepted, but never suggested.
+    released = [key for key in map(str.lower, table) if key in _RELEASED_FAULT_KEYS]
+    keys = [*FAULT_KEYS, *released, "at", *_FAULT_OPTIONS]
+    try:
+        return {resolve_name(key, keys, "key", _FAULT_SYNONYMS): value for key, value in table.items()}
+    except ScenarioError as error:
+        raise ScenarioError(f"Fault {number}: {error}") from None
+
+
+def _find_action(fields: dict[str, Any], number: int) -> str:
+    """Return the key of `fields` that names a fault. Raises: ScenarioError unless there is exactly one."""
+    actions = [name for name in fields if name in (*FAULT_KEYS, *_RELEASED_FAULT_KEYS)]
+    if len(actions) != 1:
+        choices = ", ".join(map(format_name, FAULT_KEYS))
+        raise ScenarioError(f"Fault {number} has {len(actions) or 'no'} actions. Give it exactly one of: {choices}.")
+    return actions[0]
+
+
+def _parse_fault_options(fields: dict[str, Any], number: int) -> dict[str, Any]:
+    """Return the keyword arguments among a fault's `fields`. Raises: ScenarioError if `clients` is not a boolean."""
+    options = {name: fields[name] for name in _FAULT_OPTIONS if name in fields}
+    if not isinstance(options.get("clients", False), bool):
+        raise ScenarioError(f"Fault {number}: clients must be true or false, without quotes.")
+    return options
+
+
+def _parse_fault_arguments(action: str, value: Any, number: int) -> list[Any]:
+    """Return the positional arguments for the line `action = value`. Raises: ScenarioError if `value` does not fit."""
+    if action == "heal":
+        if value is not True and value != "all":
+            raise ScenarioError(f'Fault {number}: heal ends all faults. Write heal = "all", or give one fault `lasts`.')
+        return []
+    if action != "lose" and not _are_strings(_list_values(value)):
+        raise ScenarioError(f'Fault {number}: {action} = {value!r} is not a host name. Use "p1" or "p1, r1".')
+    return [value]

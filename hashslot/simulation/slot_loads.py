@@ -20,7 +20,7 @@ from hashslot.plan.live import is_cluster_node, parse_server_address
 from hashslot.plan.sources import get_default_connect_options
 from hashslot.plan.workload import SLOT_METRICS
 from hashslot.released.scenario_files import with_old_names
-from hashslot.simulation.keys import KeySource, convert_plan_errors
+from hashslot.simulation.keys import KeySource, convert_plan_errors, read_workload
 from hashslot.simulation.values import ScenarioError
 
 STANDALONE = NodeId("standalone")
@@ -88,7 +88,7 @@ def _sum_source(source: KeySource) -> SlotLoads:
 
     Only saved cluster statistics name the slots' owners. For any other source, all slots are assigned to `STANDALONE`.
     """
-    workload = source.workload
+    workload = read_workload(source)
     if workload.saved_statistics is not None:
         saved = workload.saved_statistics
         return SlotLoads({NodeId(node): owned for node, owned in saved.slots.items()}, saved.costs)

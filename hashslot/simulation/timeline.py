@@ -14,7 +14,7 @@ from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
-    from hashslot.simulation.cluster import SimulatedCluster
+    from hashslot.simulation.client_world import ClientWorld
 
 _NODE_ID = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
 _RECORDED_LEVELS = (Level.NOTICE, Level.WARNING)
@@ -83,7 +83,7 @@ def _describe_lost_writes(times: Sequence[int]) -> str:
 class TimelineRecorder:
     """Records the log lines and host states of `cluster` by installing its `watch` and `after_step` hooks."""
 
-    def __init__(self, cluster: SimulatedCluster, writes: int = 0) -> None:
+    def __init__(self, cluster: ClientWorld, writes: int = 0) -> None:
         """Start recording `cluster`, whose clients send `writes` writes per second to each shard."""
         self._cluster = cluster
         self._writes = writes

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from difflib import get_close_matches
+from inspect import currentframe
+from itertools import takewhile
 from math import isfinite
+from traceback import walk_stack
 from typing import Any
 
-from hashslot.formats.units import parse_value
+from hashslot.formats.units import has_time_unit, parse_duration, parse_value
+
+Duration = float | str
+"""Milliseconds, or a string with a unit such as "2s"."""
 
 _DURATIONS = ("node_timeout", "latency", "zone_latency", "disk")
-_COUNTS = ("nodes", "replicas", "zones", "writes", "wait", "sync", "count", "keys", "clients", "parts")
+_COUNTS = ("shards", "nodes", "replicas", "zones", "writes", "wait", "sync", "count", "keys", "clients", "parts")
 """The built-in parameters that are durations even without a unit, and those that never are."""
 
 
@@ -18,20 +26,50 @@ class ScenarioError(Exception):
     """A scenario or its parameters are invalid. The message says what is wrong and how to fix it."""
 
 
-def parse_exact_duration_ms(given: Any, kind: str = "duration") -> float:
+def parse_exact_duration_ms(given: Duration, kind: str = "duration") -> float:
     """Parse a duration such as "0.5ms" or "2s" into milliseconds, the default unit. `kind` names it in the error message.
 
-    Raises: ScenarioError if `given` is not a non-negative duration.
+    Raises: ScenarioError if `given` is not a finite, non-negative duration.
     """
-    value = parse_value(given)
-    if isinstance(value, str) or value < 0 or not isfinite(value):
-        raise ScenarioError(f"Invalid {kind} {given!r}. Use a value such as 500ms, 2s or 1min.")
-    return value
+    with suppress(ValueError):
+        duration_ms = float(parse_duration(str(given), "ms"))
+        if isfinite(duration_ms):
+            return int(duration_ms) if duration_ms.is_integer() else duration_ms
+    raise ScenarioError(f"Invalid {kind} {given!r}. Use a value such as 500ms, 2s or 1min.")
 
 
-def parse_duration_ms(given: Any, kind: str = "duration") -> int:
-    """Parse a duration like `parse_exact_duration_ms`, and round it to the simulated clock's whole milliseconds."""
-    return round(parse_exact_duration_ms(given, kind))
+def parse_duration_ms(given: Duration, kind: str = "duration") -> int:
+    """Parse a duration like `parse_exact_duration_ms`, and round it to the simulated clock's whole milliseconds.
+
+    Warns if a positive duration becomes zero, because it was probably meant in seconds.
+    """
+    exact_ms = parse_exact_duration_ms(given, kind)
+    rounded_ms = round(exact_ms)
+    if exact_ms and not rounded_ms:
+        _warn_at_caller(
+            f"The {kind} {given!r} rounds to 0 ms. The simulator counts whole milliseconds, and a bare number is in "
+            'milliseconds. Write a longer one with its unit, such as "200ms".'
+        )
+    return rounded_ms
+
+
+def _warn_at_caller(message: str) -> None:
+    """Issue a warning that points to the line of the user's code that called the simulator."""
+    frames = (frame for frame, _ in walk_stack(currentframe()))
+    own_frames = takewhile(lambda frame: frame.f_globals.get("__name__", "").startswith("hashslot."), frames)
+    warnings.warn(message, stacklevel=1 + len(list(own_frames)))
+
+
+def count_nodes(shards: int, replicas: int, *, has_node_count: bool) -> int:
+    """Return the number of nodes in `shards` shards with `replicas` replicas each.
+
+    Raises: ScenarioError if `shards` is below 1, or if the user has also given a number of nodes (`has_node_count`).
+    """
+    if has_node_count:
+        raise ScenarioError("Give the number of shards or the number of nodes, not both.")
+    if shards < 1:
+        raise ScenarioError("A cluster needs at least one shard.")
+    return shards * (1 + replicas)
 
 
 def coerce_parameter(name: str, given: Any, default: Any) -> Any:
@@ -51,7 +89,7 @@ def coerce_parameter(name: str, given: Any, default: Any) -> Any:
     if isinstance(value, str) or not isfinite(value):
         raise ScenarioError(f"{format_name(name)} must be a number such as {default}, not {given!r}.")
     if isinstance(default, int) and value != int(value):
-        if name in _DURATIONS or (name not in _COUNTS and str(given).strip().lower().endswith(("s", "min", "h"))):
+        if name in _DURATIONS or (name not in _COUNTS and has_time_unit(str(given))):
             return value
         raise ScenarioError(f"{format_name(name)} must be an integer, not {given!r}.")
     return int(value) if isinstance(default, int) else float(value)

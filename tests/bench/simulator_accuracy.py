@@ -31,8 +31,8 @@ from rich.console import Console
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.units import parse_value
 from hashslot.node.base.files import write_atomically
-from hashslot.simulation.cluster import SimulatedCluster
-from hashslot.simulation.ready.gossip import MEASURED_TIMEOUTS, TrafficMeter
+from hashslot.simulation.bus_traffic import MEASURED_TIMEOUTS, TrafficMeter
+from hashslot.simulation.cluster import SimulatedCluster, get_world
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
 from tests.bench.tables import ResultTable
@@ -105,7 +105,8 @@ def measure_fsync_ms() -> int:
 def simulate_traffic(seed: int, nodes: int, timeout_ms: int, loss: str) -> float:
     """Return the bus traffic in kB per node and second, as the `gossip` scenario does, but with packet `loss`."""
     cluster = SimulatedCluster(seed, nodes=nodes, node_timeout=timeout_ms, loss=loss, writes=0, tells=False)
-    meter = cluster.before_send = TrafficMeter()
+    meter = TrafficMeter()
+    get_world(cluster).before_send = meter
     cluster.run(MEASURED_TIMEOUTS * timeout_ms)
     return meter.size / nodes / (MEASURED_TIMEOUTS * timeout_ms)
 

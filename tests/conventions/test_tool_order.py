@@ -10,7 +10,7 @@ import pytest
 from tests.support.sources import LAYERS, sources_in, walk
 
 TOOL_ORDER = (
-    "__main__ plugin released",
+    "__main__ plugin released simulation.ready",  # The built-in scenarios are written like a user's.
     "cli containers factories simulate __init__",  # the command line and the public modules
     "lab",
     "testing verify simulation",

@@ -8,18 +8,16 @@ that could elect one.
 
 from __future__ import annotations
 
-from hashslot.simulation.cluster import SimulatedCluster
-from hashslot.simulation.network import random_below
-from hashslot.simulation.values import resolve_name
+from hashslot.simulate import Cluster, resolve_name
 
 CHART = {"y": "without_owner_ms", "x": "node_timeout"}
 FAULTS = ("kill", "power_off", "partition", "kill_zone", "power_off_zone", "partition_zone")
 
 
-def scenario(cluster: SimulatedCluster, fault: str = "kill") -> None:
+def scenario(cluster: Cluster, fault: str = "kill") -> None:
     """Inject `fault` into the primary p1 or its zone at a random moment, and run until all slots are served again."""
     method, is_zone, _ = resolve_name(fault, FAULTS, "fault").partition("_zone")
-    cluster.run(1000 + random_below(cluster.random, cluster.timeout_ms))
+    cluster.run(1000 + cluster.random.randrange(cluster.timeout_ms))
     getattr(cluster, method)("zone-1" if is_zone else "p1")
     if method == "partition":
         cluster.run(2 * cluster.timeout_ms)  # At first, p1 still counts as serving.

@@ -14,11 +14,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.cluster.slots import key_slot
-from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.plan.tags import remove_braces
-from hashslot.simulation.keys import KeySource, zipf_weights
-from hashslot.simulation.values import ScenarioError, coerce_parameter
+from hashslot.simulate import SLOT_COUNT, KeySource, ScenarioError, key_slot
 
 CHART = {"y": "busiest_percent", "x": "skew", "by": "cure"}
 CURES = ("none", "client caching", "replica reads", "split key")
@@ -37,9 +33,15 @@ def select_parameters(values: dict[str, list[Any]], _given: set[str]) -> None:
 
 def _resolve_keys(keys: Any) -> int | KeySource:
     """Convert the scenario parameter `keys` to a `KeySource` if it names a file or server, or else to a key count."""
-    if isinstance(keys, KeySource | str):
-        return KeySource(keys) if isinstance(keys, str) else keys
-    return DEFAULT_KEYS if keys is None else int(coerce_parameter("keys", keys, DEFAULT_KEYS))
+    if keys is None:
+        return DEFAULT_KEYS
+    if isinstance(keys, KeySource):
+        return keys
+    if isinstance(keys, str):
+        return KeySource(keys)
+    if not isinstance(keys, int | float) or keys % 1:
+        raise ScenarioError(f"keys must be an integer, not {keys!r}.")
+    return int(keys)
 
 
 def scenario(
@@ -76,7 +78,8 @@ def scenario(
     for key, share in shares.items():
         count = parts if cure == "split key" and key == hottest else 1
         for part in range(count):
-            name = b"%b:%d" % (remove_braces(key), part) if count > 1 else key
+            # The parts lose the key's hash tag, which would keep them in one slot.
+            name = b"%b:%d" % (key.translate(None, b"{}"), part) if count > 1 else key
             loads[key_slot(name) * nodes // SLOT_COUNT] += share / count
     busiest = max(loads)
     served = busiest * (written + reads / 2) if cure == "replica reads" else busiest * (written + uncached_reads)
@@ -93,6 +96,8 @@ def _compute_shares(keys: int | KeySource, seed: int, skew: float) -> dict[bytes
     `keys` is either a source of real keys, or the number of keys to generate with the Zipf exponent `skew`.
     """
     if isinstance(keys, int):
-        return {b"key:%d:%d" % (seed, rank): share for rank, share in enumerate(zipf_weights(keys, skew))}
-    total = sum(keys().values())
-    return {key: weight / total for key, weight in keys().items()}
+        weights = {b"key:%d:%d" % (seed, index): (index + 1) ** -skew for index in range(keys)}
+    else:
+        weights = dict(keys())
+    total = sum(weights.values())
+    return {key: weight / total for key, weight in weights.items()}

@@ -7,16 +7,14 @@ fault="all killed", p1 dies together with its replica, and all data in their mem
 
 from __future__ import annotations
 
-from hashslot.simulation.cluster import SimulatedCluster
-from hashslot.simulation.network import random_below
-from hashslot.simulation.values import ScenarioError
+from hashslot.simulate import Cluster, ScenarioError
 
 CHART = {"y": "lost", "x": "fault", "by": "wait"}
 FAULTS = ("kill", "power-off", "pause", "partition", "partition with replica")
 
 
 def scenario(
-    cluster: SimulatedCluster,
+    cluster: Cluster,
     fault: str = FAULTS,  # type: ignore[assignment]
     wait: int = (0, 1),  # type: ignore[assignment]
     writes: int = 200,
@@ -27,7 +25,7 @@ def scenario(
     it: its clients send `writes` writes per second to each shard, and WAIT for `wait` replicas.
     """
     timeout_ms = cluster.timeout_ms
-    cluster.run(1000 + random_below(cluster.random, timeout_ms))
+    cluster.run(1000 + cluster.random.randrange(timeout_ms))
     if fault == "kill":
         cluster.kill("p1")
     elif fault == "power-off":
@@ -35,9 +33,9 @@ def scenario(
     elif fault == "pause":
         cluster.pause("p1", lasts=3 * timeout_ms)
     elif fault in ("partition", "cut"):  # "cut" is the name in earlier versions.
-        cluster.partition("p1", lasts=3 * timeout_ms)
+        cluster.partition(["p1"], lasts=3 * timeout_ms, clients=False)
     elif fault in ("partition with replica", "cut with replica"):
-        cluster.partition("p1, r1", lasts=3 * timeout_ms)
+        cluster.partition(["p1", "r1"], lasts=3 * timeout_ms, clients=False)
     elif fault == "all killed":
         cluster.kill("p1, r1")
     else:

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.simulation.keys import GENERATED_KEY_SETS, KeySource, load_function, load_key_weights, wrap_key_source
-from hashslot.simulation.placement import SCHEMES, CustomScheme, HashedKeys, PlacementScheme
-from hashslot.simulation.values import ScenarioError, resolve_name
+from hashslot.simulate import KeySource, ScenarioError, load_key_weights, place_keys, wrap_key_source
 
 CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
+GENERATED_KEY_SETS = ("uniform", "zipf", "tagged")
+SCHEMES = ("slots", "ring", "rendezvous", "jump", "modulo")
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
@@ -36,7 +36,7 @@ def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
 def scenario(
     seed: int,
     keys: Any = GENERATED_KEY_SETS,
-    scheme: Any = tuple(SCHEMES),
+    scheme: Any = SCHEMES,
     nodes: int = 10,
     count: int = 50_000,
     start: int = 0,
@@ -51,21 +51,19 @@ def scenario(
     keys = wrap_key_source(keys)
     weights = load_key_weights(keys, count, seed)
     names = [f"node{index + 1}" for index in range(nodes)]
-    hashed_keys = HashedKeys(list(weights))
-    before = _create_scheme(scheme, names).place(hashed_keys)
+    before = place_keys(weights, scheme, names)
     loads = dict.fromkeys(names, 0.0)
     for key, node in zip(weights, before, strict=True):
         loads[node] += weights[key]
-    grown, shrunk = _create_scheme(scheme, names), _create_scheme(scheme, names)
-    grown.add("new")
-    shrunk.remove(names[nodes // 2])
+    grown = place_keys(weights, scheme, names, add=["new"])
+    shrunk = place_keys(weights, scheme, names, remove=[names[nodes // 2]])
     metrics: dict[str, Any] = {
         "largest_over_mean": round(max(loads.values()) * nodes / sum(loads.values()), 4),
-        "moved_by_new_node_percent": _percent_moved(before, grown.place(hashed_keys)),
-        "moved_by_lost_node_percent": _percent_moved(before, shrunk.place(hashed_keys)),
+        "moved_by_new_node_percent": _percent_moved(before, grown),
+        "moved_by_lost_node_percent": _percent_moved(before, shrunk),
     }
     if start:
-        metrics["moved_from_start_percent"] = _measure_resize(scheme, start, nodes, hashed_keys)
+        metrics["moved_from_start_percent"] = _measure_resize(scheme, start, nodes, list(weights))
     if isinstance(keys, KeySource):
         total = sum(loads.values())
         shares = " ".join(f"{load / total:.1%}" for load in loads.values())
@@ -73,23 +71,12 @@ def scenario(
     return metrics
 
 
-def _measure_resize(scheme: Any, start: int, nodes: int, keys: HashedKeys) -> float:
+def _measure_resize(scheme: Any, start: int, nodes: int, keys: list[bytes]) -> float:
     """Return the percentage of `keys` that end up on another node if `start` nodes become `nodes`, one at a time."""
     names = [f"node{index + 1}" for index in range(max(start, nodes))]
-    resized = _create_scheme(scheme, names[:start])
-    before = resized.place(keys)
-    for name in names[start:]:
-        resized.add(name)
-    for name in reversed(names[nodes:]):
-        resized.remove(name)
-    return _percent_moved(before, resized.place(keys))
-
-
-def _create_scheme(scheme: Any, names: list[str]) -> PlacementScheme:
-    """Create the placement `scheme` (a built-in name, a function or `FILE.py:FUNCTION`) for the nodes in `names`."""
-    if callable(scheme) or ".py:" in scheme:
-        return CustomScheme(names, scheme if callable(scheme) else load_function(scheme))
-    return SCHEMES[resolve_name(scheme, list(SCHEMES), "scheme")](names)
+    before = place_keys(keys, scheme, names[:start])
+    after = place_keys(keys, scheme, names[:start], add=names[start:], remove=reversed(names[nodes:]))
+    return _percent_moved(before, after)
 
 
 def _percent_moved(before: list[str], after: list[str]) -> float:

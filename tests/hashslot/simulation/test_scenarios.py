@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 from hashslot.formats.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.formats.units import parse_value
 from hashslot.simulation.cli import simulate
-from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.cluster import SimulatedCluster, get_world
 from hashslot.simulation.report import Report
 from hashslot.simulation.scenario import READY, Scenario, load_scenario
 from hashslot.simulation.sweep import run_sweep
@@ -126,7 +126,7 @@ def test_packet_loss_changes_the_traffic() -> None:
     def messages(loss: float) -> int:
         cluster = SimulatedCluster(3, nodes=3, replicas=0, loss=loss, writes=0)
         cluster.run("5s")
-        return cluster.network.messages_sent
+        return get_world(cluster).network.messages_sent
 
     assert messages(0.0) != messages(0.2)
 
@@ -175,7 +175,7 @@ def test_all_but_the_largest_group_count_as_partitioned(hosts: str, expected: st
     cluster.run(10)
     cluster.heal()
     cluster.run(10)
-    assert cluster.recorder.finish().partitions == {name: [(0, 10)] for name in expected.split()}
+    assert get_world(cluster).recorder.finish().partitions == {name: [(0, 10)] for name in expected.split()}
 
 
 def test_long_log_starts_with_all_faults_and_elections() -> None:
@@ -186,7 +186,7 @@ def test_long_log_starts_with_all_faults_and_elections() -> None:
 
 @pytest.mark.parametrize("latency", ["0.5ms", "0.1", "0.0025s"])
 def test_fractional_latency_is_the_mean_delay(latency: str) -> None:
-    network = SimulatedCluster(nodes=3, replicas=0, node_timeout=300, latency=latency).network
+    network = get_world(SimulatedCluster(nodes=3, replicas=0, node_timeout=300, latency=latency)).network
     assert sum(network.draw_delay_ms() for _ in range(20_000)) / 20_000 == pytest.approx(parse_value(latency), rel=0.08)
     result = invoke_cli("failover", f"latency={latency}", "disk=0.3ms", "node-timeout=300.5ms")
     assert result.exit_code == 0 and f"latency={parse_value(latency)} " in result.output

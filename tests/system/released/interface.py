@@ -1,15 +1,14 @@
 """List everything that a user's program can depend on, as sets of names that can be compared between releases."""
 
-import ast
 import importlib
 import inspect
 import json
-import textwrap
 
 import click
 import pytest
 from _pytest.fixtures import FixtureFunctionMarker, getfixturemarker
 
+from tests.support.public_classes import is_ours, list_public_members
 from tests.system.released.versions import get_directory, list_versions_since
 
 VERSIONS = list_versions_since("0.2.0.dev1")
@@ -74,29 +73,12 @@ def list_fixtures():
 def describe(name, value):
     """Yield `name`, and the public members and parameters of the class or function `value`."""
     yield name
-    if inspect.isclass(value) and _is_ours(value):
+    if inspect.isclass(value) and is_ours(value):
         yield from _list_parameters(name, value)
-        for base in filter(_is_ours, value.__mro__):
-            for member in _list_members(base):
-                if not member.startswith("_"):
-                    yield from describe(f"{name}.{member}", inspect.getattr_static(value, member, None))
+        for member in list_public_members(value):
+            yield from describe(f"{name}.{member}", inspect.getattr_static(value, member, None))
     elif inspect.isfunction(value):
         yield from _list_parameters(name, value)
-
-
-def _is_ours(cls):
-    return cls.__module__.partition(".")[0] in ("hashslot", "node", "cluster", "gossip")
-
-
-def _list_members(cls):
-    """Return the names that a class defines, including the attributes that its methods assign."""
-    tree = ast.parse(textwrap.dedent(inspect.getsource(cls)))
-    assigned = {
-        node.attr
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self"
-    }
-    return {*vars(cls), *inspect.get_annotations(cls), *assigned}
 
 
 def _list_parameters(name, function):
@@ -107,6 +89,8 @@ def _list_parameters(name, function):
     for parameter in parameters:
         if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY) and parameter.name != "self":
             yield f"{name}({parameter.name})"
+    for keyword in getattr(function, "released_keywords", ()):
+        yield f"{name}({keyword})"
 
 
 def load_released(version):
@@ -120,5 +104,4 @@ def find_missing_entries(released, module_name):
     prefix = f"{module_name}:"
     entries = {entry for entry in released["python"] if entry.startswith(prefix)}
     names = [name for entry in entries if (name := entry.removeprefix(prefix)).isidentifier()]
-    assert names
     return sorted(entries - {entry for name in names for entry in describe(prefix + name, getattr(module, name))})

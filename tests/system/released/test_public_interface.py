@@ -38,6 +38,11 @@ def test_pytest_options_still_exist(released):
     assert set(released["pytest_options"]) <= set(interface.list_pytest_options())
 
 
+def test_every_module_is_recorded():
+    recorded = {entry.partition(":")[0] for entry in interface.load_released("0.5.0")["python"]}
+    assert recorded == {*interface.MODULES, "hashslot.plan", "hashslot.plan.report"}
+
+
 @pytest.mark.parametrize("module_name", [name for name in interface.MODULES if name != interface.CONTAINERS_MODULE])
 def test_python_names_members_and_parameters_still_exist(released, module_name):
     assert interface.find_missing_entries(released, module_name) == []

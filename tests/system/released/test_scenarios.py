@@ -1,7 +1,7 @@
-"""Simulator scenarios that were written for version 0.2.0.dev1 still run, and their reports can be pickled.
+"""Simulator scenarios that were written for earlier versions still run, and their reports can be pickled.
 
 `of_0_2_0_dev1/scenarios` holds unchanged copies of that version's built-in scenarios, as `hashslot simulate NAME --show`
-printed them, and the two examples from its docs/simulation.md.
+printed them, and the two examples from its docs/simulation.md. The later versions have copies of built-in scenarios too.
 """
 
 from __future__ import annotations
@@ -38,6 +38,23 @@ def test_released_copy_gives_the_same_results_as_the_built_in_scenario(name: str
     assert released.rows() == simulate.run(name, jobs=1, **SMALL_RUNS[name]).rows()
     assert sys.path == path_before
     assert not {"node", "cluster", "gossip"} & sys.modules.keys()
+
+
+@pytest.mark.parametrize(
+    ("name", "parameters"),
+    [*SMALL_RUNS.items(), ("what-if", {"of": SHOP, "shards": [2, 4]}), ("what-if", {"of": SHOP, "by": "keys"})],
+)
+def test_copy_from_0_5_0_gives_the_same_results_as_the_built_in_scenario(name: str, parameters: dict[str, Any]) -> None:
+    copy = Path(__file__).with_name("of_0_5_0") / "scenarios" / f"{name.replace('-', '_')}.py"
+    assert simulate.run(copy, jobs=1, **parameters).json_lines() == simulate.run(name, jobs=1, **parameters).json_lines()
+
+
+def test_faults_take_their_former_keyword() -> None:
+    cluster: Any = simulate.Cluster(node_timeout="300ms")
+    cluster.kill(who="p1")
+    cluster.cut(who="p2")
+    assert not cluster.find_hosts(who="p1")[0].running
+    assert not cluster.network.can_reach("p2", "p3")
 
 
 def test_built_in_what_if_evens_the_load_at_least_as_well_as_the_released_copy() -> None:
