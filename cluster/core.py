@@ -153,7 +153,8 @@ class ClusterCore:
         """
         if self.myself.is_primary:
             return True
-        shard, synced_shard = self.shard_primary(self.myself).shard_id, self.history.shard
+        shard = self.shard_primary(self.myself).shard_id
+        synced_shard = self.history.shard
         return (
             self.offset_is_comparable
             and self.history.origin is not DataOrigin.FOREIGN
@@ -166,7 +167,8 @@ class ClusterCore:
 
         It differs from `shard_name` on a replica that has moved to another shard and has not synced yet.
         """
-        history, shard = self.history, self.shard_primary(self.myself).shard_id
+        history = self.history
+        shard = self.shard_primary(self.myself).shard_id
         has_moved = history.origin is DataOrigin.FOREIGN or (shard is not None and history.shard not in (None, shard))
         return history.shard or "" if self.myself.is_replica and has_moved else self.shard_name
 
@@ -362,7 +364,8 @@ class ClusterCore:
 
     def refresh_myself(self) -> None:
         """Copy the announced addresses, ports and names and the no-failover flag from the settings to `self.myself`."""
-        settings, myself = self.settings, self.myself
+        settings = self.settings
+        myself = self.myself
         ip = settings.announce_ip or myself.address.ip
         myself.address = Address(
             ip, settings.advertised_port, settings.advertised_bus_port, settings.advertised_secondary_port
@@ -385,9 +388,11 @@ class ClusterCore:
             extra_flags |= MessageFlag.NO_LEASE
         if self.lease.is_isolated:
             extra_flags |= MessageFlag.NO_MAJORITY
-        myself, slotmap = self.myself, self.slotmap
+        myself = self.myself
+        slotmap = self.slotmap
         shard_primary = self.shard_primary(myself)
-        address, offset = myself.address, self.advertised_offset
+        address = myself.address
+        offset = self.advertised_offset
         primary = None if myself.primary is None else myself.primary.id
         slots = slotmap.bitmap(shard_primary.id)
         voter_list_number = self.voters.current.number if self.voters.current.shards else 0

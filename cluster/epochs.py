@@ -94,7 +94,8 @@ def next_own_epoch(core: ClusterCore) -> int:
     No other node would pick the same epoch, even at the same time: of n nodes, the k-th in ID order uses only epochs
     congruent to k modulo n + 1.
     """
-    stride, myself = _epoch_stride(core), core.myself
+    stride = _epoch_stride(core)
+    myself = core.myself
     position = 1 + sum(member.id < myself.id for member in core.members.values() if not member.in_handshake)
     epoch = max_known_epoch(core) + 1
     return epoch + (position - epoch) % stride

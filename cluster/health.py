@@ -76,6 +76,19 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     is_primary = core.myself.is_primary
     if is_primary and not core.ok and (restarts.should_wait_for_replica(core, now_ms) or _is_in_boot_delay(core, now_ms)):
         return
+    ok = _evaluate_state(core, now_ms)
+    if ok == core.ok:
+        return
+    if ok and is_primary and _is_in_rejoin_delay(core, now_ms):
+        return
+    core.ok = ok
+    core.outbox.log(Level.NOTICE if ok else Level.WARNING, f"Cluster state changed: {'ok' if ok else 'fail'}")
+    core.outbox.put(StateChanged(ok))
+
+
+def _evaluate_state(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether the state is ok, delays aside. Without a majority or a lease, the rejoin delay starts again."""
+    is_primary = core.myself.is_primary
     ok = has_required_coverage(core)
     if not reaches_majority(core):
         ok = False
@@ -83,19 +96,16 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
             core.last_minority_ms = now_ms
     if is_primary and lease.is_lost(core, now_ms):
         ok = False
+        # A primary that is still waiting for its first lease has not been in a minority.
         if core.ok or core.last_minority_ms is not None:
             core.last_minority_ms = now_ms
     if is_primary and restarts.is_waiting_for_former_primary(core, now_ms):
         ok = False
-    if core.sync.stage in NON_SERVING_STAGES:
-        ok = False
-    if ok == core.ok:
-        return
-    waited = core.last_minority_ms is None or now_ms - core.last_minority_ms >= rejoin_delay_ms(
-        core.settings.node_timeout_ms
-    )
-    if ok and is_primary and not waited:
-        return
-    core.ok = ok
-    core.outbox.log(Level.NOTICE if ok else Level.WARNING, f"Cluster state changed: {'ok' if ok else 'fail'}")
-    core.outbox.put(StateChanged(ok))
+    return ok and core.sync.stage not in NON_SERVING_STAGES
+
+
+def _is_in_rejoin_delay(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this node was in a minority so recently that it may not have learned of its replacement yet."""
+    if core.last_minority_ms is None:
+        return False
+    return now_ms - core.last_minority_ms < rejoin_delay_ms(core.settings.node_timeout_ms)

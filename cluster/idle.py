@@ -27,7 +27,10 @@ def is_waiting(core: ClusterCore) -> bool:
 
     Examples are a failover, a slot handover and the verification of a failure. The cost is the same for any cluster size.
     """
-    slotmap, handovers, gossip, sync = core.slotmap, core.handovers, core.gossip, core.sync
+    slotmap = core.slotmap
+    handovers = core.handovers
+    gossip = core.gossip
+    sync = core.sync
     is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
     has_news = slotmap.news.is_unannounced or slotmap.news.unsaved_since_ms or slotmap.news.receivers
     is_moving_slots = has_news or handovers.pending or handovers.wanted or handovers.cancelling or core.orphaned_since_ms
@@ -40,14 +43,16 @@ def is_waiting(core: ClusterCore) -> bool:
 
 def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
     """Return the time until which this node may skip ticks, or 0 if it may skip none. Call this right after a tick."""
-    members, timeout_ms = core.gossip.members.all_members, core.settings.node_timeout_ms
+    members = core.gossip.members.all_members
+    timeout_ms = core.settings.node_timeout_ms
     if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _awaits_replica(core):
         return 0
     if lease.is_needed(core) and lease_lengths.find_shortest_ms(core) < timeout_ms:
         return 0  # The pings of an idle node would not renew such a lease in time.
     if core.gossip.is_steady:
         return find_steady_tick_ms(core, now_ms)
-    until_ms, period_ms = now_ms + min(MAX_IDLE_MS, timeout_ms // TIMEOUT_DIVISOR), cron.ping_period_ms(core.gossip)
+    until_ms = now_ms + min(MAX_IDLE_MS, timeout_ms // TIMEOUT_DIVISOR)
+    period_ms = cron.ping_period_ms(core.gossip)
     # In a small cluster, the time of each ping decides how soon a vanished host is noticed.
     keeps_schedule = period_ms == timeout_ms // cron.PINGS_PER_TIMEOUT
     for member in members:

@@ -163,7 +163,8 @@ class ClusterMachine(ClusterCore):
         Returns None if `event` needs a full step: this node is not idle, the message is not a member's ping, or its header
         shows a change.
         """
-        link, ping = self.gossip.links.get(event.link), event.message
+        link = self.gossip.links.get(event.link)
+        ping = event.message
         if not self._is_idle() or link is None or link.member is None or not isinstance(ping, Ping):
             return None
         if self.routine is not None and self.routine.has_news(link, ping):
@@ -255,7 +256,8 @@ class ClusterMachine(ClusterCore):
     def _update_state(self, now_ms: int) -> None:
         """Recompute `cluster_state` if requested, and `is_confirmed`: whether this node is sure that it lacks no data."""
         if self.outbox.needs_state_update:
-            self.outbox.needs_state_update, self.idle_until_ms = False, 0
+            self.outbox.needs_state_update = False
+            self.idle_until_ms = 0
             health.update_cluster_state(self, now_ms)
             lease.end_handover_if_serving(self)
         self.is_confirmed = restarts.is_confirmed(self)
@@ -394,7 +396,8 @@ class ClusterMachine(ClusterCore):
         self.sync.must_announce |= settings.has_aof != self.settings.has_aof
         self.sync.is_in_use |= settings.sync_eligible
         previous_timeout_ms = self.settings.node_timeout_ms
-        self.settings, self.idle_until_ms = settings, 0
+        self.settings = settings
+        self.idle_until_ms = 0
         self.gossip.disturb(now_ms)
         self.gossip.timeout_ms = settings.node_timeout_ms
         self.gossip.learns_own_ip = not settings.announce_ip
@@ -443,7 +446,8 @@ class ClusterMachine(ClusterCore):
 
         This decides whether a restarted replica may use that data in a failover.
         """
-        self.offset, self.routine = offset, None
+        self.offset = offset
+        self.routine = None
         restarts.on_data_loaded(self, shard)
 
     def on_loading_done(self, sources: Collection[str]) -> None:
@@ -468,7 +472,8 @@ class ClusterMachine(ClusterCore):
 
         After a restart, `on_loading_done` compares that name with the sources that the data was loaded from.
         """
-        saved, was_incomplete = saving.get_storage_to_save(self), self.sync.storage == INCOMPLETE_STORAGE
+        saved = saving.get_storage_to_save(self)
+        was_incomplete = self.sync.storage == INCOMPLETE_STORAGE
         self.sync.storage = storage
         self.sync.must_announce |= was_incomplete != (storage == INCOMPLETE_STORAGE)
         if saving.get_storage_to_save(self) != saved:
@@ -501,7 +506,8 @@ class ClusterMachine(ClusterCore):
 
     def on_stream_started(self, offset: int) -> None:
         """Record that this replica has synced with its primary and is receiving its replication stream from `offset`."""
-        self.offset, self.routine = offset, None
+        self.offset = offset
+        self.routine = None
         restarts.on_stream_started(self)
 
     def can_accept_full_sync(self, offset: int) -> bool:
@@ -535,7 +541,8 @@ class ClusterMachine(ClusterCore):
         receivers = self.gossip.members.all_members
         if sharded:
             # Just after a failover, a replica may still be listed under the old primary. Redis 7.0 has no shard IDs.
-            primary, shard_id = self.shard_primary(self.myself), self.myself.shard_id
+            primary = self.shard_primary(self.myself)
+            shard_id = self.myself.shard_id
             receivers = [each for each in receivers if each.shard_id == shard_id or primary in (each, each.primary)]
         light_links, full_links = list[LinkId](), list[LinkId]()
         for member in receivers:
@@ -553,7 +560,8 @@ class ClusterMachine(ClusterCore):
         """
         if not self.sync.is_in_use or not receiver.is_hashslot:
             return None
-        with_records, stalled = sync_epochs.needs_records(self, receiver), isolated_primary.find_stalled_primary(receiver)
+        with_records = sync_epochs.needs_records(self, receiver)
+        stalled = isolated_primary.find_stalled_primary(receiver)
         with_voters = voter_list.may_lack_list(self, receiver)
         return sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
 

@@ -350,7 +350,8 @@ def _parse_sync(values: Mapping[str, str]) -> SavedSync:
 
     Raises: _LineError if they are malformed.
     """
-    text, heir = values[_SYNC], values.get(_HEIR, "")
+    text = values[_SYNC]
+    heir = values.get(_HEIR, "")
     own, *others = parts = [part.split(":") for part in text.split(";")]
     if any(len(part) != 3 for part in parts):
         raise _LineError(f"the sync state is not a list of triples: {text!r}")

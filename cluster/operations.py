@@ -344,7 +344,8 @@ class ClusterOperations:
 
         Raises: ClusterError if this node may not give the slots away now.
         """
-        core, target = self._core, self._core.members.get(grant.peer)
+        core = self._core
+        target = self._core.members.get(grant.peer)
         may_hand_over = handovers.may_hand_over(core, grant.bits, grant.number)
         if core.is_failing_over:
             raise ClusterError("This node is being replaced by one of its replicas")
@@ -404,20 +405,17 @@ class ClusterOperations:
 
     def ownership_status(self, job: MigrationJob, now_ms: int) -> OwnershipStatus:
         """Return an input event for the migration `job` that says who owns its slots now, and what role this node has."""
-        core, slotmap, is_import = self._core, self._core.slotmap, job.peer == job.source
+        core = self._core
+        slotmap = core.slotmap
         owners = [core.members[node] for node in slotmap.owners() if slotmap.bits(node) & job.bits]
-        owner = owners[0] if owners and not job.bits & ~slotmap.bits(owners[0].id) else None
-        target = core.shard_primary(core.myself).id if is_import else job.target
-        taken_bits, is_ruled_out = job.bits if owner is not None and owner.id == target else 0, False
-        # An import that nodes.conf does not list has ended, and only the AOF has replayed its beginning.
-        if (number := job.grant.number) and (job.name in slotmap.imports or not is_import):
-            records = core.handovers.table.select(job.bits)
-            taken_bits = records_to_bits(record for record in records if record.number == number)
-            taken_bits &= slotmap.bits(target) if is_import else ~slotmap.bits(core.myself.id)
-            is_ruled_out = any(record.number >= number for record in records)
-            is_ruled_out |= is_import and any(each is core.myself or each.lacks_numbers for each in owners)
-        elif number:
-            taken_bits, is_ruled_out = job.bits & slotmap.bits(target), True
+        has_one_owner = bool(owners) and not job.bits & ~slotmap.bits(owners[0].id)
+        owner = owners[0] if has_one_owner else None
+        if job.grant.number:
+            taken_bits, is_ruled_out = self._find_handover_outcome(job, owners)
+        else:
+            is_taken = owner is not None and owner.id == self._get_target(job)
+            taken_bits = job.bits if is_taken else 0
+            is_ruled_out = False
         source = core.members.get(job.source)
         return OwnershipStatus(
             owner=None if owner is None else owner.id,
@@ -426,8 +424,34 @@ class ClusterOperations:
             is_with_source=bool(owner and source and core.get_shard_name(owner) == core.get_shard_name(source)),
             is_primary=core.myself.is_primary,
             is_confirmed=core.is_confirmed,
-            may_claim=not number and epochs.may_bump(core, now_ms),
+            may_claim=not job.grant.number and epochs.may_bump(core, now_ms),
         )
+
+    def _get_target(self, job: MigrationJob) -> NodeId:
+        """Return the node to which `job` moves its slots. For an import, that is the current primary of this shard."""
+        is_import = job.peer == job.source
+        return self._core.shard_primary(self._core.myself).id if is_import else job.target
+
+    def _find_handover_outcome(self, job: MigrationJob, owners: Sequence[Member]) -> tuple[int, bool]:
+        """Return the slots that the numbered handover of `job` has moved, and whether it can no longer move any.
+
+        `owners` are the nodes that own the job's slots now.
+        """
+        core = self._core
+        slotmap = core.slotmap
+        is_import = job.peer == job.source
+        target_bits = slotmap.bits(self._get_target(job))
+        if is_import and job.name not in slotmap.imports:
+            # An import that nodes.conf does not list has ended, and only the AOF has replayed its beginning.
+            return job.bits & target_bits, True
+        number = job.grant.number
+        records = core.handovers.table.select(job.bits)
+        recorded_bits = records_to_bits(record for record in records if record.number == number)
+        is_ruled_out = any(record.number >= number for record in records)
+        if not is_import:
+            return recorded_bits & ~slotmap.bits(core.myself.id), is_ruled_out
+        is_ruled_out |= any(owner is core.myself or owner.lacks_numbers for owner in owners)
+        return recorded_bits & target_bits, is_ruled_out
 
     # Epochs -------------------------------------------------------------------------------------------------------
 

@@ -36,7 +36,8 @@ def restore_state(core: ClusterCore, saved: SavedState, own: SavedNode, now_ms: 
     core.slotmap.migrating.update(saved.migrating)
     core.slotmap.importing.update(saved.importing)
     roles.retarget_open_slots(core)
-    core.slotmap.unclaimed, core.slotmap.hinted = saved.unclaimed, saved.hinted
+    core.slotmap.unclaimed = saved.unclaimed
+    core.slotmap.hinted = saved.hinted
     core.slotmap.imports.update((each.job, each) for each in saved.imports)
     for record in saved.handovers:
         core.handovers.store(record)
@@ -47,7 +48,8 @@ def restore_state(core: ClusterCore, saved: SavedState, own: SavedNode, now_ms: 
     core.current_epoch = saved.current_epoch
     core.current_epoch = epochs.max_known_epoch(core)
     core.last_vote_epoch = saved.last_vote_epoch
-    core.catalog_stamp, core.custody = saved.catalog_stamp, saved.custody
+    core.catalog_stamp = saved.catalog_stamp
+    core.custody = saved.custody
     core.rejoining = core.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
     if core.rejoining:
         core.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
@@ -76,12 +78,15 @@ def restore_sync(core: ClusterCore, saved: SavedState, now_ms: int) -> None:
     if saved.storage == UNKNOWN_STORAGE:
         core.gossip.inquiry_token = 1 + int(core.random.random() * _INQUIRY_TOKENS)
     if saved.sync is not None:
-        sync.held, sync.won, sync.is_established = saved.sync.held, saved.sync.won, saved.sync.is_established
+        sync.held = saved.sync.held
+        sync.won = saved.sync.won
+        sync.is_established = saved.sync.is_established
         sync.heir = saved.sync.heir
         sync.records = {record.shard: record for record in saved.sync.records}
         sync.is_in_use = True
         sync.is_loaded = False
-        core.voters.current, core.voters.ballot = saved.sync.voters, saved.sync.ballot
+        core.voters.current = saved.sync.voters
+        core.voters.ballot = saved.sync.ballot
         core.voters.taken_ms = now_ms if saved.sync.may_overlap_lease else 0
         voter_list.refresh(core)
         if core.myself.is_primary and sync_queries.needs_confirmation(core):

@@ -41,7 +41,9 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
         changes_shard = _is_from_other_shard(sender, primary)
         core.gossip.members.set_primary(sender, primary)
         if changes_shard:
-            sender.foreign_offset, sender.offset, sender.joined_epoch = header.offset, 0, header.current_epoch
+            sender.foreign_offset = header.offset
+            sender.offset = 0
+            sender.joined_epoch = header.current_epoch
             if sender is core.myself.primary:  # Its own replicas will follow it there, and hold the same foreign data.
                 core.history.set_origin(DataOrigin.FOREIGN)
                 sync_epochs.on_role_changed(core, changes_shard=True)
@@ -96,7 +98,8 @@ def on_primary_changed_shard(core: ClusterCore, primary: Member, shard_id: Shard
     The replica switches to the primary of its own shard, where its data and sync epochs count. If it knows no such primary,
     or has no data of its shard, it follows `primary` into the new shard.
     """
-    own_shard, primary.shard_id = core.shard_name, shard_id
+    own_shard = core.shard_name
+    primary.shard_id = shard_id
     own_primary = core.find_shard_primary(own_shard)
     if own_primary is None or core.history.origin is DataOrigin.FOREIGN:
         follow_new_owner(core, primary)
@@ -201,7 +204,8 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         core.history.set_origin(DataOrigin.FOREIGN)
     # A former primary's stream diverges beyond the offset that its successor had. If that offset is unknown, only the
     # first byte counts as shared, which is enough to keep a successor that restarts empty from overwriting this node.
-    core.history.synced_with, core.history.shared_end = None, max(primary.offset, 1)
+    core.history.synced_with = None
+    core.history.shared_end = max(primary.offset, 1)
     core.gossip.members.set_primary(myself, primary)
     if primary.shard_id is not None:
         set_shard(myself, primary.shard_id)
@@ -246,8 +250,12 @@ def leave_shard(core: ClusterCore) -> None:
 def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
     """Reset this node's recovery, slot handover and synchronous replication state after its role or primary changed."""
     assert core.myself.is_primary or not core.myself.slot_count, "a replica owns no slots"
-    core.recovery, core.challenge, core.succession = RestartRecovery(RecoveryStage.DONE), Challenge(), Succession()
-    core.is_confirmed, core.handovers.wanted, core.handovers.disputed = True, 0, 0
+    core.recovery = RestartRecovery(RecoveryStage.DONE)
+    core.challenge = Challenge()
+    core.succession = Succession()
+    core.is_confirmed = True
+    core.handovers.wanted = 0
+    core.handovers.disputed = 0
     core.handovers.owes_epoch = False
     core.handovers.cancelling.clear()
     core.voters.leaves_for = None
@@ -286,7 +294,9 @@ def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: in
     takes a new epoch. Otherwise the shard would keep two primaries, and its first slots could go to the primary that has
     not imported their keys.
     """
-    myself, status, head = core.myself, sender.sync, core.shard_primary(core.myself)
+    myself = core.myself
+    status = sender.sync
+    head = core.shard_primary(core.myself)
     if head.slot_count or head is sender or sender.is_replica or sender.shard_id != myself.shard_id:
         return
     is_serving = status is not None and status.stage in (SyncStage.PENDING, SyncStage.ACTIVE)

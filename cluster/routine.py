@@ -32,7 +32,9 @@ def can_begin(core: ClusterCore) -> bool:
 
     Call this after a full tick that has left the node idle.
     """
-    gossip, slotmap, myself = core.gossip, core.slotmap, core.myself
+    gossip = core.gossip
+    slotmap = core.slotmap
+    myself = core.myself
     if not gossip.is_steady or gossip.muted or not core.is_confirmed or not core.shard_primary(myself).slot_count:
         return False
     if myself.is_replica and not core.replication_link.connected:
@@ -67,7 +69,9 @@ class Routine:
 
         The caller must have checked `can_begin`.
         """
-        self._core, self._gossip, self._outbox = core, core.gossip, core.outbox
+        self._core = core
+        self._gossip = core.gossip
+        self._outbox = core.outbox
         self._step_count = core.step_count
         self._others = list(core.gossip.members.others())
         self._watched = heartbeats.find_watched(core.gossip)
@@ -102,7 +106,8 @@ class Routine:
 
     def has_news(self, link: BusLink, ping: Ping) -> bool:
         """Return whether `ping` differs from what this node has recorded about its sender, apart from an advanced offset."""
-        sender, extensions = link.member, ping.extensions
+        sender = link.member
+        extensions = ping.extensions
         if sender is None or sender.verified_header is None or not is_repeated_header(ping.header, sender.verified_header):
             return True
         if extensions.handovers != sender.handovers or extensions.handovers.digest != link.peer_digest:
@@ -117,7 +122,8 @@ class Routine:
         Only a plain heartbeat is remembered. It must have no gossip entries and come from the sender's known address. The
         `effects` of processing it must be one reply for a PING, and nothing for a PONG.
         """
-        sender, header = link.member, ping.header
+        sender = link.member
+        header = ping.header
         assert sender is not None
         kind, answers = (_PING, 1) if link.is_inbound else (_PONG, 0)
         ip = header.ip or link.remote_ip or sender.address.ip
@@ -130,8 +136,10 @@ class Routine:
 
         Returns None if the full state machine must process it instead.
         """
-        core, outbox = self._core, self._outbox
-        link_id, ping = event.link, event.message
+        core = self._core
+        outbox = self._outbox
+        link_id = event.link
+        ping = event.message
         if link_id not in self._expected or core.step_count != self._step_count or outbox.needs_persist or outbox.effects:
             return None
         expected, link, sender = self._expected[link_id]
@@ -145,7 +153,8 @@ class Routine:
             effects = [self._send(link, _PONG, now_ms)]
         elif link.pending_pings:
             self._gossip.record_answer(sender, ping.header, link.pending_pings.pop(0))
-            sender.verified_header, sender.offset = ping.header, ping.header.offset
+            sender.verified_header = ping.header
+            sender.offset = ping.header.offset
             sender.pong_received_ms = sender.data_received_ms = sender.offset_updated_ms = now_ms
             sender.ping_sent_ms = 0
             effects = []
@@ -166,9 +175,11 @@ class Routine:
 
     def _send(self, link: BusLink, kind: MessageType, now_ms: int) -> SendMessage:
         """Count a heartbeat of the type `kind`, and return the effect that sends it on `link`."""
-        core, counts = self._core, self._outbox.sent
+        core = self._core
+        counts = self._outbox.sent
         if core.offset != self._offset:
-            self._header, self._offset = replace(self._header, offset=core.advertised_offset), core.offset
+            self._header = replace(self._header, offset=core.advertised_offset)
+            self._offset = core.offset
         ping = self._sent.get(link.id)
         if ping is None or ping.header is not self._header:
             extensions = self._gossip.build_extensions(link, now_ms) if ping is None else ping.extensions
@@ -181,7 +192,8 @@ class Routine:
 
         The tick must be on time, and no member may be late in answering or be reported as failing.
         """
-        gossip, late_ms = self._gossip, now_ms - self._period_ms // 2
+        gossip = self._gossip
+        late_ms = now_ms - self._period_ms // 2
         if now_ms - gossip.ticked_ms > gossip.timeout_ms // 2 or not self.is_current() or idle.is_waiting(self._core):
             return False
         for member in self._others:
@@ -197,7 +209,8 @@ class Routine:
 
         The effects stay in the outbox, for the caller to collect.
         """
-        core, gossip = self._core, self._gossip
+        core = self._core
+        gossip = self._gossip
         gossip.ticks += 1
         gossip.ticked_ms = gossip.caught_up_ms = now_ms
         is_round = now_ms >= gossip.next_round_ms

@@ -78,29 +78,47 @@ def route(
         return UNBOUND
     myself = cluster.myself
     reads_here = (readonly and not writes) or sharded_pubsub
-    serves = owner is myself or (reads_here and myself.is_replica and myself.primary is owner)
-    if owner is not myself and cluster.history.is_partial and not sharded_pubsub:
-        serves = False  # This replica would report the keys that it has lost as missing.
+    serves = owner is myself or (reads_here and _may_read_as_replica(cluster, owner, sharded_pubsub))
     migrating = serves and slot in cluster.slotmap.migrating
     importing = not migrating and (myself.is_primary or reads_here) and slot in cluster.slotmap.importing
     down = None if cluster.ok else _error_while_down(cluster, writes, sharded_pubsub)
     if down is not None:
         return down
-    if (migrating or importing) and moves_keys:
-        return None
-    if (migrating or importing) and not sharded_pubsub:
-        keys = presence()
-        if migrating and keys.missing:
-            return (
-                UNSTABLE
-                if keys.existing
-                else _build_redirect(cluster, RedirectKind.ASK, slot, _migration_target(cluster, slot), viewer)
-            )
-        if importing and asking:
-            return UNSTABLE if keys.multiple_keys and keys.missing else None
+    if migrating or importing:
+        if moves_keys:
+            return None
+        if not sharded_pubsub:  # Channels have no keys that could have moved.
+            keys = presence()
+            if migrating:
+                return _route_migrating_keys(cluster, slot, keys, viewer)
+            if asking:
+                return _route_importing_keys(keys)
     if serves:
         return None
     return _build_redirect(cluster, RedirectKind.MOVED, slot, owner, viewer)
+
+
+def _may_read_as_replica(cluster: ClusterMachine, owner: Member, sharded_pubsub: bool) -> bool:
+    """Return whether this node replicates `owner`, and may serve reads of its slots."""
+    myself = cluster.myself
+    if not myself.is_replica or myself.primary is not owner:
+        return False
+    # A replica with partial data would report the keys that it has lost as missing.
+    return sharded_pubsub or not cluster.history.is_partial
+
+
+def _route_migrating_keys(cluster: ClusterMachine, slot: int, keys: KeyPresence, viewer: ClientProfile) -> Redirect | None:
+    """Return None if all `keys` are still here, ASK if none is, and TRYAGAIN if only some are."""
+    if not keys.missing:
+        return None
+    if keys.existing:
+        return UNSTABLE
+    return _build_redirect(cluster, RedirectKind.ASK, slot, _migration_target(cluster, slot), viewer)
+
+
+def _route_importing_keys(keys: KeyPresence) -> Redirect | None:
+    """Return TRYAGAIN if one of several `keys` may still be on the source, or None to serve a request after ASKING."""
+    return UNSTABLE if keys.multiple_keys and keys.missing else None
 
 
 def _error_while_down(cluster: ClusterMachine, writes: bool, sharded_pubsub: bool) -> Redirect | None:

@@ -33,7 +33,8 @@ def collect_state(core: ClusterCore) -> SavedState:
 
 def _build_saved_sync(core: ClusterCore) -> SavedSync:
     """Return the part of nodes.conf about synchronous replication."""
-    sync, voters = core.sync, core.voters
+    sync = core.sync
+    voters = core.voters
     return SavedSync(
         held=sync.held,
         won=sync.won,

@@ -103,7 +103,8 @@ def add_redirects(slotmap: SlotMap, request: ShardRequest, answer: ShardAnswer[T
     rest = request.slots & ~answer.served & ~answer.interrupted
     if not rest or request.role not in (Role.OWNER, Role.SOURCE):
         return answer
-    owned, targets = rest & slotmap.bits(request.node), dict.fromkeys(slotmap.migrating.values())
+    owned = rest & slotmap.bits(request.node)
+    targets = dict.fromkeys(slotmap.migrating.values())
     return replace(
         answer,
         migrating={node: bits for node in targets if (bits := owned & slotmap.migrating_to(node))},

@@ -56,7 +56,6 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
 
     Raises: CodecError if they are malformed.
     """
-    offset = 0
     hostname: str | None = None
     human_nodename: str | None = None
     shard_id: ShardId | None = None
@@ -68,34 +67,20 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     ports = {int(ExtensionType.CLIENT_PORT): 0, int(ExtensionType.CLIENT_TLS_PORT): 0}
     forgotten: list[tuple[NodeId, int]] = []
     unknown: list[tuple[int, bytes]] = []
-    for _ in range(count):
-        if offset + _EXTENSION.size > len(frame):
-            raise CodecError("an extension begins after the end of the message")
-        length, kind = _EXTENSION.unpack_from(frame, offset)
-        if length < _EXTENSION.size or length % 8:
-            raise CodecError(f"extension length {length} is not a multiple of 8")
-        if offset + length > len(frame):
-            raise CodecError(f"extension of {length} bytes extends past the end of the message")
-        data = frame[offset + _EXTENSION.size : offset + length]
-        offset += length
+    for kind, data in _split_extensions(frame, count):
         if kind == ExtensionType.HOSTNAME:
             hostname = _decode_name(data, is_hostname)
         elif kind == ExtensionType.HUMAN_NODENAME:
             human_nodename = _decode_name(data, is_human_nodename)
         elif kind == ExtensionType.FORGOTTEN_NODE:
-            if len(data) != _FORGOTTEN.size:
-                raise CodecError(f"a forgotten node takes {_FORGOTTEN.size} bytes, not {len(data)}")
-            node, ttl_s = _FORGOTTEN.unpack(data)
-            forgotten.append((decode_id(node), ttl_s))
+            forgotten.append(_decode_forgotten_node(data))
         elif kind == ExtensionType.SHARD_ID:
-            if len(data) != ID_LENGTH:
-                raise CodecError(f"a shard id takes {ID_LENGTH} bytes, not {len(data)}")
-            shard_id = ShardId(decode_id(data))
+            shard_id = _decode_shard_id(data)
         elif kind == ExtensionType.CLIENT_IPV4 and (ip := _decode_client_ip(data, 4)):
             ipv4 = ip
         elif kind == ExtensionType.CLIENT_IPV6 and (ip := _decode_client_ip(data, 6)):
             ipv6 = ip
-        elif kind in ports and len(data) == _PORT.size and not any(data[2:]):
+        elif kind in ports and _is_port(data):
             (ports[kind],) = _PORT.unpack(data)
         elif kind == ExtensionType.SYNC_STATUS:
             sync = decode_sync_status(data)
@@ -105,11 +90,49 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
             inquiry = decode_inquiry_status(data)
         else:
             unknown.append((kind, data))
-    expect_length(frame, offset)
     client_address = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
     return Extensions(
         hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync, handovers, inquiry
     )
+
+
+def _split_extensions(frame: bytes, count: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the type and the data of each of the `count` extensions in `frame`.
+
+    Raises: CodecError if a length is invalid, or if they do not fill `frame` exactly.
+    """
+    offset = 0
+    for _ in range(count):
+        if offset + _EXTENSION.size > len(frame):
+            raise CodecError("an extension begins after the end of the message")
+        length, kind = _EXTENSION.unpack_from(frame, offset)
+        if length < _EXTENSION.size or length % 8:
+            raise CodecError(f"extension length {length} is not a multiple of 8")
+        if offset + length > len(frame):
+            raise CodecError(f"extension of {length} bytes extends past the end of the message")
+        yield kind, frame[offset + _EXTENSION.size : offset + length]
+        offset += length
+    expect_length(frame, offset)
+
+
+def _decode_forgotten_node(data: bytes) -> tuple[NodeId, int]:
+    """Decode the ID of a forgotten node, and the seconds for which it stays banned. Raises: CodecError if malformed."""
+    if len(data) != _FORGOTTEN.size:
+        raise CodecError(f"a forgotten node takes {_FORGOTTEN.size} bytes, not {len(data)}")
+    node, ttl_s = _FORGOTTEN.unpack(data)
+    return decode_id(node), ttl_s
+
+
+def _decode_shard_id(data: bytes) -> ShardId:
+    """Decode a shard ID. Raises: CodecError if it is malformed."""
+    if len(data) != ID_LENGTH:
+        raise CodecError(f"a shard id takes {ID_LENGTH} bytes, not {len(data)}")
+    return ShardId(decode_id(data))
+
+
+def _is_port(data: bytes) -> bool:
+    """Return whether `data` is a padded port. Another server may give the same type number to a different extension."""
+    return len(data) == _PORT.size and not any(data[2:])
 
 
 def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:

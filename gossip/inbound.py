@@ -57,35 +57,45 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
     this node opened, to get the change from a trusted PONG. A MEET from an unknown node (`sender` is None) starts a
     handshake.
     """
-    header = message.header
     if message.type is not MessageType.PONG:
-        gossip.learn_own_ip(link, message.type, sender)
-        if sender is None and message.type is MessageType.MEET:
-            handshake.on_meet_from_unknown(gossip, link, header, now_ms)
-        elif sender is None:
-            handshake.on_ping_from_unknown(gossip, link, header, now_ms)
-        else:
-            # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
-            gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
-        is_heartbeat = not message.gossip and sender is not None and sender.is_hashslot and sender.has_gossiped
-        _send_pong(gossip, link, sender, now_ms, with_gossip=not (gossip.is_steady and is_heartbeat))
+        _answer_unverified_ping(gossip, link, sender, message, now_ms)
     if sender is None:
         gossip.disturb(now_ms)  # The gossip of other members may introduce it.
         return
     if message.type is MessageType.PING:
-        check_address(gossip, link, sender, header, now_ms)
+        check_address(gossip, link, sender, message.header, now_ms)
     if message.gossip and link.member is sender:
         sender.has_gossiped = True
         gossip_section.process_liveness_only(gossip, message.gossip, now_ms)
+    if _reports_change(gossip, sender, message):
+        verification.request_verification(gossip, sender, now_ms)
+
+
+def _answer_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
+    """Pass a PING or MEET to the handshake if its `sender` is unknown, or else to the cluster layer. Then send the PONG."""
+    header = message.header
+    gossip.learn_own_ip(link, message.type, sender)
+    if sender is None and message.type is MessageType.MEET:
+        handshake.on_meet_from_unknown(gossip, link, header, now_ms)
+    elif sender is None:
+        handshake.on_ping_from_unknown(gossip, link, header, now_ms)
+    else:
+        # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
+        gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
+    is_heartbeat = not message.gossip and sender is not None and sender.is_hashslot and sender.has_gossiped
+    _send_pong(gossip, link, sender, now_ms, with_gossip=not (gossip.is_steady and is_heartbeat))
+
+
+def _reports_change(gossip: GossipCore, sender: Member, message: Ping) -> bool:
+    """Return whether `message` differs from what this node has verified about `sender`, or reports a new failure."""
     extensions = message.extensions
-    if (
-        verification.has_unverified_changes(sender, header)
+    return (
+        verification.has_unverified_changes(sender, message.header)
         or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
         or (extensions.sync is not None and extensions.sync.differs_from(sender.sync))
         or (sender.handovers is not None and extensions.handovers != sender.handovers)
-        or (gossip.suspects and _has_new_failure_report(gossip, sender, message))
-    ):
-        verification.request_verification(gossip, sender, now_ms)
+        or (bool(gossip.suspects) and _has_new_failure_report(gossip, sender, message))
+    )
 
 
 def check_address(gossip: GossipCore, link: BusLink, sender: Member, header: BusHeader, now_ms: int) -> None:

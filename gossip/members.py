@@ -1,6 +1,6 @@
 """The member table: every node that this node knows, and what it knows about each.
 
-Flags are stored as plain ints, because they are tested for every member ten times per second. They change as follows:
+Flags are stored as plain ints, because they are tested for every member up to ten times per second. They change as follows:
 
     HANDSHAKE  set when a node is met; cleared by its first PONG, or the member is removed after the timeout
     MEET       set with HANDSHAKE by CLUSTER MEET; cleared with it, so that each new link repeats the MEET

@@ -60,18 +60,18 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     less data or is isolated. A primary without slots is replaced only on request, or if it is fenced. Otherwise
     the election state is reset.
     """
-    election, myself, manual = core.election, core.myself, core.manual_failover
-    primary = myself.primary
-    is_manual = manual.can_start
-    if primary is None or not myself.is_replica or not (primary.slot_count or is_manual or restarts.is_fenced(primary)):
+    primary = core.myself.primary
+    is_manual = core.manual_failover.can_start
+    if primary is None or not core.myself.is_replica or not _is_replaceable(primary, is_manual):
         reset_election(core)
         return
     overrides_lease = isolated_primary.should_replace(core, primary, now_ms) or core.challenge.is_open
     if not (primary.is_failed or is_manual or overrides_lease):
         reset_election(core)
         return
-    if election.primary != primary.id:
-        core.election = election = Election(primary.id)
+    if core.election.primary != primary.id:
+        core.election = Election(primary.id)
+    election = core.election
     # Votes that were requested in this way may still arrive, so it lasts until the end of the attempt.
     election.overrides_lease = overrides_lease or (election.overrides_lease and bool(election.epoch))
     if core.settings.replica_no_failover and not is_manual:
@@ -79,6 +79,17 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     if obstacle := find_data_obstacle(core, now_ms):
         _log_obstacle(core, obstacle, now_ms)
         return
+    _stand_for_election(core, primary, is_manual, now_ms)
+
+
+def _is_replaceable(primary: Member, is_manual: bool) -> bool:
+    """Return whether there is a point in replacing `primary`: it has slots, is fenced, or a failover was requested."""
+    return bool(primary.slot_count) or is_manual or restarts.is_fenced(primary)
+
+
+def _stand_for_election(core: ClusterCore, primary: Member, is_manual: bool, now_ms: int) -> None:
+    """Take the next step of an eligible replica: schedule the election, request votes, or check the wait for them."""
+    election = core.election
     if election.stage is ElectionStage.IDLE:
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
@@ -122,7 +133,8 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
         return FailoverObstacle.JOINING_SYNC_SET if is_agreed else FailoverObstacle.NOT_IN_SYNC_SET
     if core.manual_failover.can_start or (core.challenge.is_open and core.history.synced_with is None):
         return None
-    settings, last_io_ms = core.settings, core.replication_link.last_io_ms
+    settings = core.settings
+    last_io_ms = core.replication_link.last_io_ms
     if last_io_ms is None or not core.has_shard_data:
         return FailoverObstacle.NO_DATA
     if not settings.replica_validity_factor:
@@ -202,7 +214,8 @@ def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) ->
 
     Unless `primary` has failed, an unreachable sibling counts too, because the voters protect it only once it has stood.
     """
-    election, myself = core.election, core.myself
+    election = core.election
+    myself = core.myself
     for sibling in _eligible_siblings(core, primary):
         if sibling.flags & PFAIL and primary.is_failed:
             continue
@@ -326,7 +339,8 @@ def _has_lost_manual_election(core: ClusterCore) -> bool:
     Writes are paused meanwhile, so the next attempt does not wait for the usual delay. After a split, the replicas try
     again one tick apart, in the order of their IDs.
     """
-    election, members = core.election, core.members.values()
+    election = core.election
+    members = core.members.values()
     waited_ms = core.gossip.caught_up_ms - election.due_ms
     if not election.is_manual or waited_ms < TICK_MS or not 0 < election.attempts < QUICK_ATTEMPTS:
         return False
@@ -352,7 +366,8 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
 
     Each voter counts once, and only for the epoch of the request.
     """
-    election, primary = core.election, core.myself.primary
+    election = core.election
+    primary = core.myself.primary
     if not election.epoch or header.current_epoch != election.epoch or not voter.is_voter:
         return
     if header.timeout_ms:
@@ -387,7 +402,8 @@ def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
     A replica that was suspended (SIGSTOP) reads votes before its next tick can expire them. By then another replica may
     have been elected, or a primary that paused for a manual failover may have resumed writes.
     """
-    election, manual = core.election, core.manual_failover
+    election = core.election
+    manual = core.manual_failover
     if election.stage is ElectionStage.EXPIRED or now_ms < election.planned_ms:
         return False
     if election.is_manual and now_ms > manual.deadline_ms:
@@ -443,6 +459,7 @@ def _log_obstacle(core: ClusterCore, obstacle: FailoverObstacle, now_ms: int) ->
     election = core.election
     if obstacle is election.obstacle and now_ms - election.obstacle_logged_ms < _LOG_REPEAT_MS:
         return
-    election.obstacle, election.obstacle_logged_ms = obstacle, now_ms
+    election.obstacle = obstacle
+    election.obstacle_logged_ms = now_ms
     reason = obstacle.value.format(primary=core.shard_primary(core.myself).display_name)
     core.outbox.log(Level.NOTICE, f"Currently unable to failover: {reason}")

@@ -162,7 +162,8 @@ class Election(Struct):
         `epoch` is the epoch in which votes were requested, or 0 for a stage before the request.
         """
         assert bool(epoch) == (stage in (ElectionStage.REQUESTED, ElectionStage.EXPIRED)), "votes belong to an epoch"
-        self.stage, self.epoch = checked_transition(_ELECTION_TRANSITIONS, self.stage, stage), epoch
+        self.stage = checked_transition(_ELECTION_TRANSITIONS, self.stage, stage)
+        self.epoch = epoch
         self.voters.clear()
         self.voter_timeout_ms = 0
         self.is_contested = False
@@ -225,7 +226,8 @@ class RestartRecovery(Struct):
 
     def enter_stage(self, stage: RecoveryStage, now_ms: int) -> None:
         """Move this restarted primary's recovery to `stage`, starting at `now_ms`. The transition must be legal."""
-        self.stage, self.since_ms = checked_transition(_RECOVERY_TRANSITIONS, self.stage, stage), now_ms
+        self.stage = checked_transition(_RECOVERY_TRANSITIONS, self.stage, stage)
+        self.since_ms = now_ms
         self.lacks_data = self.lacks_data and stage is not RecoveryStage.DONE
 
 
@@ -262,7 +264,8 @@ class Challenge(Struct):
 
     def enter_stage(self, stage: ChallengeStage, now_ms: int = 0) -> None:
         """Move this replica's attempt to replace its restarted primary to `stage`, starting at `now_ms`."""
-        self.stage, self.since_ms = checked_transition(_CHALLENGE_TRANSITIONS, self.stage, stage), now_ms
+        self.stage = checked_transition(_CHALLENGE_TRANSITIONS, self.stage, stage)
+        self.since_ms = now_ms
 
 
 class Succession(Struct):

@@ -197,7 +197,8 @@ def may_vote_in_other_shards(core: ClusterCore, now_ms: int) -> bool:
 
 def _is_followed_by_whole_shard(core: ClusterCore, now_ms: int) -> bool:
     """Return whether every other node of this primary's shard has answered as its replica within the node timeout."""
-    since_ms, shard = now_ms - core.settings.node_timeout_ms, core.shard_name
+    since_ms = now_ms - core.settings.node_timeout_ms
+    shard = core.shard_name
     peers = [member for member in core.gossip.members.others() if core.get_shard_name(member) == shard]
     return all(peer.primary is core.myself and peer.acked_ping_ms >= since_ms for peer in peers)
 
@@ -244,7 +245,8 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
     lease = core.lease
     gap_ms = now_ms - lease.checked_ms if lease.checked_ms else 0
     wall_jump_ms = max(0, core.gossip.wall_ahead_ms - lease.wall_ahead_ms) if lease.checked_ms else 0
-    lease.checked_ms, lease.wall_ahead_ms = now_ms, core.gossip.wall_ahead_ms
+    lease.checked_ms = now_ms
+    lease.wall_ahead_ms = core.gossip.wall_ahead_ms
     if not is_needed(core):
         _end_revalidation(lease, None)
         return
@@ -274,7 +276,8 @@ def extend(core: ClusterCore, voters: list[Member], now_ms: int) -> bool:
     This is the shortcut for `check_and_renew` in `routine.py`, which has just pinged all other voters. It returns False and
     changes nothing if the lease may have expired, or if a granted lease, as after an election, outlasts the answers.
     """
-    lease, wall_ahead_ms = core.lease, core.gossip.wall_ahead_ms
+    lease = core.lease
+    wall_ahead_ms = core.gossip.wall_ahead_ms
     if lease.until_ms is not None:
         until_ms = _find_renewed_until_ms(core, voters)
         if until_ms < now_ms or until_ms < lease.granted_ms + core.settings.node_timeout_ms:
@@ -282,7 +285,8 @@ def extend(core: ClusterCore, voters: list[Member], now_ms: int) -> bool:
         if now_ms + abs(wall_ahead_ms - lease.wall_ahead_ms) > lease.until_ms:
             return False
         lease.until_ms = until_ms
-    lease.checked_ms, lease.wall_ahead_ms = now_ms, wall_ahead_ms
+    lease.checked_ms = now_ms
+    lease.wall_ahead_ms = wall_ahead_ms
     return True
 
 
@@ -422,7 +426,8 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
     Used when the process resumes from a suspension. The nodes in question are this primary's live replicas and any node
     that an UPDATE named as the owner. Each is awaited for only a fraction of the node timeout.
     """
-    lease, timeout_ms = core.lease, core.settings.node_timeout_ms
+    lease = core.lease
+    timeout_ms = core.settings.node_timeout_ms
     if now_ms - lease.revalidating_since_ms <= timeout_ms // REPLICA_WAIT_DIVISOR:
         for replica in core.myself.replicas:
             if replica.acked_ping_ms < lease.revalidating_since_ms and not replica.flags & (FAIL | PFAIL):
@@ -444,5 +449,6 @@ def _end_revalidation(lease: Lease, until_ms: int | None) -> None:
     Clients are no longer held, and `lease` now expires at `until_ms`.
     """
     lease.revalidating_since_ms = lease.round_started_ms = 0
-    lease.in_second_round, lease.until_ms = False, until_ms
+    lease.in_second_round = False
+    lease.until_ms = until_ms
     lease.alleged_owners.clear()

@@ -161,7 +161,8 @@ def announce_pause_if_drained(core: ClusterCore, now_ms: int) -> None:
     """
     manual = core.manual_failover
     if manual.is_draining and write_confirmation.reply_deadline_ms(core) is None:
-        manual.is_draining, manual.paused = False, True
+        manual.is_draining = False
+        manual.paused = True
         core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
         _send_offset_to_replica(core, now_ms)
 

@@ -19,21 +19,26 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
 
     That is when the primary is flagged as FAIL, has restarted, or is reachable again. Called after every event.
     """
-    primary, seen = core.myself.primary, core.primary_health
+    primary = core.myself.primary
+    seen = core.primary_health
     if primary is None:
         return
-    is_down, is_failed, has_restarted = bool(primary.flags & (PFAIL | FAIL)), primary.is_failed, _has_restarted(primary)
+    is_down = bool(primary.flags & (PFAIL | FAIL))
+    is_failed = primary.is_failed
+    has_restarted = _has_restarted(primary)
     if (is_failed and not seen.is_failed) or (has_restarted and not seen.has_restarted):
         core.outbox.put(DropSilentLink(now_ms))
     elif seen.down_since_ms and not is_down:
         core.outbox.put(DropSilentLink(seen.down_since_ms))
-    seen.is_failed, seen.has_restarted = is_failed, has_restarted
+    seen.is_failed = is_failed
+    seen.has_restarted = has_restarted
     seen.down_since_ms = (seen.down_since_ms or now_ms) if is_down else 0
 
 
 def _has_restarted(primary: Member) -> bool:
     """Return whether `primary` says that it is waiting to serve, as it does after a restart."""
-    header, status = primary.verified_header, primary.sync
+    header = primary.verified_header
+    status = primary.sync
     if status is not None and status.stage in NON_SERVING_STAGES:
         return True
     return header is not None and MessageFlag.RECOVERING in header.message_flags

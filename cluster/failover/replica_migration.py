@@ -25,7 +25,8 @@ def _is_needed_in_sync(core: ClusterCore, primary: Member) -> bool:
 
     That is so if the in-sync set has no other replica, or if the link is down, because the set may have failed since.
     """
-    members, own = in_sync_set.list_in_sync_replicas(core, primary), core.myself.id
+    members = in_sync_set.list_in_sync_replicas(core, primary)
+    own = core.myself.id
     return members is not None and (set(members) <= {own} or (own in members and not core.replication_link.connected))
 
 

@@ -152,7 +152,8 @@ def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
 
     It must until all of them have answered and none has more data. In a synchronous shard, even that is not enough.
     """
-    peers, ahead = _eligible_replicas(core), _find_replica_ahead(core)
+    peers = _eligible_replicas(core)
+    ahead = _find_replica_ahead(core)
     core.recovery.lacks_answers = core.history.is_partial and not all(peer.has_answered for peer in peers)
     if core.recovery.stage is RecoveryStage.CHECKING:
         names = ", ".join(peer.display_name for peer in peers) or "none"
@@ -354,7 +355,8 @@ def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 def tick(core: ClusterCore, now_ms: int) -> None:
     """Abandon this replica's attempt to replace its restarted primary if it has taken longer than `max_wait_ms`."""
-    primary, state = core.myself.primary, core.handovers
+    primary = core.myself.primary
+    state = core.handovers
     if primary is not None:
         state.cancelling.clear()
     if not core.challenge.is_open:
@@ -461,10 +463,13 @@ def on_stream_started(core: ClusterCore) -> None:
 
     Also cancels any failover that the replica had requested because the primary restarted with less data.
     """
-    history, primary = core.history, core.myself.primary
+    history = core.history
+    primary = core.myself.primary
     if primary is not None:
         history.set_origin(DataOrigin.LIVE)
-        history.shard, history.synced_with, history.shared_end = primary.shard_id, primary.id, None
+        history.shard = primary.shard_id
+        history.synced_with = primary.id
+        history.shared_end = None
         core.sync.has_stream = True
         if history.is_partial:
             history.is_partial = False

@@ -100,7 +100,8 @@ def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, lin
     primary = candidate.primary
     assert primary is not None, "a candidate without a primary was not refused"
     is_manual = _is_manual_failover(header)
-    expires_ms, is_handover = now_ms + vote_validity_ms(core, is_manual), is_manual and primary is core.myself
+    expires_ms = now_ms + vote_validity_ms(core, is_manual)
+    is_handover = is_manual and primary is core.myself
     core.votes[primary.id] = Vote(candidate.id, now_ms, core.current_epoch, expires_ms, is_handover)
     if not is_handover:  # A primary that paused for a manual failover has its own timeout.
         block_lease(core, primary, now_ms)
@@ -137,7 +138,8 @@ def inherit_votes(core: ClusterCore, now_ms: int) -> None:
     """
     longest_ms = restarts.max_wait_ms(core.settings.node_timeout_ms)
     for node, vote in core.inherited_votes.items():
-        primary, candidate = core.members.get(node), core.members.get(vote.candidate)
+        primary = core.members.get(node)
+        candidate = core.members.get(vote.candidate)
         if primary is None or candidate is None or now_ms > vote.expires_ms + longest_ms:
             continue
         if not _is_outcome_known(candidate, vote) and primary.config_epoch <= vote.epoch:
@@ -239,7 +241,8 @@ def _is_vote_open(core: ClusterCore, primary: Member, now_ms: int) -> bool:
 
 def _end_handover_if_over(core: ClusterCore, now_ms: int) -> None:
     """Stop tracking this node's vote in its own manual failover once the outcome is known or the wait has timed out."""
-    myself, vote = core.myself, core.votes.get(core.myself.id)
+    myself = core.myself
+    vote = core.votes.get(core.myself.id)
     if vote is None or not vote.is_handover:
         return
     candidate = core.members.get(vote.candidate)
@@ -345,7 +348,6 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
 
     If the reason is that its primary's lease is still valid, this node also stops renewing that lease.
     """
-    forced = bool(header.message_flags & MessageFlag.FORCE_VOTE)
     if header.current_epoch < core.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({core.current_epoch})"
     if core.last_vote_epoch >= core.current_epoch:
@@ -361,11 +363,19 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         return "this node may have been replaced by a failover"
     if _could_create_second_majority(core, candidate, now_ms):
         return "the outcome of this node's vote for another replica is unknown, and too few masters are reachable"
-    if (
-        not primary.is_failed
-        and not forced
-        and not (primary is core.myself and core.recovery.stage is RecoveryStage.WAITING)
-    ):
+    return (
+        _premature_failover_reason(core, candidate, primary, header, now_ms)
+        or _recent_vote_reason(core, candidate, primary, now_ms)
+        or _stale_claim_reason(core, candidate, header)
+        or ("" if _is_manual_failover(header) else _better_candidate_reason(core, candidate, primary, now_ms))
+    )
+
+
+def _premature_failover_reason(core: ClusterCore, candidate: Member, primary: Member, header: BusHeader, now_ms: int) -> str:
+    """Return why `candidate` may not replace `primary` yet, or "". A valid lease is a reason, and is no longer renewed."""
+    forced = bool(header.message_flags & MessageFlag.FORCE_VOTE)
+    awaits_successor = primary is core.myself and core.recovery.stage is RecoveryStage.WAITING
+    if not (primary.is_failed or forced or awaits_successor):
         return "its master is up"
     if not sync_queries.is_in_sync(core, candidate):
         return "it is not in the in-sync set of its shard"
@@ -373,15 +383,17 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
     if not forced and now_ms <= lease_lengths.find_end_ms(core, primary):
         primary.vote_awaited_until_ms = now_ms + restarts.max_wait_ms(core.honoured_lease_ms)
         return f"its master may hold a lease (this node answered it {since_pong_ms} milliseconds ago)"
+    return ""
+
+
+def _recent_vote_reason(core: ClusterCore, candidate: Member, primary: Member, now_ms: int) -> str:
+    """Return a reason for denial if this node has recently voted for another replica of `primary`. It is empty otherwise."""
     last = core.votes.get(primary.id)
     if last is not None and last.candidate != candidate.id:
         left_ms = last.granted_ms + VOTE_TIMEOUTS * core.settings.node_timeout_ms - now_ms
         if left_ms > 0:
             return f"can't vote about this master before {left_ms} milliseconds"
-    outdated = _stale_claim_reason(core, candidate, header)
-    if outdated:
-        return outdated
-    return "" if _is_manual_failover(header) else _better_candidate_reason(core, candidate, primary, now_ms)
+    return ""
 
 
 def _could_create_second_majority(core: ClusterCore, candidate: Member, now_ms: int) -> bool:
@@ -398,7 +410,8 @@ def _stale_claim_reason(core: ClusterCore, candidate: Member, header: BusHeader)
 
     Returns "" if it does not. The epochs of other shards count only if the candidate has this node's handover numbers.
     """
-    claimed, status = int.from_bytes(header.slots, "little"), candidate.handovers
+    claimed = int.from_bytes(header.slots, "little")
+    status = candidate.handovers
     has_other_numbers = status is not None and status.digest != core.handovers.digest
     for node in core.slotmap.owners():
         if has_other_numbers and core.get_shard_name(core.members[node]) != core.get_shard_name(candidate):

@@ -69,7 +69,8 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     Excludes replicas that never fail over, and those that failed so long ago that `elections.find_data_obstacle` rules
     them out.
     """
-    settings, excluded = core.settings, HANDSHAKE | NOFAILOVER
+    settings = core.settings
+    excluded = HANDSHAKE | NOFAILOVER
     max_data_age_ms = (
         settings.node_timeout_ms * (settings.replica_validity_factor + 1) + settings.repl_ping_replica_period_s * 1000
     )
@@ -97,7 +98,8 @@ def window_ms(core: ClusterCore) -> int:
 
     This is normally 100 to 250 ms, and longer on a slow network or in a large cluster.
     """
-    base_ms, network_ms = _base_window_ms(core), ROUND_TRIPS * min(core.confirmation.round_trips_ms)
+    base_ms = _base_window_ms(core)
+    network_ms = ROUND_TRIPS * min(core.confirmation.round_trips_ms)
     return base_ms if network_ms <= base_ms else max(base_ms, min(network_ms, core.settings.node_timeout_ms // 2))
 
 
@@ -197,7 +199,9 @@ def delegate(core: ClusterCore) -> tuple[int, int]:
     Returns the time of the oldest unconfirmed write, or 0 if there is none, and the time of the last GETACK.
     """
     confirmation = core.confirmation
-    since_ms, confirmation.unconfirmed_since_ms, confirmation.is_delegated = confirmation.unconfirmed_since_ms, None, True
+    since_ms = confirmation.unconfirmed_since_ms
+    confirmation.unconfirmed_since_ms = None
+    confirmation.is_delegated = True
     return since_ms or 0, confirmation.getack_sent_ms
 
 
@@ -208,7 +212,8 @@ def end_delegation(core: ClusterCore, oldest_ms: int, getack_sent_ms: int, now_m
     caller's last GETACK.
     """
     confirmation = core.confirmation
-    confirmation.is_delegated, confirmation.getack_sent_ms = False, max(confirmation.getack_sent_ms, getack_sent_ms)
+    confirmation.is_delegated = False
+    confirmation.getack_sent_ms = max(confirmation.getack_sent_ms, getack_sent_ms)
     if oldest_ms and is_needed(core, now_ms):
         confirmation.unconfirmed_since_ms = confirmation.first_write_ms = oldest_ms
 
@@ -223,7 +228,8 @@ def on_writes(core: ClusterCore, now_ms: int) -> None:
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
-        basis, silent_ms = confirmation.basis, now_ms - cron.ping_period_ms(core.gossip) - SILENCE_MARGIN_MS
+        basis = confirmation.basis
+        silent_ms = now_ms - cron.ping_period_ms(core.gossip) - SILENCE_MARGIN_MS
         if basis is None or basis.majority_ms < silent_ms:
             basis = confirmation.basis = _build_basis(core, now_ms)
         if basis is not None:
@@ -288,9 +294,11 @@ def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
         return
     age_ms = now_ms - confirmation.unconfirmed_since_ms
     if age_ms >= _voter_fallback_ms(core):
-        ping_all, max_wait_ms = age_ms >= window_ms(core), window_ms(core) // PING_WAIT_DIVISOR
+        ping_all = age_ms >= window_ms(core)
+        max_wait_ms = window_ms(core) // PING_WAIT_DIVISOR
         if lease.ping_voters(core, now_ms, acked_since_ms=now_ms + 1, max_wait_ms=max_wait_ms, everyone=ping_all):
-            confirmation.voters_pinged_ms, confirmation.voters_pinged_offset = now_ms, core.stream_end
+            confirmation.voters_pinged_ms = now_ms
+            confirmation.voters_pinged_offset = core.stream_end
     # While the majority is silent, a write is overdue from the start. The replicas may still confirm it in time.
     has_waited = now_ms - confirmation.first_write_ms >= window_ms(core)
     if age_ms >= 2 * window_ms(core) and has_waited and core.ok and not confirmation.stalled:
@@ -330,7 +338,8 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
     If no replica could replace this primary any more, stop tracking the writes instead.
     """
     confirmation = core.confirmation
-    confirmation.last_event_ms, confirmation.basis = now_ms, None
+    confirmation.last_event_ms = now_ms
+    confirmation.basis = None
     if confirmation.unconfirmed_since_ms is None and confirmation.required_offset is None:
         return
     if is_needed(core, now_ms):

@@ -79,7 +79,8 @@ def differs_from_slot_map(core: ClusterCore, sender: Member, header: BusHeader) 
     Also true if some of the recorded slots are flagged as no longer claimed by its primary, because `header` may
     claim them again. And true if a replica has missed its primary's config epoch, without which it gets no votes.
     """
-    slotmap, shard_primary = core.slotmap, sender if sender.is_primary else sender.primary
+    slotmap = core.slotmap
+    shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is None:
         return False
     if header.primary is not None and header.config_epoch < shard_primary.config_epoch:
@@ -112,7 +113,8 @@ def _send_claim_of_unreachable_owner(core: ClusterCore, receiver: Member, link: 
 
 def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, now_ms: int) -> None:
     """Mark the node of a trusted UPDATE as a primary and assign it the slots that it wins, unless its epoch is outdated."""
-    member, epoch = core.members.get(update.node), update.config_epoch
+    member = core.members.get(update.node)
+    epoch = update.config_epoch
     if member is None or member.in_handshake:
         return
     if epoch < member.config_epoch or not epochs.is_plausible(core, epoch):
@@ -263,7 +265,8 @@ def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link:
     without numbers can count. The sender's numbers must have arrived on the same `link`, because a restart can take the
     sender back to older numbers.
     """
-    slotmap, state = core.slotmap, core.handovers
+    slotmap = core.slotmap
+    state = core.handovers
     if not state.digest or link.peer_digest == state.digest:
         return ALL_SLOTS
     if subject.lacks_numbers:
@@ -334,7 +337,8 @@ def _find_inherited_bits(core: ClusterCore, claimant: Member, epoch: int, claime
 
     A failover passes on all slots of the shard, including those that the successor has yet to learn of.
     """
-    slotmap, shard = core.slotmap, core.get_shard_name(claimant)
+    slotmap = core.slotmap
+    shard = core.get_shard_name(claimant)
     inherited = 0
     for node in slotmap.owners():
         owner = core.members[node]

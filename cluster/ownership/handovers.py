@@ -110,7 +110,8 @@ def _hand_over_empty_slots(core: ClusterCore, target: Member, wanted: int, now_m
 
     Slots are skipped if they still have keys, belong or are migrating to another node, or are being handed over already.
     """
-    slotmap, state = core.slotmap, core.handovers
+    slotmap = core.slotmap
+    state = core.handovers
     bits = slots_to_bits(slot for slot in bits_to_slots(wanted & ~state.pending_bits) if _can_give_slot(core, slot, target))
     if not bits or not core.is_confirmed:
         return
@@ -410,7 +411,8 @@ def _keep_as_pending(core: ClusterCore, postponed: list[Record], allowed: int, n
     Only its primary's slots in the bitmask `allowed` are affected. A replica that missed a handover may not know the target
     yet, but must not serve the slots if it is elected.
     """
-    primary, state = core.myself.primary, core.handovers
+    primary = core.myself.primary
+    state = core.handovers
     if primary is not None:
         bits = core.slotmap.bits(primary.id) & allowed & ~state.pending_bits
         state.pending.update(dict.fromkeys(restrict_records(postponed, bits), now_ms))
@@ -550,7 +552,8 @@ def record_override(core: ClusterCore, bits: int, owner: Member) -> None:
 
     Call this when `owner` has won the slots without a handover, for example by a higher config epoch.
     """
-    state, shard = core.handovers, core.get_shard_name(owner)
+    state = core.handovers
+    shard = core.get_shard_name(owner)
     if not state.digest:
         return
     for part in state.table.select(bits):

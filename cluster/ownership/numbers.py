@@ -12,7 +12,8 @@ from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import bits_to_ranges
 from hashslot.gossip.handover_status import Record
 
-_PRIME, _BASE = 2**61 - 1, 0x9E3779B97F4A7C15
+_PRIME = 2**61 - 1
+_BASE = 0x9E3779B97F4A7C15
 _FIRST, _LAST = attrgetter("first"), attrgetter("last")
 
 

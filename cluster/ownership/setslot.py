@@ -151,7 +151,8 @@ def _choose_for_new_owner(core: ClusterCore, request: SetSlotRequest, has_keys_i
 
     Raises: ClusterError if the request is refused.
     """
-    owner, own_primary = core.slot_owner(request.slot), core.shard_primary(core.myself)
+    owner = core.slot_owner(request.slot)
+    own_primary = core.shard_primary(core.myself)
     member = _find_primary(core, request, "ERR Unknown node {}")
     if own_primary is not owner and own_primary is not member:
         return Procedure.IGNORED if member is owner and not is_hint_propagated(core) else Procedure.HINT
@@ -171,7 +172,9 @@ def _choose_for_target(core: ClusterCore, request: SetSlotRequest, now_ms: int) 
 
     Raises: ClusterError if the slot's handover is pending, or this node needs a new config epoch and may not take one.
     """
-    slot, myself, owner = request.slot, core.myself, core.slot_owner(request.slot)
+    slot = request.slot
+    myself = core.myself
+    owner = core.slot_owner(request.slot)
     if owner is None or owner is myself:
         is_numbered = not any(replica.lacks_numbers for replica in myself.replicas)
     else:
@@ -297,7 +300,8 @@ def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: 
     if request.action is SlotAction.STABLE:
         _close_slot(core, request, has_keys_in_slot, now_ms)
         return
-    slot, member = request.slot, _find_primary(core, request, "")
+    slot = request.slot
+    member = _find_primary(core, request, "")
     if request.action is not SlotAction.NODE:
         _open_slot(core, slot, member, now_ms, is_migrating=request.action is SlotAction.MIGRATING)
     elif procedure is Procedure.REQUEST:
@@ -382,7 +386,9 @@ def end_wait(core: ClusterCore, request: SetSlotRequest, *, is_last: bool = True
 
     `is_last` means that no other request waits for the slot, so this node stops asking the owner for it.
     """
-    slot, owner, member = request.slot, core.slot_owner(request.slot), core.members.get(NodeId(request.node))
+    slot = request.slot
+    owner = core.slot_owner(request.slot)
+    member = core.members.get(NodeId(request.node))
     if is_last:
         core.handovers.wanted &= ~(1 << slot)
     if owner is not None and member is not None and core.get_shard_name(owner) == core.get_shard_name(member):

@@ -107,7 +107,8 @@ class ExportJob(MigrationJob):
             case PeerMessage(message):
                 self._on_peer_message(message, now_ms)
             case BacklogDrained() if self.stage is Stage.WAITING_TO_PAUSE:
-                self._pause_ends_ms, self.paused_ms = now_ms + self._pause_ms, now_ms
+                self._pause_ends_ms = now_ms + self._pause_ms
+                self.paused_ms = now_ms
                 self._effects += [JobAction.PAUSE, SendToPeer(SyncSlotsMessage.PAUSED)]
                 self._enter_stage(Stage.FAILOVER_PAUSED, now_ms)
             case JobFailure(reason):
@@ -235,7 +236,8 @@ class ImportJob(MigrationJob):
 
     def _on_peer_message(self, message: SyncSlotsMessage, now_ms: int) -> None:
         """Advance the import on a CLUSTER SYNCSLOTS `message` from the source. One that is out of order fails the job."""
-        self.acked_ms, stage = now_ms, self.stage
+        self.acked_ms = now_ms
+        stage = self.stage
         if message is SyncSlotsMessage.ACK:
             if stage is Stage.WAITING_FOR_ACK:
                 self._enter_stage(Stage.RECEIVING_SNAPSHOT, now_ms)
@@ -275,7 +277,9 @@ class ImportJob(MigrationJob):
         self._may_claim = status.may_claim
         if not status.is_primary:
             if not self.tracking:
-                self.tracking, self.message, self._replicas_due_ms = True, "", 0
+                self.tracking = True
+                self.message = ""
+                self._replicas_due_ms = 0
                 self._effects.append(JobAction.DISCONNECT)
                 self._enter_stage(Stage.ON_PRIMARY, now_ms)
             if status.taken_bits:
@@ -302,11 +306,13 @@ class ImportJob(MigrationJob):
         if status.taken_bits:
             self._log(Level.NOTICE, "completed successfully. This node is now the owner of the slots")
             if stale_bits := self.bits & ~status.taken_bits:  # They have moved on since.
-                self.stale_bits, self.may_have_only_copy = stale_bits, True
+                self.stale_bits = stale_bits
+                self.may_have_only_copy = True
                 self._effects.append(JobAction.REMOVE_KEYS)
             self._finish(Stage.SUCCESS, "", now_ms)
         elif status.is_ruled_out:
-            self.stale_bits, self.may_have_only_copy = self.bits, not status.is_with_source
+            self.stale_bits = self.bits
+            self.may_have_only_copy = not status.is_with_source
             self._remove_keys(self.message or failure or "Slots are no longer owned by source node", now_ms)
         elif failure:
             self._give_up(Stage.FAILED, failure, now_ms)

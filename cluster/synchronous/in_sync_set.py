@@ -145,34 +145,48 @@ def update_members(core: ClusterCore) -> None:
     The in-sync set has the replicas that a synchronous primary waits for. `core.stream_end` must be up to date. The replica
     of a manual failover is exempt from `target-sync-replicas`, because only a member of the set can be elected.
     """
-    sync, successor = core.sync, core.manual_failover.replica
+    sync = core.sync
     if sync.stage is not SyncStage.ACTIVE:
         return
+    free_places = _remove_unfit_replicas(core)
+    _count_new_replicas(core, free_places)
+    for node, replica in sync.counted.items():
+        if replica.membership is Membership.JOINING and _has_committed_data(core, replica):
+            replica.membership = Membership.IN_SYNC
+            replica.epoch = sync.won
+            sync.must_announce = True
+            core.outbox.log(Level.NOTICE, f"Replica {core.members[node].display_name} has joined the in-sync set.")
+        assert replica.membership is Membership.JOINING or replica.acked >= sync.committed, "a member has the committed data"
+
+
+def _remove_unfit_replicas(core: ClusterCore) -> int:
+    """Start removing the replicas that are gone, stalled or beyond the target. Return the number of free places."""
     target = core.settings.target_sync_replicas
     free_places = target if target >= 0 else len(core.members)
-    for node, replica in list(sync.counted.items()):
+    for node, replica in list(core.sync.counted.items()):
         if replica.membership is Membership.LEAVING:
             continue
         member = core.members.get(node)
         is_stalled = _is_stalled(core, replica)
-        has_place = free_places > 0 or node == successor
+        has_place = free_places > 0 or node == core.manual_failover.replica
         if member is None or _get_usable_link(core, member) != replica.link or is_stalled or not has_place:
             _start_removal(core, node, replica)
         else:
             free_places -= 1
+    return free_places
+
+
+def _count_new_replicas(core: ClusterCore, free_places: int) -> None:
+    """Start waiting for up to `free_places` replicas that have caught up. They join once they have the committed data."""
+    sync = core.sync
     for member in core.myself.replicas:
         link = _get_usable_link(core, member)
-        has_place = free_places > 0 or member.id == successor
+        has_place = free_places > 0 or member.id == core.manual_failover.replica
         if has_place and link and member.id not in sync.counted and sync.acks[link] >= sync.ticked_offset:
             free_places -= 1
             if not sync.counted:
                 sync.committed = core.stream_end  # Includes what this primary inherited, and what it committed alone.
             sync.counted[member.id] = CountedReplica(link, sync.acks[link])
-    for node, replica in sync.counted.items():
-        if replica.membership is Membership.JOINING and _has_committed_data(core, replica):
-            replica.membership, replica.epoch, sync.must_announce = Membership.IN_SYNC, sync.won, True
-            core.outbox.log(Level.NOTICE, f"Replica {core.members[node].display_name} has joined the in-sync set.")
-        assert replica.membership is Membership.JOINING or replica.acked >= sync.committed, "a member has the committed data"
 
 
 def _get_usable_link(core: ClusterCore, member: Member) -> int:
@@ -200,7 +214,8 @@ def _start_removal(core: ClusterCore, node: NodeId, replica: CountedReplica) -> 
     if replica.membership is Membership.JOINING:
         _stop_counting(core, [node])
         return
-    replica.membership, core.sync.must_announce = Membership.LEAVING, True
+    replica.membership = Membership.LEAVING
+    core.sync.must_announce = True
     core.outbox.log(Level.NOTICE, f"Removing replica {node} from the in-sync set; replies wait until a majority agrees.")
 
 
@@ -262,10 +277,14 @@ def on_sync_accepted(core: ClusterCore, *, is_full: bool) -> None:
 
     The replica also gives up its sync epoch if this is a full sync (`is_full`), or if another primary won that epoch.
     """
-    sync, primary = core.sync, core.myself.primary
-    sync.has_stream, sync.link, sync.committed = False, 0, 0
+    sync = core.sync
+    primary = core.myself.primary
+    sync.has_stream = False
+    sync.link = 0
+    sync.committed = 0
     if sync.held and (is_full or primary is None or not sync_state.was_taken_by(sync.held, primary.id)):
-        sync.held, sync.must_announce = 0, True
+        sync.held = 0
+        sync.must_announce = True
         core.outbox.mark_changed(update_state=False)
 
 
@@ -284,5 +303,6 @@ def on_primary_status(core: ClusterCore, status: SyncStatus) -> None:
     if sync.link in status.links:
         sync.committed = max(sync.committed, status.committed)
     if (core.myself.id, sync.link) in status.members and status.won > sync.held:
-        sync.held, sync.must_announce = status.won, True
+        sync.held = status.won
+        sync.must_announce = True
         core.outbox.mark_changed(update_state=False)

@@ -44,7 +44,8 @@ def build_status(
 
     `with_records` adds the accepted and promised sync epochs of all shards. `with_voters` adds those and the voter list.
     """
-    sync, is_primary = core.sync, core.myself.is_primary
+    sync = core.sync
+    is_primary = core.myself.is_primary
     has_open_round = sync.phase is not RoundPhase.IDLE or core.voters.phase is not RoundPhase.IDLE
     return SyncStatus(
         shard=core.shard_name,
@@ -95,7 +96,8 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_pri
     If `sender` is a primary that asks for a sync epoch, this node answers. If this node is asking for one itself, `status`
     may count as a vote. A replica also learns its committed offset from its own primary's status.
     """
-    sync, is_news = core.sync, status.differs_from(sender.sync)
+    sync = core.sync
+    is_news = status.differs_from(sender.sync)
     sender.sync = status
     core.voters.is_stale |= is_news
     if not sync.is_in_use and (status.is_eligible or status.won):
@@ -260,7 +262,8 @@ def _update_stage(core: ClusterCore) -> None:
 
     It becomes FENCED if it may lack acknowledged writes, and PENDING if a majority must first confirm its sync epoch.
     """
-    sync, stage = core.sync, core.sync.stage
+    sync = core.sync
+    stage = core.sync.stage
     record = sync.get_record(core.shard_name)
     is_overtaken = record.accepted > sync.won
     if sync.is_established and (is_overtaken or not core.myself.is_owner_or_voter):
@@ -346,10 +349,12 @@ def _open_round(core: ClusterCore) -> None:
     A sync epoch is a version of a shard's set of in-sync replicas, which its primary wins by a majority vote. This node
     records its own promise at once.
     """
-    sync, shard = core.sync, core.shard_name
+    sync = core.sync
+    shard = core.shard_name
     assert sync.is_loaded and not sync.asked and not sync.answers, "a round starts with the data loaded, and no answers"
     above = max(sync.get_record(shard).promised, sync.won, sync.held)
-    sync.phase, sync.must_announce = RoundPhase.ELECTION, True
+    sync.phase = RoundPhase.ELECTION
+    sync.must_announce = True
     sync.asked = sync_state.next_sync_epoch(above, core.myself.id, is_synchronous=sync_queries.is_wanted(core))
     _raise_record(core, ShardRecord(shard, 0, sync.asked))
 
@@ -360,7 +365,8 @@ def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None
     Also merges the sync epochs that `sender` knows for this shard or, until this primary may vote alone for its shard, for
     all shards.
     """
-    sync, shard = core.sync, core.shard_name
+    sync = core.sync
+    shard = core.shard_name
     for record in status.records:
         if record.shard == shard or not sync.is_established:
             _learn_record(core, record)
@@ -455,7 +461,8 @@ def _win_election(core: ClusterCore) -> None:
     assert sync.confirmed <= sync.won <= sync.asked, "a primary's sync epochs never decrease"
     sync.preceding = sync.get_record(core.shard_name).accepted
     sync.held = sync.won = sync.asked
-    sync.phase, sync.must_announce = RoundPhase.CONFIRMATION, True
+    sync.phase = RoundPhase.CONFIRMATION
+    sync.must_announce = True
     sync.answers.clear()
     _raise_record(core, ShardRecord(core.shard_name, sync.won, sync.won))
     in_sync_set.on_epoch_won(core)
@@ -468,8 +475,11 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
     """
     sync = core.sync
     assert sync.held == sync.won == sync.asked, "a round ends in the epoch that it won"
-    is_first, was_forced = not sync.confirmed, sync.is_forced
-    sync.confirmed, sync.is_established, sync.is_forced = sync.won, core.myself.is_owner_or_voter, False
+    is_first = not sync.confirmed
+    was_forced = sync.is_forced
+    sync.confirmed = sync.won
+    sync.is_established = core.myself.is_owner_or_voter
+    sync.is_forced = False
     sync.close_round()
     stage = SyncStage.ACTIVE if is_synchronous_epoch(sync.won) else SyncStage.OFF
     since = f"from sync epoch {get_epoch_number(sync.won)}"
@@ -545,7 +555,8 @@ def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
     That holds if this node knows of no later epoch of its shard, apart from one that it has just won itself. A node that
     has already inherited its shard's vote in `epoch` does not count again, because it may have passed that vote on since.
     """
-    sync, accepted = core.sync, core.sync.get_record(core.shard_name).accepted
+    sync = core.sync
+    accepted = core.sync.get_record(core.shard_name).accepted
     if sync.preceding and accepted == sync.won:
         return epoch == sync.preceding
     return epoch > sync.won and epoch >= accepted

@@ -52,7 +52,8 @@ def is_in_sync(core: ClusterCore, member: Member) -> bool:
 
 def is_deposed(core: ClusterCore, member: Member) -> bool:
     """Return whether the primary `member` is outside its shard's in-sync set, so that its claims to slots do not count."""
-    required, status = get_required_epoch(core, member), member.sync
+    required = get_required_epoch(core, member)
+    status = member.sync
     if status is None or status.is_forced or _was_named_in(core, member, required):
         return False
     return status.held < required and not was_taken_by(required, member.id)

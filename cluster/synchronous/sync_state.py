@@ -161,5 +161,6 @@ class SyncState(Struct):
     def close_round(self) -> None:
         """End this primary's request for a new sync epoch, if one is in progress, and discard the votes."""
         self.must_announce |= self.phase is not RoundPhase.IDLE
-        self.phase, self.asked = RoundPhase.IDLE, 0
+        self.phase = RoundPhase.IDLE
+        self.asked = 0
         self.answers.clear()

@@ -27,7 +27,8 @@ def list_awaited_nodes(core: ClusterCore) -> list[Member]:
     A fenced primary waits for the nodes of its shard that may have all acknowledged writes. So does a replica outside the
     in-sync set whose primary has failed. A primary whose round is overdue waits for the nodes that have not answered.
     """
-    sync, primary = core.sync, core.myself.primary
+    sync = core.sync
+    primary = core.myself.primary
     others = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
     with_data = [
         member for member in others if member.sync is None or member.is_failed or sync_queries.is_in_sync(core, member)

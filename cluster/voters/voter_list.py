@@ -42,7 +42,8 @@ def build_status(core: ClusterCore, *, with_shards: bool) -> VoterStatus:
 
     The names of the listed shards are included only if `with_shards` is true.
     """
-    state, current = core.voters, core.voters.current
+    state = core.voters
+    current = core.voters.current
     shards = current.shards if with_shards else None
     return VoterStatus(current.generation, current.number, shards, digest_owners(core), state.ballot)
 
@@ -70,7 +71,8 @@ def may_lack_list(core: ClusterCore, member: Member) -> bool:
 
     It does not if it has reported that list, or a later one of the same generation.
     """
-    current, status = core.voters.current, get_status(member)
+    current = core.voters.current
+    status = get_status(member)
     if status is None:
         return current.number > 0 and member.sync is None
     return status.generation != current.generation or status.number < current.number
@@ -115,7 +117,9 @@ def take(core: ClusterCore, voters: VoterList, now_ms: int) -> None:
     if voters.shards or state.current.shards:
         counted = f"{len(voters.shards)} shard(s)" if voters.shards else "the primaries that own slots"
         core.outbox.log(Level.NOTICE, f"The voters are now {counted} (list {voters.number}).")
-    state.current, state.ballot, state.taken_ms = voters, NO_BALLOT, now_ms
+    state.current = voters
+    state.ballot = NO_BALLOT
+    state.taken_ms = now_ms
     state.close_round()
     core.sync.must_announce = True
     core.outbox.mark_changed()
@@ -132,7 +136,8 @@ def create_generation(core: ClusterCore, shards: tuple[str, ...]) -> VoterList:
 
     The generation number depends on this node's ID, so that no other node picks the same one.
     """
-    current, proposal = core.voters.current, core.voters.ballot.proposal
+    current = core.voters.current
+    proposal = core.voters.ballot.proposal
     generation = next_sync_epoch(max(current.generation, proposal.generation), core.myself.id, is_synchronous=False)
     return VoterList(generation, current.number + 1, shards)
 
@@ -161,7 +166,8 @@ def end_recency(core: ClusterCore, now_ms: int) -> None:
 
 def refresh(core: ClusterCore) -> None:
     """Recompute which members vote, one primary per shard in the voter list, and which shards belong in that list."""
-    state, listed = core.voters, set(core.voters.current.shards)
+    state = core.voters
+    listed = set(core.voters.current.shards)
     primaries: dict[str, Member] = {}
     for member in core.members.values():
         member.is_listed = False if listed else None
@@ -173,7 +179,8 @@ def refresh(core: ClusterCore) -> None:
     owners = _list_owning_shards(core)
     wanted = tuple(sorted(owners)) if _may_have_list(core, owners | listed) else ()
     core.sync.must_announce |= wanted != state.owners and core.myself.is_owner_or_voter
-    state.owners, state.is_stale = wanted, False
+    state.owners = wanted
+    state.is_stale = False
 
 
 def _may_have_list(core: ClusterCore, shards: Collection[str]) -> bool:
@@ -255,7 +262,8 @@ def unlist_abandoned_shards(core: ClusterCore, now_ms: int) -> None:
     This happens only if too few voters work to agree on a new list. A shard whose primary has answered since the operator
     abandoned it is no longer abandoned.
     """
-    state, listed = core.voters, core.voters.current.shards
+    state = core.voters
+    listed = core.voters.current.shards
     for member in core.gossip.members.others():
         shard = core.get_shard_name(member)
         if member.is_primary and shard in state.abandoned and member.acked_ping_ms > state.abandoned[shard]:
@@ -292,7 +300,8 @@ def is_stuck(core: ClusterCore) -> bool:
 
     It needs to change if it differs from the shards that own slots. Always false on a node without slots.
     """
-    state, shards = core.voters, core.voters.current.shards
+    state = core.voters
+    shards = core.voters.current.shards
     return bool(shards) and shards != state.owners and core.myself.owns_slots and not has_working_majority(core, shards)
 
 

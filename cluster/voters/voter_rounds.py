@@ -41,7 +41,8 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int
     This node adopts a newer list. If both nodes then have the same list, it adopts a higher promise or a later proposal,
     and counts `status` as an answer if it agrees with this node's open round.
     """
-    state, theirs = core.voters, status.voters
+    state = core.voters
+    theirs = status.voters
     if theirs is None:
         return
     if theirs.shards is not None:
@@ -58,6 +59,7 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int
         state.answers[sender.id] = status
 
 
+# These two have the same body, but are separate safety rules, which the tests disable one at a time.
 def _take_over_records(core: ClusterCore, status: SyncStatus) -> None:
     """Merge the shards' sync epochs in `status`, which has brought a new voter list, into this node's own.
 
@@ -119,9 +121,11 @@ def _leave_emptied_shard(core: ClusterCore) -> None:
 
     Nothing changes if its own shard has since received slots or begun to import some.
     """
-    state, slotmap = core.voters, core.slotmap
+    state = core.voters
+    slotmap = core.slotmap
     assert state.leaves_for is not None
-    new_owner, state.leaves_for = core.members.get(state.leaves_for), None
+    new_owner = core.members.get(state.leaves_for)
+    state.leaves_for = None
     if new_owner is None or core.shard_name in state.owners or slotmap.importing or slotmap.imports:
         return
     primary = core.find_shard_primary(core.get_shard_name(new_owner))
@@ -200,7 +204,8 @@ def _propose(core: ClusterCore) -> bool:
 
     If the list no longer needs to change, cancel the round and return False.
     """
-    proposal, asked = _choose_proposal(core), core.voters.asked
+    proposal = _choose_proposal(core)
+    asked = core.voters.asked
     if proposal is None:
         return _close_round(core)
     _begin_phase(core, RoundPhase.CONFIRMATION, Ballot(asked, asked, proposal))
@@ -209,7 +214,8 @@ def _propose(core: ClusterCore) -> bool:
 
 def _begin_phase(core: ClusterCore, phase: RoundPhase, ballot: Ballot) -> None:
     """Start a Paxos `phase` for changing the voter list: adopt `ballot` locally, and schedule its announcement."""
-    core.voters.phase, core.sync.must_announce = phase, True
+    core.voters.phase = phase
+    core.sync.must_announce = True
     core.voters.answers.clear()
     _raise_ballot(core, ballot)
 
@@ -232,7 +238,8 @@ def _has_agreement(core: ClusterCore) -> bool:
 
 def _choose_proposal(core: ClusterCore) -> VoterList | None:
     """Return the voter list that this node should propose next, or None if no change is needed or possible now."""
-    state, current = core.voters, core.voters.current
+    state = core.voters
+    current = core.voters.current
     if _must_repeat_proposal(core):
         return state.ballot.proposal
     if current.shards == state.owners or not _is_view_shared(core):
@@ -275,7 +282,8 @@ def _choose_next_shards(core: ClusterCore) -> set[str] | None:
     The next list adds one working shard that owns slots, once its primary is established. If there is no shard to add, it
     removes one shard without slots, provided that a majority of the remaining shards works.
     """
-    listed, owners = set(core.voters.current.shards), set(core.voters.owners)
+    listed = set(core.voters.current.shards)
+    owners = set(core.voters.owners)
     working = voter_list.list_working_shards(core)
     if joining := sorted((owners - listed) & working):
         return next((listed | {shard} for shard in joining if _is_established(core, shard)), None)

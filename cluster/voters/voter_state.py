@@ -37,5 +37,7 @@ class VoterState(Struct):
 
     def close_round(self) -> None:
         """End this node's attempt to change the voter list, if one is scheduled or in progress, and discard the votes."""
-        self.phase, self.asked, self.due_ms = RoundPhase.IDLE, 0, 0
+        self.phase = RoundPhase.IDLE
+        self.asked = 0
+        self.due_ms = 0
         self.answers.clear()

@@ -58,9 +58,9 @@ TEST_FILES = {
 }
 
 
-def granting(condition):
-    """Make voters ignore the reason for denying a vote that starts with `condition`."""
-    return without(voting, "_denial_reason", f"if {condition}", f"if False and {condition}")
+def granting(condition, function="_denial_reason"):
+    """Make voters ignore the reason for denying a vote that starts with `condition` in `function`."""
+    return without(voting, function, f"if {condition}", f"if False and {condition}")
 
 
 DISABLED = {
@@ -73,9 +73,11 @@ DISABLED = {
         without(voting, "_has_voted_for", "last.granted_ms > 0", "True")
     ],
     "test_vote_is_denied_for_a_stale_epoch_or_claim": [returning(voting, "_stale_claim_reason", "")],
-    "test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts": [granting("last is not None")],
+    "test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts": [returning(voting, "_recent_vote_reason", "")],
     "test_vote_is_denied_if_the_request_names_a_different_primary": [granting("header.primary !=")],
-    "test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter": [granting("not forced and now_ms")],
+    "test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter": [
+        granting("not forced and now_ms", "_premature_failover_reason")
+    ],
     "test_a_vote_binds_across_a_restart": [returning(voting, "block_lease", None)],
     "test_promoted_replica_inherits_the_votes_of_its_primary": [returning(voting, "inherit_votes", None)],
     "test_possibly_replaced_primary_does_not_vote_in_other_shards": [granting("primary is not core.myself and")],
@@ -186,7 +188,7 @@ DISABLED = {
         without(migration.ImportJob, "_give_up", "and self.grant.number", "and False")
     ],
     "test_abandoned_copy_is_not_served_when_the_slot_arrives_in_another_way": [
-        without(ClusterOperations, "ownership_status", "record.number == number", "record.number >= number")
+        without(ClusterOperations, "_find_handover_outcome", "record.number == number", "record.number >= number")
     ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
