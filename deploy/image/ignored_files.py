@@ -48,6 +48,12 @@ def describe_ignored_passwords(mounts: Sequence[Path], password: str, used: Coll
     return warnings
 
 
+def _list_possible_data_directories(mounts: Sequence[Path], unused: Sequence[Path]) -> list[Path]:
+    """Return the usual data directories, the `mounts`, and the entries of each `unused` mount that has no data itself."""
+    below = [entry for mount in unused if not has_data(mount) for entry in list_entries(mount)]
+    return list(dict.fromkeys([*DATA_DIRECTORIES, *mounts, *below]))
+
+
 def describe_ignored_directories(mounts: Sequence[Path], directory: Path | None, used: Collection[Path]) -> list[str]:
     """Return a warning for each directory with data that is not loaded, and for each volume that stays empty.
 
@@ -57,9 +63,8 @@ def describe_ignored_directories(mounts: Sequence[Path], directory: Path | None,
     actual = f"the data is kept in {directory or 'a temporary directory'}"
     is_kept = directory is not None and is_mounted(directory, mounts)
     unused = [mount for mount in mounts if not (directory and directory.is_relative_to(mount))]
-    below = [entry for mount in unused if not has_data(mount) for entry in list_entries(mount)]
     warnings = []
-    for path in dict.fromkeys([*DATA_DIRECTORIES, *mounts, *below]):
+    for path in _list_possible_data_directories(mounts, unused):
         if path == directory or path in used:
             continue
         contents = [file for file in used if file.parent == path]

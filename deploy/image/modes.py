@@ -60,22 +60,33 @@ def choose_mode(
     if first.endswith(".conf") or first == "-v":
         return Mode.SERVER, list(command)
     if first == "redis-cluster":  # Grokzen's default command, which takes the value of IP as its argument.
-        has_ip = bool(rest) and not rest[0].startswith("-")
-        if has_ip:
-            variables.remaining["IP"] = rest[0]
-        return Mode.WHOLE_CLUSTER, rest[has_ip:]
+        return Mode.WHOLE_CLUSTER, _take_ip_argument(rest, variables)
     if first in _BITNAMI_COMMANDS:
         return Mode.BITNAMI_NODE, rest
     if first in _TOP_LEVEL_OPTIONS:
         return Mode.SUBCOMMAND, list(command)
     if first and not first.startswith("-"):
         return Mode.PROGRAM if is_program(first) else Mode.SUBCOMMAND, list(command)
+    return _choose_default_mode(command, variables, prefers_server), list(command)
+
+
+def _take_ip_argument(arguments: list[str], variables: Variables) -> list[str]:
+    """Move the first of `arguments` to the variable IP, unless it is an option. Return the remaining arguments."""
+    if not arguments or arguments[0].startswith("-"):
+        return arguments
+    variables.remaining["IP"] = arguments[0]
+    return arguments[1:]
+
+
+def _choose_default_mode(options: Sequence[str], variables: Variables, prefers_server: bool) -> Mode:
+    """Return the mode for a command that names no program, and is empty or starts with an option."""
     if variables.remaining.get("HASHSLOT_MEMBERS"):
-        return Mode.MEMBER, list(command)
+        return Mode.MEMBER
     if variables.has("REDIS_NODES"):
-        return Mode.BITNAMI_NODE, list(command)
-    is_server = prefers_server or list_option_names(command) & _SINGLE_SERVER_OPTIONS
-    return Mode.SERVER if is_server else Mode.WHOLE_CLUSTER, list(command)
+        return Mode.BITNAMI_NODE
+    if prefers_server or list_option_names(options) & _SINGLE_SERVER_OPTIONS:
+        return Mode.SERVER
+    return Mode.WHOLE_CLUSTER
 
 
 def find_option(arguments: Sequence[str], name: str) -> str | None:

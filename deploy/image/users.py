@@ -129,17 +129,34 @@ def leave_root(directory: Path | None, arguments: Sequence[str], environ: Mappin
     if not _may_change_user():
         _stay_root_without_capabilities(needed)
         return
-    owners = [get_owner(path) for path, mode in needed.items() if mode & os.W_OK or path.suffix == ".rdb"]
     default = choose_default_user(directory, environ)
+    if (user := _find_user_with_access(default, needed)) is not None:
+        become(user)
+        return
+    user = next((each for each in (default, _OFFICIAL_USER) if not _find_denied(each, files)), default)
+    if directory is not None and not environ.get("SKIP_FIX_PERMS") and not _find_denied(user, files):
+        _give_roots_directory(directory, user)
+    _become_unless_root_is_needed(user, needed)
+
+
+def _find_user_with_access(default: SystemUser, needed: Mapping[Path, int]) -> SystemUser | None:
+    """Return the first of `default`, the data's owners and the official user who is not root and has `needed` access."""
+    owners = [get_owner(path) for path, mode in needed.items() if mode & os.W_OK or path.suffix == ".rdb"]
     for user in dict.fromkeys([default, *owners, _OFFICIAL_USER]):
         if user.uid != 0 and not _find_denied(user, needed):
-            become(user)
-            return
-    user = next((each for each in (default, _OFFICIAL_USER) if not _find_denied(each, files)), default)
-    is_roots_directory = directory is not None and directory.exists() and get_owner(directory).uid == 0
-    if directory and is_roots_directory and not environ.get("SKIP_FIX_PERMS") and not _find_denied(user, files):
+            return user
+    return None
+
+
+def _give_roots_directory(directory: Path, user: SystemUser) -> None:
+    """Make `user` the owner of `directory`, if it exists and belongs to root."""
+    if directory.exists() and get_owner(directory).uid == 0:
         with suppress(OSError):  # The file system may be read-only.
             os.chown(directory, *user)
+
+
+def _become_unless_root_is_needed(user: SystemUser, needed: Mapping[Path, int]) -> None:
+    """Switch to `user`, unless it lacks the `needed` access to one of root's files. Warn of any access that it lacks."""
     denied = _find_denied(user, {path: mode for path, mode in needed.items() if get_owner(path).uid == 0})
     if denied and not any(map(_find_user_link, needed)):
         warn(f"Running as root, because no other user can use {denied}. Give it to user {user.uid} to change that.")

@@ -112,7 +112,8 @@ def _get_test_commands() -> CommandTable:
 def _build_command_table(config: Config) -> CommandTable:
     """Return the command table for `config`, with its version and `rename-command` applied, and REHEARSE if enabled."""
     groups = [*GROUPS, *TEST_ONLY_GROUPS] if config.enable_rehearse_command else GROUPS
-    renames, table = config.renamed_commands, COMMANDS
+    renames = config.renamed_commands
+    table = COMMANDS
     if config.rehearse_sentinel:
         groups, renames = adapt_to_sentinel(groups)
     if version := config.emulated_version:
@@ -166,14 +167,21 @@ class Node:
         identity: ProcessIdentity | None = None,
     ) -> None:
         """Create one server's empty databases and subsystems, without doing any I/O. `cluster` is None if standalone."""
-        self.config, self.io, self.random = config, io, random
-        self.cluster, self.clustered = cluster, cluster is not None
+        self.config = config
+        self.io = io
+        self.random = random
+        self.cluster = cluster
+        self.clustered = cluster is not None
         self.identity = identity or ProcessIdentity(run_id=random_id(random))
         self.commands = _build_command_table(config)
-        self.stats, self.debug, self.baselines = Stats(), DebugSwitches(), Baselines()
+        self.stats = Stats()
+        self.debug = DebugSwitches()
+        self.baselines = Baselines()
         self.flags = flags = NodeFlags()
         self.observers = observers = KeyspaceObservers()
-        self.meters, self.loading, self.reply_gate = RequestMeters(flags), LoadState(flags), ReplyGate(io)
+        self.meters = RequestMeters(flags)
+        self.loading = LoadState(flags)
+        self.reply_gate = ReplyGate(io)
         database_count = 1 if self.clustered else config.databases
         self.databases = databases = [Database(index, self.clustered, config) for index in range(database_count)]
         self.clients: dict[int, Client] = {}
@@ -192,7 +200,8 @@ class Node:
             stats=self.stats,
         )  # fmt: skip
 
-        self.latency, self.hotkeys = LatencyMonitor(config, context), HotKeys(context, self.meters, random)
+        self.latency = LatencyMonitor(config, context)
+        self.hotkeys = HotKeys(context, self.meters, random)
         self.python_entries = PythonEntries()
         self.command_log = CommandLog(config, context, self.commands, self.latency, redact_passwords)
         self.slot_stats = SlotStats(config, databases[0], self.meters)
@@ -220,7 +229,8 @@ class Node:
 
     def _create_memory_managers(self, paused_slots: dict[int, int]) -> None:
         """Create the tracker of key accesses and the memory limiter, from the parts that the engine in use provides."""
-        config, context = self.config, self.context
+        config = self.config
+        context = self.context
         shared = config, context, self.databases, self.flags, self.observers, self.random
         if NATIVE:
             from hashslot.node.memory.native_memory import AllocatorAccounting, NativeAccessStore, NativeSampler
@@ -268,7 +278,10 @@ class Node:
 
     def _create_client_features(self) -> None:
         """Create the subsystems that keep state for clients, such as their subscriptions and users."""
-        core, context, databases, observers = self.core, self.context, self.databases, self.observers
+        core = self.core
+        context = self.context
+        databases = self.databases
+        observers = self.observers
         self.pubsub = pubsub = PubSub(self.clustered, self.flags, self.replication.held_replies, self.slot_stats.add_traffic)
         self.watches = TransactionManager(context, databases, observers)
         self.blocking = BlockedClients(
@@ -283,7 +296,9 @@ class Node:
 
     def _create_migrations(self, paused_slots: dict[int, int]) -> None:
         """Create the subsystems that move keys to other nodes. They keep `paused_slots` up to date."""
-        core, propagator, replication = self.core, self.propagator, self.replication
+        core = self.core
+        propagator = self.propagator
+        replication = self.replication
         self.discard_saver = DiscardSaver(core, replication, self.memory.transfers)
         cleaner = SlotCleaner(core, propagator, replication, self.watches, self.tracking, self.search, self.discard_saver)
         self.migrations: SlotMigrations = SlotMigrations(
@@ -297,7 +312,10 @@ class Node:
 
     def _create_queries(self) -> None:
         """Create the subsystems that run queries over many keys and shards."""
-        core, propagator, replication, saver = self.core, self.propagator, self.replication, self.rdb_saver
+        core = self.core
+        propagator = self.propagator
+        replication = self.replication
+        saver = self.rdb_saver
         self.catalog_keeper = CatalogKeeper(core, self.search, propagator, replication, saver)
         self.cursors = CursorTable(self.io, self.memory.working)
         self.shard = LocalShard(
@@ -307,7 +325,9 @@ class Node:
 
     def _create_scripting(self) -> None:
         """Create the subsystems that store, run and debug Lua scripts."""
-        core, executor, saver = self.core, self.executor, self.rdb_saver
+        core = self.core
+        executor = self.executor
+        saver = self.rdb_saver
         busy = BusyScript(core, saver)
         calls = ScriptCalls(core, busy, executor, self.propagator, self.users)
         self.script_runner = ScriptRunner(core, busy, calls, executor.admission, self.propagator, self.blocking)
@@ -325,7 +345,8 @@ class Node:
 
     def _measure_stream(self) -> StreamBuffers:
         """Return the sizes of the buffers between this node and its replicas and AOF."""
-        backlog, replicas = self.replication.backlog, self.replication.primary_side.replicas.values()
+        backlog = self.replication.backlog
+        replicas = self.replication.primary_side.replicas.values()
         payloads = sum([replica.client.output_bytes for replica in replicas if not replica.streaming])
         return StreamBuffers(0 if backlog is None else backlog.length, payloads, self.aof.writer.queued)
 
@@ -418,7 +439,8 @@ class Node:
             replica_side = self.replication.replica_side
             primary = None if replica_side is None else (replica_side.host, replica_side.port)
             return MaintenanceState(0, is_handing_over, primary, replica_side is not None and replica_side.is_syncing)
-        slotmap, own_slots = self.cluster.slotmap, self.cluster.slotmap.bits(self.cluster.myself.id)
+        slotmap = self.cluster.slotmap
+        own_slots = self.cluster.slotmap.bits(self.cluster.myself.id)
         return MaintenanceState(
             own_slots
             if is_handing_over

@@ -374,7 +374,8 @@ class Connection(asyncio.Protocol):
             self._pending_requests.extend(requests[_REQUESTS_PER_ITERATION:])
             requests = requests[:_REQUESTS_PER_ITERATION]
         out: list[bytes] = []
-        remaining, first = iter(requests), 0  # `out` has the replies to the requests from index `first` on.
+        remaining = iter(requests)
+        first = 0  # `out` has the replies to the requests from index `first` on.
         try:
             while True:
                 deferred = self._run(client, islice(remaining, _BATCH_SIZE), out)
@@ -384,12 +385,12 @@ class Connection(asyncio.Protocol):
                         deferred.reveals = min(deferred.reveals, self._node.commands.get_label(requests[end - 1]))
                     self._record_requests(requests[first:end], out)
                     self._defer(deferred, self._join_replies(requests[first : end - 1], out))
-                    first, out = end, []
+                    first = end
+                    out = []
                 if client.closing or not length_hint(remaining):
                     break
-                is_large = (
-                    sum(map(len, out[-_BATCH_SIZE:])) > _BATCH_REPLY_BYTES_MAX
-                )  # Unread output counts against the client's output limit.
+                # Unread output counts against the client's output limit.
+                is_large = sum(map(len, out[-_BATCH_SIZE:])) > _BATCH_REPLY_BYTES_MAX
                 if is_large or self.client.blocked_on is not None:
                     should_yield |= is_large
                     requests = self._requeue(requests, list(remaining))
@@ -400,18 +401,29 @@ class Connection(asyncio.Protocol):
             should_yield = False  # Whatever postponed the client will resume it. Retrying earlier would spin the loop.
         if should_yield:
             self._yield_to_other_clients()
+        self._note_progress(requests, first, out)
+        self._send_replies(requests[first:] if first else requests, out)
+        if client.closing:
+            self._close_after_replies()
+
+    def _note_progress(self, requests: list[Args], first: int, out: list[bytes]) -> None:
+        """Update the client's statistics and its state under faults, after `_serve` has run `requests`.
+
+        `out` has the replies to the requests from index `first` on.
+        """
+        client = self.client
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
         if self._node.recent_requests.is_enabled:
-            self._record_requests([*requests[first:], *islice(self._pending_requests, int(client.postponed))], out)
+            recorded = requests[first:]
+            if client.postponed:
+                recorded.append(self._pending_requests[0])
+            self._record_requests(recorded, out)
         if self._was_interrupted and not (self._pending_requests or self._delayed_input):
             self._was_interrupted = False
         if self._partition is not None and client.is_controller:  # It has just logged in.
             self._reconnect_if_healed()
-        self._send_replies(requests[first:] if first else requests, out)
-        if client.closing:
-            self._close_after_replies()
 
     def _record_requests(self, requests: list[Args], replies: list[bytes]) -> None:
         """Add `requests` and their encoded `replies` to a test server's recent requests."""

@@ -42,7 +42,8 @@ class Housekeeping:
 
         `connections` maps client IDs to their connections, and is kept up to date by the caller.
         """
-        self._node, self._connections = node, connections
+        self._node = node
+        self._connections = connections
         self.has_served_in_python = True
         """Whether a request has taken the slow path since the last tick. Starting the node counts as one."""
         self._unchecked: deque[int] = deque()
@@ -66,27 +67,10 @@ class Housekeeping:
 
     def is_due(self, now_ms: int) -> bool:
         """Return whether the tick at the monotonic time `now_ms` must do the periodic work. Call this once per tick."""
-        node, stats = self._node, self._node.stats
-        traffic = stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
-        new_bytes, self._traffic = traffic - self._traffic, traffic
-        self._has_changes, self._dirty = node.rdb_saver.unsaved_changes != self._dirty, node.rdb_saver.unsaved_changes
-        elapsed_ms = now_ms - self._ticked_ms
-        expired, self._expired_keys = stats.expired_keys - self._expired_keys, stats.expired_keys
-        is_heavy = new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms
-        if is_heavy or expired > MODERATE_EXPIRIES_PER_MS * elapsed_ms:
-            self._active_until_ms, self._brief_until_ms = now_ms + BUSY_MS, 0
-        if is_heavy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
-            self._busy_until_ms = now_ms + BUSY_MS
-        if self.has_served_in_python:
-            self._stay_busy_until(now_ms + (BUSY_MS if self._has_changes else FOLLOW_UP_MS))
-        self.has_served_in_python, self._ticked_ms = False, now_ms
-        self.is_brief = now_ms < self._brief_until_ms and not node.flags.mask & ~_STEADY_FLAGS
-        if expired or now_ms - self._changed_ms > BUSY_MS:
-            self._writing_since_ms = now_ms
-        if self._has_changes:
-            self._changed_ms = now_ms
-        if self._has_changes or expired:
-            self._owed_full_ticks, self._rest_until_ms = FULL_TICKS_AFTER_CHANGE, 0
+        new_bytes, expired = self._measure_activity()
+        self._extend_busy_time(new_bytes, expired, now_ms)
+        self._track_changes(expired, now_ms)
+        self.is_brief = now_ms < self._brief_until_ms and not self._node.flags.mask & ~_STEADY_FLAGS
         self.is_resting = False
         if now_ms < self._busy_until_ms:
             return True
@@ -94,12 +78,54 @@ class Housekeeping:
             if not self._should_join_fsync(now_ms):
                 return False
             self.is_brief = False
-            node.replication.end_period()
+            self._node.replication.end_period()
+        self._start_round(now_ms)
+        return True
+
+    def _measure_activity(self) -> tuple[int, int]:
+        """Return the bytes transferred and the keys expired since the last tick, and record whether the data has changed."""
+        stats = self._node.stats
+        traffic = stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
+        new_bytes = traffic - self._traffic
+        self._traffic = traffic
+        expired = stats.expired_keys - self._expired_keys
+        self._expired_keys = stats.expired_keys
+        dirty = self._node.rdb_saver.unsaved_changes
+        self._has_changes = dirty != self._dirty
+        self._dirty = dirty
+        return new_bytes, expired
+
+    def _extend_busy_time(self, new_bytes: int, expired: int, now_ms: int) -> None:
+        """Make every tick due for a while, if the activity since the last tick needs that."""
+        elapsed_ms = now_ms - self._ticked_ms
+        self._ticked_ms = now_ms
+        is_heavy = new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms
+        if is_heavy or expired > MODERATE_EXPIRIES_PER_MS * elapsed_ms:
+            self._active_until_ms = now_ms + BUSY_MS
+            self._brief_until_ms = 0
+        if is_heavy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
+            self._busy_until_ms = now_ms + BUSY_MS
+        if self.has_served_in_python:
+            self._stay_busy_until(now_ms + (BUSY_MS if self._has_changes else FOLLOW_UP_MS))
+        self.has_served_in_python = False
+
+    def _track_changes(self, expired: int, now_ms: int) -> None:
+        """Record when the current run of writes began, and end the node's rest after a write or an expiry."""
+        if expired or now_ms - self._changed_ms > BUSY_MS:
+            self._writing_since_ms = now_ms
+        if self._has_changes:
+            self._changed_ms = now_ms
+        if self._has_changes or expired:
+            self._owed_full_ticks = FULL_TICKS_AFTER_CHANGE
+            self._rest_until_ms = 0
+
+    def _start_round(self, now_ms: int) -> None:
+        """Schedule the next round, and decide whether the node stays busy until then, or may rest in this tick."""
         self._next_round_ms = now_ms + ROUND_MS - _EARLY_MS
         if self._has_work_in_progress() or self._is_expiry_near():
-            self._busy_until_ms, self._rest_until_ms = self._next_round_ms, 0
+            self._busy_until_ms = self._next_round_ms
+            self._rest_until_ms = 0
         self.is_resting = now_ms < self._rest_until_ms and self._count_usage() == self._usage
-        return True
 
     def _should_join_fsync(self, now_ms: int) -> bool:
         """Return whether to do the periodic work early, to share a wake-up with the AOF's fsync under steady writes."""
@@ -116,12 +142,14 @@ class Housekeeping:
 
     def _stay_busy_until(self, until_ms: int) -> None:
         """Treat the node as busy until at least `until_ms`, so that every tick runs all the periodic work."""
-        self._busy_until_ms, self._active_until_ms = max(self._busy_until_ms, until_ms), max(self._active_until_ms, until_ms)
+        self._busy_until_ms = max(self._busy_until_ms, until_ms)
+        self._active_until_ms = max(self._active_until_ms, until_ms)
         self._brief_until_ms = self._next_round_ms = 0
 
     def on_full_tick(self) -> None:
         """Record that a tick has run all the periodic tasks, and let the next ticks run fewer if the node is quiet."""
-        self._owed_full_ticks, self._rest_until_ms = max(0, self._owed_full_ticks - 1), 0
+        self._owed_full_ticks = max(0, self._owed_full_ticks - 1)
+        self._rest_until_ms = 0
         self._usage = self._count_usage()
         if self._ticked_ms < self._active_until_ms:
             return
@@ -135,7 +163,8 @@ class Housekeeping:
 
         Examples are closing an idle client, converting an idle JSON document to text, and retrying a failed AOF write.
         """
-        node, aof = self._node, self._node.aof
+        node = self._node
+        aof = self._node.aof
         if (
             node.config.timeout
             or len(OPEN_DOCUMENTS)
@@ -194,7 +223,8 @@ class Housekeeping:
 
         The node must then run its periodic tasks in every tick, even if no request arrives.
         """
-        node, replication = self._node, self._node.replication
+        node = self._node
+        replication = self._node.replication
         is_saving = node.rdb_saver.in_progress or node.aof.current_rewrite is not None or node.aof.writer.queued
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
         is_syncing = not all(replica.streaming for replica in replication.primary_side.replicas.values())
@@ -208,7 +238,8 @@ class Housekeeping:
 
         The other clients take turns over several calls. If there are few, all are checked.
         """
-        connections, unchecked = self._connections, self._unchecked
+        connections = self._connections
+        unchecked = self._unchecked
         is_quiet = self._ticked_ms >= self._busy_until_ms or self._ticked_ms < self._brief_until_ms
         if not unchecked:
             unchecked.extend(connections)
