@@ -2,7 +2,7 @@
 
     from hashslot import Cluster
 
-    with Cluster(nodes=6) as cluster:
+    with Cluster(shards=3) as cluster:
         cluster.get_client().set("a", 1)
 
 `Cluster`, `Server` and `SentinelGroup` run local processes for tests. `hashslot.factories` creates pytest fixtures for
@@ -23,9 +23,9 @@ _MODULES = {
     "ExplorationError": "testing.exploration.runs",
     "NodeHandle": "local.messages",
     "NotStarted": "local.messages",
-    "RequestFault": "testing.state",
+    "RequestFault": "testing.parts.request_faults",
     "SentinelGroup": "testing.sentinel",
-    "Server": "testing.servers",
+    "Server": "testing.standalone",
 }
 """The module that defines each public name."""
 
@@ -33,12 +33,16 @@ if TYPE_CHECKING:
     from hashslot.local.messages import NodeHandle, NotStarted
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.exploration.runs import ExplorationError
+    from hashslot.testing.parts.request_faults import RequestFault
     from hashslot.testing.sentinel import SentinelGroup
-    from hashslot.testing.servers import Server
-    from hashslot.testing.state import RequestFault
+    from hashslot.testing.standalone import Server
 
     Node = NodeHandle
 else:
+
+    def __dir__() -> list[str]:
+        """List the public classes too, for `dir` and `help`, without importing them."""
+        return sorted({*globals(), *__all__} - {"TYPE_CHECKING"})
 
     def __getattr__(name: str) -> object:
         """Return the public attribute `name` of the package, such as `Cluster`, importing its module on first use.

@@ -40,8 +40,9 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
 
     Args:
         image: The image name. `docker build -t hashslot -f deploy/Dockerfile .` builds it from a checkout.
-        nodes: The total number of nodes. Defaults to 6, unless `target` fixes the number of shards.
-        replicas: The number of replicas per primary. Defaults to 1 with six or more nodes, otherwise 0.
+        shards: The number of shards. Defaults to 3, unless `target` fixes it.
+        nodes: The total number of nodes, instead of `shards`.
+        replicas: The number of replicas per primary. Defaults to 1, or to 0 with fewer than 3 shards or 6 nodes.
         apart: If True, each node gets its own container, which can be stopped, paused or disconnected from the network.
             By default one container runs all nodes.
         password: The `requirepass` of all nodes, or "" for none.
@@ -66,6 +67,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         self,
         image: str = "hashslot",
         *,
+        shards: int | None = None,
         nodes: int | None = None,
         replicas: int | None = None,
         apart: bool = False,
@@ -79,7 +81,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         network: Network | None = None,
         **more: Any,
     ) -> None:
-        """Configure a cluster in Docker with `nodes` nodes and `replicas` replicas per primary. Call `start` to run it.
+        """Configure a cluster in Docker with `shards` or `nodes`, and `replicas` per primary. Call `start` to run it.
 
         The nodes share one container of `image`, unless `apart` gives each its own. `password` is required of clients,
         `settings` are redis.conf settings for all nodes, and `network` is the Docker network to join. `more` is passed
@@ -89,7 +91,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
             raise ValueError("`rehearse` needs all nodes in one container. With `apart`, stop or pause the containers.")
         settings = {**(settings or {}), **format_target(target)}
         target = str(settings.get("target", ""))
-        nodes, replica_count = resolve_cluster_size(nodes, replicas, target)
+        nodes, replica_count = resolve_cluster_size(shards, nodes, replicas, target)
         if target and os.path.isabs(path := locate_target(target)):
             settings["target"] = f"/targets/{os.path.basename(path)}"
             more["volumes"] = [*(more.get("volumes") or ()), (path, settings["target"], "ro")]
@@ -103,25 +105,41 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         """One container per node with `apart`, otherwise the single shared container."""
         self._owned_network: Network | None = None
         self._ports = range(_FIRST_PORT, _FIRST_PORT + nodes)
-        shorthands = {**(SYNC_SETTINGS if sync else {}), **({} if version is None else {"redis-version": str(version)})}
-        shorthands |= {} if valkey_version is None else {"valkey-version": str(valkey_version)}
+        shorthands = dict(SYNC_SETTINGS) if sync else {}
+        if version is not None:
+            shorthands["redis-version"] = str(version)
+        if valkey_version is not None:
+            shorthands["valkey-version"] = str(valkey_version)
         arguments = format_arguments(format_settings({**shorthands, **settings}))
         self._rehearse = rehearse
         self.control_address: tuple[str, int] | None = None
         """The host and port of the control port. Set by `start` with `rehearse`."""
         self.with_env("HASHSLOT_PASSWORD", password)
-        if not apart:
-            arguments += ["--no-tls"] if target else []
-            self.with_exposed_ports(*self._ports, *[_CONTROL_PORT] * rehearse).with_command(
-                ["--nodes", str(nodes), "--replicas", str(replica_count), *["--rehearse"] * rehearse, *arguments]
-            )
-            return
+        if apart:
+            self._configure_apart(image, replica_count, arguments, network, more)
+        else:
+            self._configure_together(replica_count, [*arguments, "--no-tls"] if target else arguments)
+
+    def _configure_together(self, replica_count: int, arguments: list[str]) -> None:
+        """Make this container run all nodes, with the further `arguments` of `hashslot up`."""
+        ports = list(self._ports)
+        command = ["--nodes", str(len(self._ports)), "--replicas", str(replica_count)]
+        if self._rehearse:
+            ports.append(_CONTROL_PORT)
+            command.append("--rehearse")
+        self.with_exposed_ports(*ports).with_command([*command, *arguments])
+
+    def _configure_apart(
+        self, image: str, replica_count: int, arguments: list[str], network: Network | None, more: dict[str, Any]
+    ) -> None:
+        """Make this container run the first node, and add a container for each other node, all in one `network`."""
         if network is None:
             network = self._owned_network = Network()
         self.with_env("HASHSLOT_MEMBERS", " ".join(f"node-{port - _FIRST_PORT}:{port}" for port in self._ports))
         self.with_env("HASHSLOT_REPLICAS", str(replica_count))
         more.pop("name", None)
-        self.containers += [DockerContainer(image, **{**more, "hostname": f"node-{index}"}) for index in range(1, nodes)]
+        for index in range(1, len(self._ports)):
+            self.containers.append(DockerContainer(image, **{**more, "hostname": f"node-{index}"}))
         for index, (container, port) in enumerate(zip(self.containers, self._ports, strict=True)):
             container.with_exposed_ports(port).with_command(arguments).with_network(network)
             container.with_network_aliases(f"node-{index}")
@@ -153,11 +171,10 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
 
     def _look_up_addresses(self) -> None:
         """Ask Docker where it has published the ports of the nodes, and the control port."""
+        hosts = self.containers if len(self.containers) > 1 else [self for _ in self._ports]
         self.addresses = [
             (socket.gethostbyname(container.get_container_host_ip()), container.get_exposed_port(port))
-            for container, port in zip(
-                self.containers * (len(self._ports) // len(self.containers)), self._ports, strict=True
-            )
+            for container, port in zip(hosts, self._ports, strict=True)
         ]
         if self._rehearse:
             self.control_address = self.addresses[0][0], self.get_exposed_port(_CONTROL_PORT)

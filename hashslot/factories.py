@@ -2,7 +2,7 @@
 
     from hashslot import factories
 
-    big_proc = factories.redis_cluster_proc(nodes=9, replicas=2)
+    big_proc = factories.redis_cluster_proc(shards=3, replicas=2)
     big = factories.redis_cluster("big_proc")
 
 An argument that is left out is taken from the command line, then from the ini file (`pytest --help` lists the names).
@@ -21,16 +21,22 @@ from weakref import WeakKeyDictionary
 import pytest
 
 if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.environment import ServerEnvironment
     from hashslot.testing.external import ExternalCluster
     from hashslot.testing.isolation import SessionServers
-    from hashslot.testing.options import Version
+    from hashslot.testing.options import DataLoader, Version
     from hashslot.testing.sentinel import SentinelGroup
-    from hashslot.testing.servers import ManagedServers, Server
-    from hashslot.testing.state import DataLoader
+    from hashslot.testing.servers import ManagedServers
+    from hashslot.testing.standalone import Server
 
 ServersT = TypeVar("ServersT", bound="ManagedServers")
+ValueT = TypeVar("ValueT")
+Fixture = Callable[..., ValueT]
+"""A pytest fixture, with the type of the value that a test receives."""
 
 _COMMON_OPTIONS = {
     "password": "Password that clients need.",
@@ -100,19 +106,29 @@ def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dic
 
     Raises: pytest.UsageError if a value is invalid.
     """
-    own = OWN_RELEASED_OPTIONS.get(config, set())
-    for name, value in options.items():
-        source = current = get_option_name(fixture, name)
-        released = f"{fixture}_{name}"
-        for kind, read in (("flag", config.getoption), ("ini", config.getini)):
-            for candidate in (current, released) if (kind, released) in own else (current,):
-                if value is None or value == [] or (value == "" and options[name] is None):
-                    source, value = candidate, read(candidate)
+    for name, given in options.items():
+        source, value = _look_up_option(config, fixture, name, given)
         try:
             options[name] = _parse_option(name, value)
         except ValueError as error:
             raise pytest.UsageError(f"{source}: {error}") from None
     return {name: value for name, value in options.items() if value not in (None, "")}
+
+
+def _look_up_option(config: pytest.Config, fixture: str, name: str, given: Any) -> tuple[str, Any]:
+    """Return the ini name and the value of the option `name`: `given`, or else the first flag or ini setting that is set."""
+    source = get_option_name(fixture, name)
+    unset: list[Any] = [None, [], ""] if given is None else [None, []]  # A factory's own "" is a value, such as no password.
+    if given not in unset:
+        return source, given
+    own = OWN_RELEASED_OPTIONS.get(config, set())
+    released = f"{fixture}_{name}"
+    for kind, read in (("flag", config.getoption), ("ini", config.getini)):
+        candidates = (source, released) if (kind, released) in own else (source,)
+        for candidate in candidates:
+            if (value := read(candidate)) not in unset:
+                return candidate, value
+    return source, value
 
 
 def _parse_option(name: str, value: Any) -> Any:
@@ -196,6 +212,7 @@ def redis_cluster_proc(
     load: DataLoader | None = None,
     settings: Mapping[str, object] | None = None,
     *,
+    shards: int | None = None,
     password: str | None = None,
     tls: bool | None = None,
     sync: bool | None = None,
@@ -203,17 +220,19 @@ def redis_cluster_proc(
     follow_time: bool | None = None,
     version: Version | None = None,
     **more: object,
-) -> Any:
+) -> Fixture[Cluster]:
     """Create a session-scoped fixture that yields a running `hashslot.Cluster`, which is reset before each test.
 
     The arguments are those of `Cluster`.
 
-    Raises: TypeError for an unknown option.
+    Raises: TypeError for an unknown option; ValueError for both `shards` and `nodes`.
 
     Example:
         shop_proc = factories.redis_cluster_proc(nodes=3, settings={"maxclients": 100})
     """
     _check_setting_names(redis_cluster_proc, settings, more)
+    if shards is not None and nodes is not None:
+        raise ValueError("Give the number of shards or the number of nodes, not both.")
 
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Cluster]:
@@ -224,7 +243,9 @@ def redis_cluster_proc(
             request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings,
             password=password, tls=tls, sync=sync, zones=zones,
         )  # fmt: skip
-        if nodes is None:
+        if shards is not None:
+            options |= {"shards": shards, "nodes": None}  # The fixture's own size replaces the suite's.
+        elif nodes is None:
             options |= _resolve_shards(request.config, options)
         yield from _run_servers(request, Cluster, follow_time, version, options | more)
 
@@ -233,7 +254,7 @@ def redis_cluster_proc(
 
 def redis_cluster_noproc(
     host: str | None = None, port: int | None = None, password: str | None = None, load: DataLoader | None = None
-) -> Any:
+) -> Fixture[ExternalCluster]:
     """Create a session-scoped fixture for a cluster that is already running, to be passed by name to `redis_cluster`.
 
     Client fixtures built on it run FLUSHALL once before each test, so never point it at data that you want to keep.
@@ -275,7 +296,7 @@ def redis_node_proc(
     follow_time: bool | None = None,
     version: Version | None = None,
     **more: object,
-) -> Any:
+) -> Fixture[Server]:
     """Create a session-scoped fixture that yields a running `hashslot.Server`, which is reset before each test.
 
     The arguments are those of `Server`.
@@ -290,7 +311,7 @@ def redis_node_proc(
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Server]:
         """A running standalone hashslot.Server: its port and URL, client factories, clock and failure injection."""
-        from hashslot.testing.servers import Server
+        from hashslot.testing.standalone import Server
 
         options = _resolve_options(
             request.config, "redis_node", port=port, load=load, settings=settings, password=password, tls=tls
@@ -325,7 +346,7 @@ def redis_sentinel_proc(
     follow_time: bool | None = None,
     version: Version | None = None,
     **more: object,
-) -> Any:
+) -> Fixture[SentinelGroup]:
     """Create a session-scoped fixture that yields a running `hashslot.SentinelGroup`, which is reset before each test.
 
     The arguments are those of `SentinelGroup`.
@@ -353,7 +374,7 @@ def redis_sentinel_proc(
     return process
 
 
-def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Any:
+def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Fixture[redis.RedisCluster]:
     """Create a fixture that returns a new `redis.RedisCluster` for a cluster that has been reset.
 
     Args:
@@ -366,7 +387,7 @@ def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Any:
     return _make_client_fixture(process, client, "A redis.RedisCluster for a cluster that is reset before each test.")
 
 
-def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> Any:
+def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> Fixture[redis.asyncio.RedisCluster]:
     """Like `redis_cluster`, but the fixture returns a `redis.asyncio.RedisCluster`.
 
     The client is closed when the test ends, on the test's own event loop.
@@ -376,7 +397,7 @@ def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> A
     )
 
 
-def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
+def redis_node(process: str = "redis_node_proc", **client: Any) -> Fixture[redis.Redis]:
     """Create a fixture that returns a new `redis.Redis` for a standalone server that has been reset.
 
     Args:
@@ -389,14 +410,14 @@ def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
     return _make_client_fixture(process, client, "A redis.Redis for a standalone server that is reset before each test.")
 
 
-def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Any:
+def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Fixture[redis.asyncio.Redis]:
     """Like `redis_node`, but the fixture returns a `redis.asyncio.Redis`, which is closed when the test ends."""
     return _make_async_client_fixture(
         process, client, "A redis.asyncio.Redis for a standalone server that is reset before each test."
     )
 
 
-def redis_sentinel(process: str = "redis_sentinel_proc", **client: Any) -> Any:
+def redis_sentinel(process: str = "redis_sentinel_proc", **client: Any) -> Fixture[redis.Sentinel]:
     """Create a fixture that returns a new `redis.Sentinel` for a group that has been reset.
 
     Args:
@@ -406,14 +427,14 @@ def redis_sentinel(process: str = "redis_sentinel_proc", **client: Any) -> Any:
     return _make_client_fixture(process, client, "A redis.Sentinel for a primary and replicas, reset before each test.")
 
 
-def redis_sentinel_async(process: str = "redis_sentinel_proc", **client: Any) -> Any:
+def redis_sentinel_async(process: str = "redis_sentinel_proc", **client: Any) -> Fixture[redis.asyncio.Sentinel]:
     """Like `redis_sentinel`, but the fixture returns a `redis.asyncio.Sentinel`, which is closed when the test ends."""
     return _make_async_client_fixture(
         process, client, "A redis.asyncio.Sentinel for a primary and replicas, reset before each test."
     )
 
 
-def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
+def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Fixture[Any]:
     """Create a fixture that returns a new client, built with `options`, for the servers of the fixture named `process`.
 
     `doc` is shown by `pytest --fixtures`.
@@ -430,7 +451,7 @@ def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any
     return pytest.fixture(client)
 
 
-def _make_async_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
+def _make_async_client_fixture(process: str, options: dict[str, Any], doc: str) -> Fixture[Any]:
     """Create a fixture that returns a new asyncio client for the servers of the fixture named `process`.
 
     `options` are passed to the client, and `doc` is shown by `pytest --fixtures`.

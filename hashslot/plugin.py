@@ -204,7 +204,8 @@ def add_released_options(parser: pytest.Parser, given_flags: Container[str] | No
     defined = {flag for group in (*parser._groups, parser._anonymous) for option in group.options for flag in option.names()}
     own = set()
     for dest, name in _list_released_options():
-        help_text, flag = f"Alias of {dest.replace('redis', 'hashslot')}.", _format_flag(dest)
+        help_text = f"Alias of {dest.replace('redis', 'hashslot')}."
+        flag = _format_flag(dest)
         if flag not in defined and (given_flags is None or flag in given_flags):
             _add_flag(parser, dest, name, help_text)
             own.add(("flag", dest))
@@ -283,7 +284,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
     """Keep what a session, package, module or class fixture writes to the servers, for as long as that fixture lasts."""
-    is_wide, before = fixturedef.scope != "function", {}
+    is_wide = fixturedef.scope != "function"
+    before = {}
     if session := factories.SESSIONS.get(request.config):
         session.reset_all()
         before = session.read_changes() if is_wide else {}
@@ -306,7 +308,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
     For any other failed test, add the servers' faults, commands and log lines to the report.
     """
-    explored, summary, is_repeat = _EXPLORED.get(item), None, False
+    explored = _EXPLORED.get(item)
+    summary = None
+    is_repeat = False
     if explored is not None and item in _CALLED:
         explored.record(call)
         if is_repeat := explored.is_finishing:  # The exploration reports the subtests of later runs.
@@ -325,7 +329,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         stop_if_interrupted(call, factories.SESSIONS.get(item.config))
     report = (yield).get_result()
     if is_repeat:
-        report.hashslot_is_repeat, report.when = True, "repeat"  # JUnit reports count each passed "call".
+        report.hashslot_is_repeat = True
+        report.when = "repeat"  # JUnit reports count each passed "call".
     elif summary is not None:
         report.hashslot_exploration = summary  # pytest-xdist passes it on.
     elif report.failed and item not in _EXPLORED and (session := factories.SESSIONS.get(item.config)):
@@ -431,15 +436,29 @@ def pytest_testnodedown(node: Any) -> None:
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_terminal_summary(terminalreporter: Any) -> Iterator[None]:
     """Print the "fault exploration" section of pytest's summary: each finding once, and what was not checked."""
-    config, reports = terminalreporter.config, _list_explored_reports(terminalreporter)
+    reports = _list_explored_reports(terminalreporter)
     for report in reports:
-        if report.failed and report.hashslot_exploration["is_whole_body"] and report.hashslot_exploration["entries"]:
-            # Other reporters, such as JUnit's, have received the full text. Here the findings follow, grouped.
-            report.longrepr, report.sections = report.hashslot_exploration["summary"], []
-        elif report.failed and report.hashslot_exploration["entries"] and hasattr(report.longrepr, "reprcrash"):
-            # In CI and with -vv, the short summary repeats the whole message.
-            report.longrepr.reprcrash.message = report.longrepr.reprcrash.message.partition("\n")[0]
+        _shorten_failure(report)
     yield
+    if lines := _list_summary_lines(terminalreporter.config, reports):
+        terminalreporter.section("fault exploration")
+        terminalreporter.line("\n".join(lines))
+
+
+def _shorten_failure(report: Any) -> None:
+    """Remove the findings from the `report` of an explored test, because the summary lists them grouped."""
+    outcome = report.hashslot_exploration
+    if not (report.failed and outcome["entries"]):
+        return
+    if outcome["is_whole_body"]:  # Other reporters, such as JUnit's, have received the full text.
+        report.longrepr = outcome["summary"]
+        report.sections = []
+    elif hasattr(report.longrepr, "reprcrash"):  # In CI and with -vv, the short summary repeats the whole message.
+        report.longrepr.reprcrash.message = report.longrepr.reprcrash.message.partition("\n")[0]
+
+
+def _list_summary_lines(config: Any, reports: list[Any]) -> list[str]:
+    """Return the lines of the "fault exploration" section, for the `reports` of the explored tests."""
     lines: list[str] = []
     suite = config.pluginmanager.get_plugin(_SUITE_PLUGIN)
     outcomes = {report.nodeid: report.hashslot_exploration for report in reports} | (suite.outcomes if suite else {})
@@ -453,7 +472,6 @@ def pytest_terminal_summary(terminalreporter: Any) -> Iterator[None]:
         lines.append("Error: the replay has injected no fault. Repeat the options that start hashslot's servers.")
     elif config.getoption("hashslot_explore", False) and not outcomes and not config.getoption("hashslot_replay"):
         lines.append("No test was explored. A test must pass, and send requests to a hashslot fixture.")
-    lines += suite.lines if suite else []
-    if lines:
-        terminalreporter.section("fault exploration")
-        terminalreporter.line("\n".join(lines))
+    if suite:
+        lines += suite.lines
+    return lines

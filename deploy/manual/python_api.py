@@ -45,11 +45,13 @@ The signatures use these further types:
 | `ClientT` | The type of the client that `connect` creates. |
 | `ConnectOptions` | A login and TLS settings. A `redis://` or `rediss://` URL as the source can give the login instead. |
 | `DataLoader` | A function that receives a redis-py client and writes data through it. |
-| `Duration` | A string such as `"500ms"` or `"2min"`, or a number, which the simulator reads as milliseconds. |
+| `Duration` | A string such as `"500ms"` or `"2min"`, or a number: seconds in the fixtures, milliseconds in the simulator. |
+| `Fixture` | A pytest fixture, with the type of the value that a test receives. |
 | `InjectedFault` | One of the names that [`answer`](#answer) lists, such as `"LOST"`. |
 | `Key` | A key, as `str` or `bytes`. |
 | `Moment` | A `datetime`, a Unix time in seconds, or an ISO 8601 string. Without a time zone, it is local time. |
 | `NodeName` | A node's handle, number, port, address or ID. Any other string is a key, and stands for its primary. |
+| `NodeNames` | A `NodeName`, an availability zone, or a list of these. |
 | `Run` | One run of an exploration, which you use in a `with` statement. |
 | `SeedLayer` | A set of changes to the servers. Pass it on to `keep_changes` or `drop_changes` as it is. |
 | `Version` | A Redis version, such as `"7.2"`, `7` or `(7, 2)`. |
@@ -74,7 +76,7 @@ _OWN_MEMBERS = {
         "get_client get_async_client replicas_of failover move_slot start_move finish_move undo_move add_shard remove_shard"
     ),
     Server: "get_client get_async_client unixsocket",
-    SentinelGroup: "get_client get_async_client primary replicas sentinels sentinel_password failover",
+    SentinelGroup: "get_client get_async_client service_name primary replicas sentinels sentinel_password failover",
 }
 _CONTAINER_NOTE = """\
 It also has the `host`, `port`, `url`, `password`, `get_client`, `get_async_client` and `connect` of `Cluster`.

@@ -9,17 +9,17 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
-from hashslot.node.state.adjustable_clock import parse_seconds_as_ms
+from hashslot.testing.durations import parse_seconds
 from hashslot.testing.exploration.explorer import Explorer
 from hashslot.testing.exploration.faults import ExploreOptions, RunPlan, build_options
-from hashslot.testing.exploration.injection import TracedBlock
+from hashslot.testing.exploration.injection import ExplorationTarget, TracedBlock
 from hashslot.testing.exploration.recording import RunError
 from hashslot.testing.exploration.report import format_report
 from hashslot.testing.exploration.runs import NO_REQUESTS, Run
 from hashslot.testing.servers import ManagedServers
 
 EXPLORE_HELP = {
-    "EXPLORE START [FAULTS names] [ALSO names] [PAIRS] [TIMEOUT seconds] [IGNORE pattern] [MAXRUNS count] [REPLAY id]": (
+    "EXPLORE START [FAULTS names] [ALSO names] [PAIRS] [TIMEOUT duration] [IGNORE pattern] [MAXRUNS count] [REPLAY id]": (
         "Starts to explore the faults of one test. Commas separate the names of faults."
     ),
     "EXPLORE START STRICT [option ...]": "Also lets warnings fail the test: a double write, or a missing TTL.",
@@ -37,7 +37,8 @@ class ExploreCommands:
 
     def __init__(self, servers: ManagedServers) -> None:
         """Create the handler of the REHEARSE EXPLORE commands for `servers`, with no exploration in progress."""
-        self._servers, self._options = servers, ExploreOptions()
+        self._servers = servers
+        self._options = ExploreOptions()
         self._explorer: Explorer | None = None
         self._run: Run | None = None
         self._block: TracedBlock | None = None
@@ -47,7 +48,8 @@ class ExploreCommands:
 
         Raises: CommandError, ValueError or OSError if it is invalid, is out of order or fails.
         """
-        explorer, run = self._explorer, self._run
+        explorer = self._explorer
+        run = self._run
         match args[0].upper(), args[1:]:
             case b"START", options:
                 self.cancel()
@@ -56,7 +58,7 @@ class ExploreCommands:
             case b"NEXT", [] if explorer is not None:
                 return int(self._start_next_run(explorer))
             case b"BEGIN", [] if run is not None and self._block is None:
-                block = run.create_block(self._servers.exploration_target, self._options)
+                block = run.create_block(ExplorationTarget.from_servers(self._servers), self._options)
                 block.begin()
                 self._block = block
             case b"END", [] if run is not None and (open_block := self._block) is not None:
@@ -67,11 +69,7 @@ class ExploreCommands:
             case (b"FAIL" | b"ERROR") as name, [message] if run is not None:
                 self._record_failure(message.decode(errors="replace"), is_from_client=name == b"ERROR")
             case b"RESULT", [] if explorer is not None and explorer.plan is None:
-                findings = explorer.findings
-                if findings.raised and not (findings.passed or findings.failures) and _UNCHECKED not in findings.notes:
-                    findings.notes.append(_UNCHECKED)
-                verdict = "failed" if findings.has_failed else "incomplete" if findings.gaps else "passed"
-                return [verdict, format_report(findings, lambda plan: f"REHEARSE EXPLORE START REPLAY {plan}").encode()]
+                return _describe_result(explorer)
             case _:
                 raise CommandError(
                     "ERR Send EXPLORE START; then NEXT, BEGIN, END and perhaps FAIL or ERROR, until NEXT returns 0; "
@@ -125,13 +123,27 @@ class ExploreCommands:
             result.error = RunError("", message.strip(), is_from_client=follows_fault)
 
 
+def _describe_result(explorer: Explorer) -> resp.Reply:
+    """Return the reply of EXPLORE RESULT: the verdict and the report of the finished `explorer`."""
+    findings = explorer.findings
+    if findings.raised and not (findings.passed or findings.failures) and _UNCHECKED not in findings.notes:
+        findings.notes.append(_UNCHECKED)
+    verdict = "passed"
+    if findings.has_failed:
+        verdict = "failed"
+    elif findings.gaps:
+        verdict = "incomplete"
+    return [verdict, format_report(findings, lambda plan: f"REHEARSE EXPLORE START REPLAY {plan}").encode()]
+
+
 def _parse_options(args: Args) -> tuple[ExploreOptions, RunPlan | None]:
     """Return the options of EXPLORE START, and the run to replay.
 
     Raises: CommandError or ValueError if they are invalid.
     """
     given: dict[str, Any] = {"ignore": []}
-    rest, replayed = iter(args), None
+    rest = iter(args)
+    replayed = None
     for name in map(bytes.upper, rest):
         match name, b"" if name in (b"PAIRS", b"STRICT") else next(rest, None):
             case b"PAIRS" | b"STRICT", _:
@@ -139,7 +151,7 @@ def _parse_options(args: Args) -> tuple[ExploreOptions, RunPlan | None]:
             case b"FAULTS" | b"ALSO", bytes(value):
                 given[name.decode().lower()] = value.decode(errors="replace")
             case b"TIMEOUT", bytes(value):
-                given["timeout"] = parse_seconds_as_ms(value) / 1000
+                given["timeout"] = parse_seconds(value)
             case b"IGNORE", bytes(value):
                 given["ignore"].append(value)
             case b"MAXRUNS", bytes(value):

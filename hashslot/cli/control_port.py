@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from hashslot.cli.control_explore import EXPLORE_HELP, ExploreCommands
+from hashslot.formats.units import has_time_unit
 from hashslot.gossip.ids import Address
 from hashslot.local import control
 from hashslot.local.errors import LaunchError
@@ -36,11 +37,13 @@ from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.protocol.registry import Args
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.settings.setting_types import to_bytes
-from hashslot.node.state.adjustable_clock import apply_clock_command, parse_seconds_as_ms
+from hashslot.node.state.adjustable_clock import apply_clock_command, seconds_to_ms
 from hashslot.testing.cluster import Cluster
+from hashslot.testing.durations import convert_to_ms, parse_seconds
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S
-from hashslot.testing.servers import ManagedServers, Server
-from hashslot.testing.state import RequestFault
+from hashslot.testing.parts.request_faults import RequestFault
+from hashslot.testing.servers import ManagedServers
+from hashslot.testing.standalone import Server
 
 _CLIENTS_MAX = 256
 _REQUEST_BYTES_MAX = 1 << 20
@@ -59,7 +62,7 @@ _HELP = {
         "Partitions the nodes from all others, and from their clients. With VANISH, attempts to connect time out."
     ),
     "LAG node": "Keeps later writes from a replica, or from all replicas of a primary, so that its reads are stale.",
-    "SLOW [node] seconds": "Delays all that the node receives.",
+    "SLOW [node] duration": "Delays all that the node receives. A duration is in seconds, or has a unit: 500ms, 2min.",
     "FAILOVER node [FORCE]": "Promotes a replica in the node's shard. With FORCE, a synchronous shard may lose writes.",
     "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
     "HEAL": "Brings all nodes back in their current roles, and ends lag and latency.",
@@ -73,7 +76,7 @@ _HELP = {
     "CHECKPOINT": "Marks all writes so far as safe from LOSEWRITES.",
     ANSWER_SYNTAX: ANSWER_SUMMARY,
     "FIRED name": "Returns how many requests the fault with this ID has affected.",
-    "CLOCK [ADVANCE seconds | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
+    "CLOCK [ADVANCE duration | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
     **EXPLORE_HELP,
     "KEEP": "Makes the current data, scripts, settings, users and clock the state that RESET restores.",
     "RESET": "Restores the initial state and topology, and removes all faults.",
@@ -111,6 +114,7 @@ class RehearseCommands:
         With `is_persistent`, the subcommands that would delete the servers' data are refused.
         """
         self._servers = servers
+        self._parts = servers._parts
         self._is_persistent = is_persistent
         self.exploration = ExploreCommands(servers)
         self._named_faults: dict[bytes, RequestFault] = {}
@@ -122,7 +126,7 @@ class RehearseCommands:
         """
         name = args[1].upper() if len(args) > 1 else b""
         try:
-            self._servers.refresh_nodes()
+            self._parts.group.refresh_nodes()
             reply = self._run_failure(name, args[2:]) or self._run_resharding(name, args[2:]) or self._run_other(name, args)
         except (ValueError, TypeError, OSError, NotStarted, LaunchError) as error:
             raise CommandError(f"ERR {str(error).removeprefix('ERR ')}") from None
@@ -133,10 +137,13 @@ class RehearseCommands:
 
         Returns None for any other subcommand.
         """
-        servers, names, flags = self._servers, list(arguments), set()
+        servers = self._servers
+        names = list(arguments)
+        flags = set()
         while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE", *_OWN_FLAGS.get(name, ())):
             flags.add(names.pop().upper())
-        failover, save = b"NOFAILOVER" not in flags, b"NOSAVE" not in flags
+        failover = b"NOFAILOVER" not in flags
+        save = b"NOSAVE" not in flags
         which = names[0] if names else None
         match name, names:
             case b"KILL", [] | [_]:
@@ -148,7 +155,7 @@ class RehearseCommands:
             case b"LAG", [] | [_] if not flags:
                 servers.lag(which)
             case b"SLOW", [_] | [_, _] if not flags:
-                servers.slow(which if len(names) == 2 else None, parse_seconds_as_ms(names[-1]) / 1000)
+                servers.slow(which if len(names) == 2 else None, parse_seconds(names[-1]))
             case b"RESTART", [] | [_] if failover:
                 servers.restart(which, save=save)
             case b"LOSEWRITES", [] | [_] if not flags:
@@ -200,22 +207,22 @@ class RehearseCommands:
                 return servers.report().encode()
             case b"CLOCK", change:
                 if change:
-                    description = b" ".join(change).decode(errors="replace")
-                    servers.adjust_clock(lambda clock, system_ms: apply_clock_command(clock, system_ms, change), description)
+                    self._change_clock(change)
                 return round(servers.time() * 1000)
             case b"FIRED", [fault_name]:
                 if fault_name not in self._named_faults:
                     raise CommandError(UNKNOWN_FAULT)
                 return self._named_faults[fault_name].fired
             case b"ANSWER", [pattern, _, _, *_]:
+                args = _convert_delay(args)
                 fault = parse_fault(args)
-                self._named_faults[fault.name] = servers.inject_fault(pattern, fault.times, args[4:])
+                self._named_faults[fault.name] = self._parts.request_faults.inject(pattern, fault.times, args[4:])
             case b"CHECKPOINT", []:
                 servers.checkpoint()
             case (b"KEEP" | b"RESET", []) | (b"EXPLORE", _) if self._is_persistent:
                 raise CommandError("ERR A reset would delete the data in --dir. Start the cluster without --dir.")
             case b"KEEP", []:
-                if servers.is_disturbed:
+                if self._parts.history.is_disturbed:
                     raise CommandError("ERR The state cannot be kept after a failure. Send REHEARSE RESET first.")
                 servers.keep_changes()
             case b"EXPLORE", [_, *_]:
@@ -228,9 +235,18 @@ class RehearseCommands:
                 raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE. Try REHEARSE HELP.")
         return resp.OK
 
+    def _change_clock(self, change: Args) -> None:
+        """Apply the arguments `change` of REHEARSE CLOCK. ADVANCE also takes a duration with a unit."""
+        description = b" ".join(change).decode(errors="replace")
+        if len(change) == 2 and change[0].upper() == b"ADVANCE":
+            delta_ms = convert_to_ms(parse_seconds(change[1]))
+            self._parts.clock.adjust(lambda clock, system_ms: clock.advance(delta_ms, system_ms), description)
+        else:
+            self._parts.clock.adjust(lambda clock, system_ms: apply_clock_command(clock, system_ms, change), description)
+
     def _describe_node(self, node: NodeHandle) -> dict[bytes, resp.Reply]:
         """Return one entry of the reply of REHEARSE NODES."""
-        state = self._servers.describe_state(node).encode()
+        state = self._parts.group.describe_state(node).encode()
         zone = {b"zone": node.zone.encode()} if node.zone else {}
         return {
             b"id": node.id.encode(),
@@ -249,6 +265,15 @@ class RehearseCommands:
         if not isinstance(self._servers, Cluster):
             raise CommandError("ERR A standalone server has no replicas or slots.")
         return self._servers
+
+
+def _convert_delay(args: Args) -> Args:
+    """Return the request `REHEARSE ANSWER ...` with the duration of any DELAY in milliseconds, which the nodes need."""
+    match args[4:]:
+        case [action, duration, *options] if action.upper() == b"DELAY" and has_time_unit(duration.decode(errors="replace")):
+            delay_ms = max(1, seconds_to_ms(parse_seconds(duration)))
+            return [*args[:5], b"%d" % delay_ms, *options]
+    return args
 
 
 @dataclass(slots=True)
@@ -271,11 +296,12 @@ class ControlPort:
         Raises: LaunchError if the port is unavailable; OSError if the nodes refuse the commands.
         """
         self._config = config = launcher.setup.settings
-        manifest, first = launcher.setup.manifest, launcher.children[0].address
+        manifest = launcher.setup.manifest
+        first = launcher.children[0].address
         servers = (
             Cluster(nodes=len(launcher.children), replicas=manifest.replicas) if launcher.setup.is_clustered else Server()
         )
-        servers.attach(_OwnLauncher(launcher), may_have_clients=True)
+        servers._attach(_OwnLauncher(launcher), may_have_clients=True)
         self._commands = RehearseCommands(servers, launcher.setup.is_persistent)
         self._tls = self._create_tls_context() if config.tls_cluster else None
         self._listener = _listen(manifest.bind, [port] if port is not None else [max(0, manifest.port - 1), 0])
@@ -287,7 +313,8 @@ class ControlPort:
 
     def _create_tls_context(self) -> ssl.SSLContext:
         """Return a server context with the nodes' certificate and their rule for client certificates."""
-        config, context = self._config, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        config = self._config
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
         if config.tls_auth_clients == "yes":
             context.verify_mode = ssl.CERT_REQUIRED

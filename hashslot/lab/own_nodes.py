@@ -17,7 +17,6 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
-from hashslot.local.faults import InjectedFaults, Slowness
 from hashslot.local.local_cluster import LocalCluster
 from hashslot.local.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -56,13 +55,13 @@ class OwnNodes:
         """For members that the lab did not start."""
         self._lock = asyncio.Lock()
         """Held while nodes are sent their state, so that two actions cannot overtake each other."""
-        self.faults = InjectedFaults()
+        self.faults = cluster.faults
         settings = {name.lower(): value.lower() for name, value in settings.items()}
         self.is_synchronous = SYNC_SETTINGS.items() <= settings.items()
         self.requires_full_coverage = settings.get(FULL_COVERAGE) != "no"
         self._memory_settings: Mapping[str, str] = {}
-        self._applied = {monitor.get_address(node): self._build_requests(node) for node in monitor.sample.nodes}
-        """The requests of `_build_requests` that each node has last acknowledged."""
+        for node in monitor.sample.nodes:
+            self.faults.mark_applied(node, self._build_requests(node))
 
     def close(self) -> None:
         """Close the connections to the nodes."""
@@ -75,7 +74,7 @@ class OwnNodes:
         processes = {node: self._cluster.find_by_port(item.entry.port) for node, item in members.items()}
         return {
             "killed": [node for node, process in processes.items() if process and not process.pid],
-            "paused": [node for node, process in processes.items() if process and process.port in self._cluster.paused],
+            "paused": [node for node, process in processes.items() if process and self._cluster.is_paused(process)],
             **self.faults.describe(members),
         }
 
@@ -96,24 +95,20 @@ class OwnNodes:
     # Processes --------------------------------------------------------------------------------------------------------
 
     async def kill(self, node: str) -> str:
-        """Kill `node`, a node ID or a zone, with SIGKILL, and return the equivalent shell commands.
-
-        Any injected replication lag ends too, because it would keep the restarted node from syncing.
-        """
+        """Kill `node`, a node ID or a zone, with SIGKILL, and return the equivalent shell commands."""
         killed = self.list_faults()["killed"]
         nodes = [member for member in self._find_nodes(node) if member not in killed]
-        self.faults.lagging.difference_update(nodes)
-        return "\n".join([await self._cluster.send_command("kill", self._get_port(member)) for member in nodes])
+        return "\n".join([await self._cluster.kill(self._get_port(member)) for member in nodes])
 
     async def pause(self, node: str) -> str:
         """Suspend `node` with SIGSTOP."""
         killed = self.list_faults()["killed"]
         ports = [self._get_port(member) for member in self._find_nodes(node) if member not in killed]
-        return "\n".join([await self._cluster.send_command("stop", port) for port in ports])
+        return "\n".join([await self._cluster.pause(port) for port in ports])
 
     async def restart(self, node: str) -> str:
         """Restart `node`, killing it first if it is running."""
-        await self._cluster.send_command("status")
+        await self._cluster.refresh_nodes()
         return f"{await self.kill(node)}\n{await self.start(node)}".strip()
 
     async def start(self, node: str) -> str:
@@ -122,34 +117,34 @@ class OwnNodes:
 
     async def _bring_back(self, nodes: Sequence[str]) -> str:
         """Restart the killed `nodes`, resume the paused ones and reconfigure them. Return the equivalent shell commands."""
-        await self._cluster.send_command("status")  # Notices a node that was killed from outside the lab.
-        faults, commands = self.list_faults(), {}
+        await self._cluster.refresh_nodes()  # Notices a node that was killed from outside the lab.
+        faults = self.list_faults()
+        commands = {}
         for node in nodes:
             if node in faults["killed"]:
                 options = format_arguments(self._get_settings())
-                commands[node] = await self._cluster.send_command("start", self._get_port(node), options)
+                commands[node] = await self._cluster.restart(self._get_port(node), options)
             elif node in faults["paused"]:
-                commands[node] = await self._cluster.send_command("continue", self._get_port(node))
+                commands[node] = await self._cluster.resume(self._get_port(node))
         for node in commands:
             await self._configure_started_node(self._monitor.get_address(node), node)
         return "\n".join(commands.values())
 
     async def start_new_node(self, zone: str) -> tuple[Address, str]:
         """Start a node in `zone` that is not yet a member of the cluster. Return its address and the shell command."""
-        command = await self._cluster.send_command("add", zone=zone)
-        address = self._cluster.nodes[-1].address
-        await self._configure_started_node(address, "")
-        return address, f"{command} &"
+        command = await self._cluster.add_node(zone)
+        added = self._cluster.nodes[-1]
+        await self._configure_started_node(added.address, added.id)
+        return added.address, f"{command} &"
 
     async def _configure_started_node(self, address: Address, node: str) -> None:
         """Wait until the node at `address` responds, and then send it all the lab's settings and injected faults.
 
-        `node` is its ID, or "" if it is new.
+        `node` is its ID.
 
         Raises: NoReplyError if it does not respond in time.
         """
         deadline_s = time.monotonic() + _START_TIMEOUT_S
-        self._applied.pop(address, None)
         while True:
             try:
                 async with self._lock:
@@ -170,7 +165,7 @@ class OwnNodes:
 
     async def lag(self, node: str) -> str:
         """Make the replica `node` apply nothing from its primary. Its link stays up."""
-        self.faults.lagging.update(self._find_replicas(node))
+        self.faults.lag(self._find_replicas(node))
         return await self._update_running_nodes()
 
     async def cut_link(self, node: str) -> str:
@@ -184,7 +179,8 @@ class OwnNodes:
 
         Raises: ActionError if there is no such replica.
         """
-        members, killed = self._monitor.sample.nodes, self.list_faults()["killed"]
+        members = self._monitor.sample.nodes
+        killed = self.list_faults()["killed"]
         primaries = {node: members[node].entry.primary for node in self._find_nodes(target) if node not in killed}
         if replicas := {node: str(primary) for node, primary in primaries.items() if primary is not None}:
             return replicas
@@ -207,13 +203,13 @@ class OwnNodes:
         """
         if not (ms.isascii() and ms.isdecimal() and len(ms) < 10 and 1 <= int(ms) <= _MAX_SLOW_MS):
             raise ActionError(f"the delay must be a whole number of milliseconds from 1 to {_MAX_SLOW_MS:,}")
-        self.faults.slow |= dict.fromkeys(self._find_nodes(target), Slowness(int(ms), clients))
+        self.faults.slow(self._find_nodes(target), int(ms), clients=clients)
         return await self._update_running_nodes()
 
     async def heal(self) -> str:
         """End all network faults, resume the paused nodes and restart the dead ones."""
-        self.faults = InjectedFaults()
-        await self._cluster.send_command("status")
+        self.faults.heal()
+        await self._cluster.refresh_nodes()
         commands = await self._update_running_nodes()
         return f"{commands}\n{await self._bring_back(list(self._monitor.sample.nodes))}".strip()
 
@@ -250,7 +246,7 @@ class OwnNodes:
     def _build_requests(self, node: str) -> list[tuple[str, ...]]:
         """Return the requests that give the node with ID `node` the current settings and its faults."""
         settings = [("CONFIG", "SET", name, value) for name, value in self._get_settings().items()]
-        return [*settings, self.faults.build_cut(node, self._monitor.sample.nodes), *self.faults.build_delays(node)]
+        return [*settings, *self.faults.build_requests(node, self._monitor.sample.nodes)]
 
     async def _update_node(self, address: Address, node: str) -> list[str]:
         """Send the settings and faults that have not been applied yet to the node at `address`, whose ID is `node`.
@@ -259,13 +255,11 @@ class OwnNodes:
 
         Raises: NoReplyError or NodeReplyError if that fails.
         """
-        requests = self._build_requests(node)
-        applied = self._applied.pop(address, [])
-        if missing := [request for request in requests if request not in applied]:
-            for reply in await self._send_requests(address, missing):
+        with self.faults.track_requests(node, self._build_requests(node)) as missing:
+            replies = await self._send_requests(address, missing) if missing else []
+            for reply in replies:
                 if isinstance(reply, NodeReplyError):
                     raise reply
-        self._applied[address] = requests
         return [f"hashslot cli -p {address[1]} {' '.join(request)}" for request in missing]
 
     async def _send_requests(self, address: Address, requests: Sequence[tuple[str, ...]]) -> list[object]:
@@ -286,7 +280,8 @@ class OwnNodes:
         Raises: NoReplyError or NodeReplyError if a node fails, after all others have been updated. A dead node is ignored.
         """
         async with self._lock:
-            faults, members = self.list_faults(), self._monitor.sample.nodes
+            faults = self.list_faults()
+            members = self._monitor.sample.nodes
             nodes = [node for node in members if node not in (*faults["killed"], *faults["paused"])]
             updates = [self._update_node(self._monitor.get_address(node), node) for node in nodes]
             results = await asyncio.gather(*updates, return_exceptions=True)

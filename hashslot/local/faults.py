@@ -1,55 +1,133 @@
-"""The network faults of a local cluster, and the REHEARSE requests that make each node apply them. No I/O."""
+"""The faults that local nodes apply themselves, and the REHEARSE requests that make them do so. No I/O.
+
+The fixtures, the lab and `verify` change an `InjectedFaults`, and then send each node what `track_requests` yields. The same
+call brings a restarted or resumed node up to date. `node_processes.py` has the faults of processes.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
+
+FaultRequest = tuple[str, ...]
 
 
-class Slowness(Struct, frozen=True):
-    """The delay of a node's input from other nodes, which also applies to its clients if `clients` is true."""
+class NodeConditions(Struct, frozen=True):
+    """The faults of one node, apart from partitions. The defaults are those of a healthy node.
 
-    ms: int
-    clients: bool
+    Attributes:
+        is_lagging: Whether the node, a replica, applies nothing from its primary.
+        delay_ms: The delay of its input from other nodes.
+        delays_clients: Whether that delay also applies to its clients.
+    """
+
+    is_lagging: bool = False
+    delay_ms: int = 0
+    delays_clients: bool = True
+
+    def build_requests(self) -> list[FaultRequest]:
+        """Return one idempotent request for each kind of fault, which turns that fault on or off."""
+        slow: FaultRequest = ("REHEARSE", "SLOW", str(self.delay_ms))
+        if not self.delays_clients:
+            slow += ("PEERS",)
+        return [("REHEARSE", "LAG", "1" if self.is_lagging else "0"), slow]
+
+
+_HEALTHY = NodeConditions()
+_NEW_PROCESS = [("REHEARSE", "CUT", "BUS"), *_HEALTHY.build_requests()]
+"""The requests that describe a node which has just started."""
 
 
 class InjectedFaults:
-    """The partitions, lags and delays that last until they are healed. Nodes are given by their IDs.
+    """The partitions and `NodeConditions` that last until they are healed. Nodes are given by their IDs.
 
     Attributes:
         without_clients: The partitioned nodes that do not serve their clients.
-        vanished: Those of them to which clients cannot even connect.
-        lagging: The replicas that apply nothing from their primaries.
-        slow: The delay of each slow node.
     """
 
     def __init__(self) -> None:
-        """Create an empty record of the partitions, replication lag and latency injected into a local cluster."""
+        """Create an empty record of the faults of a local cluster."""
         self._partitions: list[frozenset[str]] = []
         """Groups of nodes that reach each other, but no other node."""
         self.without_clients: set[str] = set()
-        self.vanished: set[str] = set()
+        self._vanished: set[str] = set()
+        """Those of `without_clients` to which clients cannot even connect."""
         self._cut_links: set[frozenset[str]] = set()
         """Pairs of nodes that are partitioned from each other."""
-        self.lagging: set[str] = set()
-        self.slow: dict[str, Slowness] = {}
+        self._conditions: dict[str, NodeConditions] = {}
+        self._applied: dict[str, Sequence[FaultRequest]] = {}
+        """The requests that each node's process has acknowledged, unless it is as it started."""
+
+    # Injecting and healing --------------------------------------------------------------------------------------------
 
     def partition(self, nodes: Collection[str], *, clients: bool) -> None:
         """Partition `nodes` from all other nodes and, if `clients` is true, from their clients."""
         self._partitions.append(frozenset(nodes))
-        self.without_clients.update(nodes if clients else ())
+        if clients:
+            self.without_clients.update(nodes)
 
-    def reconnect(self, nodes: Collection[str]) -> None:
-        """Remove `nodes` from the recorded partitions. Other nodes that were partitioned with them stay partitioned."""
-        self._partitions = [rest for group in self._partitions if (rest := group.difference(nodes))]
-        self.without_clients.difference_update(nodes)
-        self.vanished.difference_update(nodes)
+    def vanish(self, nodes: Iterable[str]) -> None:
+        """Make attempts to connect to `nodes`, which are partitioned from their clients, time out."""
+        self._vanished.update(nodes)
 
     def cut_link(self, node: str, other: str) -> None:
         """Partition `node` from only `other`."""
         self._cut_links.add(frozenset((node, other)))
+
+    def lag(self, nodes: Iterable[str]) -> None:
+        """Make the replicas `nodes` apply nothing from their primaries."""
+        self._change_conditions(nodes, is_lagging=True)
+
+    def end_lag(self, node: str) -> None:
+        """Let `node` apply its primary's writes again."""
+        self._change_conditions([node], is_lagging=False)
+
+    def slow(self, nodes: Iterable[str], delay_ms: int, *, clients: bool) -> None:
+        """Delay what `nodes` receive from other nodes and, if `clients` is true, from their clients. 0 ends the delay."""
+        self._change_conditions(nodes, delay_ms=delay_ms, delays_clients=clients)
+
+    def _change_conditions(self, nodes: Iterable[str], **changes: Any) -> None:
+        """Set the fields `changes` in the `NodeConditions` of each of `nodes`."""
+        for node in nodes:
+            self._conditions[node] = replace(self.get_conditions(node), **changes)
+
+    def reconnect(self, nodes: Collection[str]) -> None:
+        """Remove `nodes` from the recorded partitions. Other nodes that were partitioned with them stay partitioned."""
+        self._partitions = [rest for group in self._partitions if (rest := group.difference(nodes))]
+        self._cut_links = {pair for pair in self._cut_links if pair.isdisjoint(nodes)}
+        self.without_clients.difference_update(nodes)
+        self._vanished.difference_update(nodes)
+
+    def end_conditions(self) -> None:
+        """End all faults except the partitions."""
+        self._conditions.clear()
+
+    def heal(self, nodes: Collection[str] | None = None) -> None:
+        """End all faults of `nodes`, or of all nodes."""
+        if nodes is None:
+            nodes = set(self._conditions).union(*self._partitions, *self._cut_links)
+        self.reconnect(nodes)
+        for node in nodes:
+            self._conditions.pop(node, None)
+
+    # The active faults ------------------------------------------------------------------------------------------------
+
+    def get_conditions(self, node: str) -> NodeConditions:
+        """Return the faults of `node`, apart from partitions."""
+        return self._conditions.get(node, _HEALTHY)
+
+    @property
+    def has_conditions(self) -> bool:
+        """Whether any node has a fault other than a partition."""
+        return any(conditions != _HEALTHY for conditions in self._conditions.values())
+
+    def is_lagging(self, node: str) -> bool:
+        """Return whether replication lag has been injected into `node`."""
+        return self.get_conditions(node).is_lagging
 
     def is_partitioned(self, node: str) -> bool:
         """Return whether `node` is in a group that is partitioned from all other nodes."""
@@ -60,32 +138,59 @@ class InjectedFaults:
         is_separated = any((node in group) != (other in group) for group in self._partitions)
         return not is_separated and frozenset((node, other)) not in self._cut_links
 
-    def build_cut(self, node: str, members: Iterable[str], *, clients: bool = False) -> tuple[str, ...]:
+    def describe_node(self, node: str) -> str:
+        """Return "partitioned", "lagging", "slow" or "up": the first that applies to the running `node`."""
+        if self.is_partitioned(node):
+            return "partitioned"
+        if self.is_lagging(node):
+            return "lagging"
+        return "slow" if self.get_conditions(node).delay_ms else "up"
+
+    def describe(self, members: Collection[str]) -> dict[str, Any]:
+        """Return the faults of those nodes that are among `members`, as JSON data."""
+        conditions = {node: self.get_conditions(node) for node in members}
+        return {
+            "partitioned": [node for node in members if self.is_partitioned(node)],
+            "cut_links": sorted(sorted(pair) for pair in self._cut_links if all(node in members for node in pair)),
+            "lagging": [node for node in members if self.is_lagging(node)],
+            "slow": [[node, each.delay_ms, each.delays_clients] for node, each in conditions.items() if each.delay_ms],
+        }
+
+    # Bringing a node up to date ---------------------------------------------------------------------------------------
+
+    def build_cut(self, node: str, members: Iterable[str], *, clients: bool = False) -> FaultRequest:
         """Return the REHEARSE CUT request that partitions `node` from exactly the nodes that it cannot reach now.
 
         With `clients`, the request also disconnects the node's clients, even if no partition includes them.
 
         `members` are all nodes of the cluster.
         """
-        scope = "HOST" if node in self.vanished else "CLIENTS" if clients or node in self.without_clients else "BUS"
+        scope = "BUS"
+        if node in self._vanished:
+            scope = "HOST"
+        elif clients or node in self.without_clients:
+            scope = "CLIENTS"
         return "REHEARSE", "CUT", scope, *(other for other in members if not self.can_reach(node, other))
 
-    def build_delays(self, node: str, *, lags: bool = False) -> list[tuple[str, ...]]:
-        """Return the REHEARSE LAG and REHEARSE SLOW commands that give `node` its injected replication lag and latency.
+    def build_requests(self, node: str, members: Iterable[str]) -> list[FaultRequest]:
+        """Return the requests that give `node` exactly its active faults. `members` are all nodes of the cluster."""
+        return [self.build_cut(node, members), *self.get_conditions(node).build_requests()]
 
-        If `lags` is true, the lag is turned on even if none has been injected.
+    @contextmanager
+    def track_requests(self, node: str, requests: Sequence[FaultRequest]) -> Iterator[list[FaultRequest]]:
+        """Yield those of the idempotent `requests` that the process of `node` still lacks, for the block to send.
+
+        If the block raises, any of them may have run, so the next call yields all its requests.
         """
-        slowness = self.slow.get(node, Slowness(0, clients=True))
-        return [
-            ("REHEARSE", "LAG", "1" if lags or node in self.lagging else "0"),
-            ("REHEARSE", "SLOW", str(slowness.ms), *([] if slowness.clients else ["PEERS"])),
-        ]
+        applied = self._applied.get(node, _NEW_PROCESS)
+        self._applied[node] = []
+        yield [request for request in requests if request not in applied]
+        self.mark_applied(node, requests)
 
-    def describe(self, members: Collection[str]) -> dict[str, Any]:
-        """Return the faults of those nodes that are among `members`, as JSON data."""
-        return {
-            "partitioned": [node for node in members if self.is_partitioned(node)],
-            "cut_links": sorted(sorted(pair) for pair in self._cut_links if all(node in members for node in pair)),
-            "lagging": [node for node in members if node in self.lagging],
-            "slow": [[node, item.ms, item.clients] for node, item in self.slow.items() if node in members],
-        }
+    def mark_applied(self, node: str, requests: Sequence[FaultRequest]) -> None:
+        """Note that the process of `node` is in the state that `requests` describe."""
+        self._applied[node] = requests
+
+    def forget_requests(self, node: str) -> None:
+        """Note that the next process of `node` starts without faults."""
+        self._applied.pop(node, None)

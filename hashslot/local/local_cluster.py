@@ -7,15 +7,18 @@ Unlike in the test API, failures are not announced to the other nodes: they dete
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
 
 from hashslot.local.launcher_process import LauncherProcess
-from hashslot.local.messages import LauncherAction, LauncherCommand, LaunchOptions, NodeHandle
+from hashslot.local.messages import LauncherCommand, LaunchOptions, NodeHandle
 from hashslot.local.node_options import format_arguments
+from hashslot.local.node_processes import NodeProcesses
+
+ResultT = TypeVar("ResultT")
 
 _DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000"}
 """Partitions can be injected, and failovers finish within seconds."""
-_SIGNALS = {"kill": "9", "stop": "STOP", "continue": "CONT"}
 
 
 class LocalCluster:
@@ -23,15 +26,22 @@ class LocalCluster:
 
     def __init__(self) -> None:
         """Create a handle for a local cluster that is not running yet; `start` launches it."""
-        self._launcher: LauncherProcess | None = None
+        self._processes = NodeProcesses()
         self._lock = asyncio.Lock()
         """Keeps the commands in order."""
-        self.nodes: list[NodeHandle] = []
-        """All nodes, oldest first, including those that are not running."""
-        self.paused: set[int] = set()
-        """Ports of the nodes that are suspended with SIGSTOP."""
+        self.faults = self._processes.faults
+        """The active partitions, lags and delays. The caller sends the nodes their requests."""
         self.secret = ""
         """The password of the launcher's login, which injected faults do not affect. "" if the nodes have none."""
+
+    @property
+    def nodes(self) -> list[NodeHandle]:
+        """All nodes, oldest first, including those that are not running."""
+        return self._processes.nodes
+
+    def is_paused(self, node: NodeHandle) -> bool:
+        """Return whether `node` is suspended with SIGSTOP."""
+        return node.number in self._processes.paused
 
     async def start(
         self, count: int, replicas: int | None, port: int, settings: Mapping[str, str], zones: int | None = None
@@ -44,26 +54,45 @@ class LocalCluster:
         Raises: NotStarted if the nodes cannot be started.
         """
         options = format_arguments({**_DEFAULT_SETTINGS, **settings})
-        self._launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options))
-        reply = await asyncio.to_thread(self._launcher.start)
-        self.nodes, self.secret = reply.nodes, reply.secret
+        launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options))
+        self._processes.attach(launcher)
+        self.secret = (await asyncio.to_thread(self._processes.start)).secret
         return self.nodes[0].address
 
-    async def send_command(self, do: LauncherAction, port: int = 0, options: Sequence[str] = (), zone: str = "") -> str:
-        """Send a `LauncherCommand` for the node at `port`, and return the equivalent shell command, for display.
+    # Each of these returns the equivalent shell command, and raises NotStarted if the launcher fails or has exited.
 
-        Raises: NotStarted if the launcher reports an error or has exited.
-        """
-        assert self._launcher is not None
-        node = self.find_by_port(port) or self.nodes[0]
-        if do == "stop":
-            self.paused.add(port)  # Before the request, which takes effect even if this call is cancelled.
+    async def kill(self, port: int) -> str:
+        """Kill the node at `port` with SIGKILL."""
+        return await self._run(lambda: self._processes.kill(self._get_node(port)))
+
+    async def pause(self, port: int) -> str:
+        """Suspend the node at `port` with SIGSTOP."""
+        return await self._run(lambda: self._processes.pause(self._get_node(port)))
+
+    async def resume(self, port: int) -> str:
+        """Let the paused node at `port` continue."""
+        return await self._run(lambda: self._processes.resume(self._get_node(port)))
+
+    async def restart(self, port: int, options: Sequence[str] = ()) -> str:
+        """Start the dead node at `port`, with the further arguments `options`."""
+        return await self._run(lambda: self._processes.restart(self._get_node(port), options))
+
+    async def add_node(self, zone: str) -> str:
+        """Start a node in `zone` that is not yet a member of the cluster. It comes last in `nodes`."""
+        return await self._run(lambda: self._processes.execute(LauncherCommand("add", zone=zone)).command)
+
+    async def refresh_nodes(self) -> None:
+        """Update `nodes`, so that a node that has exited by itself counts as killed."""
+        await self._run(lambda: self._processes.execute(LauncherCommand("status")))
+
+    async def _run(self, operation: Callable[[], ResultT]) -> ResultT:
+        """Run the blocking `operation` in a thread. Once begun, it finishes even if this call is cancelled."""
         async with self._lock:
-            reply = await asyncio.to_thread(self._launcher.execute, LauncherCommand(do, node.number, options, zone))
-        self.nodes = reply.nodes
-        if do in ("kill", "continue"):
-            self.paused.discard(port)
-        return f"kill -{_SIGNALS[do]} {node.pid}" if do in _SIGNALS else reply.command
+            return await asyncio.to_thread(operation)
+
+    def _get_node(self, port: int) -> NodeHandle:
+        """Return the node listening on `port`. Raises: KeyError if it is not one of this cluster's."""
+        return {node.port: node for node in self.nodes}[port]
 
     def find_by_port(self, port: int) -> NodeHandle | None:
         """Return the node listening on `port`, or None if it is not one of this cluster's."""
@@ -71,5 +100,4 @@ class LocalCluster:
 
     async def close(self) -> None:
         """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
-        if self._launcher is not None:
-            await asyncio.to_thread(self._launcher.close)
+        await asyncio.to_thread(self._processes.close)

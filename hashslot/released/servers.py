@@ -2,10 +2,11 @@
 
 from hashslot.local.messages import NodeHandle, NotStarted
 from hashslot.local.node_options import resolve_replica_count
-from hashslot.testing.options import format_settings
-from hashslot.testing.processes import Key
-from hashslot.testing.servers import ManagedServers, Server
-from hashslot.testing.state import DataLoader, InjectedFault
+from hashslot.testing.options import DataLoader, format_settings
+from hashslot.testing.parts.group import Key
+from hashslot.testing.parts.request_faults import InjectedFault
+from hashslot.testing.servers import ManagedServers
+from hashslot.testing.standalone import Server
 
 Answer = InjectedFault
 Fill = DataLoader

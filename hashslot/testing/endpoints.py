@@ -1,13 +1,45 @@
-"""Base classes that expose a test server's address and create clients for it."""
+"""The URLs and redis-py clients of test servers, and base classes for those that hashslot's launcher does not run."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
+if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
 ClientT = TypeVar("ClientT")
+
+
+def build_tls_options(files: Mapping[str, str]) -> dict[str, Any]:
+    """Return redis-py's arguments for the TLS `files`, which are keyed by redis-cli's option names and empty without TLS."""
+    if not files:
+        return {}
+    from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
+
+    return {"ssl": True} | {REDIS_PY_ARGUMENTS[name]: path for name, path in files.items()}
+
+
+def build_access_options(password: str, tls_options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the redis-py arguments for any `password` and for TLS."""
+    return {"password": password, **tls_options} if password else dict(tls_options)
+
+
+def format_login(password: str) -> str:
+    """Return the part of a URL that holds `password`, or "" if there is none."""
+    return f":{quote(password, safe='')}@" if password else ""
+
+
+def format_url(host: str, port: int, password: str, tls_options: Mapping[str, Any]) -> str:
+    """Return the URL of a node, with any password and TLS files."""
+    if not tls_options:
+        return f"redis://{format_login(password)}{host}:{port}"
+    files = {name: value for name, value in tls_options.items() if name != "ssl"}
+    query = urlencode(files | {"ssl_cert_reqs": "required"}, safe="/")  # Celery insists on that default being given.
+    return f"rediss://{format_login(password)}{host}:{port}?{query}"
 
 
 class ClientEndpoint(ABC):
@@ -35,20 +67,7 @@ class ClientEndpoint(ABC):
     @property
     def url(self) -> str:
         """The URL of the first reachable node, with any password and TLS files: `redis://127.0.0.1:7000`."""
-        if not self.tls_options:
-            return f"redis://{self._format_login()}{self.host}:{self.port}"
-        files = {name: value for name, value in self.tls_options.items() if name != "ssl"}
-        query = urlencode(files | {"ssl_cert_reqs": "required"}, safe="/")  # Celery insists on that default being given.
-        return f"rediss://{self._format_login()}{self.host}:{self.port}?{query}"
-
-    def _format_login(self) -> str:
-        """Return the part of a URL that holds the password, or "" if there is none."""
-        return f":{quote(self.password, safe='')}@" if self.password else ""
-
-    @property
-    def _access_options(self) -> dict[str, Any]:
-        """The redis-py arguments for the password and for TLS."""
-        return {**({"password": self.password} if self.password else {}), **self.tls_options}
+        return format_url(self.host, self.port, self.password, self.tls_options)
 
     def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
         """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
@@ -62,19 +81,19 @@ class ClientEndpoint(ABC):
         Example:
             client = cluster.connect(valkey.ValkeyCluster, decode_responses=True)
         """
-        return client(host=self.host, port=self.port, **(self._access_options | options))
+        return client(host=self.host, port=self.port, **(build_access_options(self.password, self.tls_options) | options))
 
 
 class ClusterEndpoint(ClientEndpoint):
     """A `ClientEndpoint` whose redis-py clients are cluster clients."""
 
-    def get_client(self, **options: Any) -> Any:
+    def get_client(self, **options: Any) -> redis.RedisCluster:
         """Return a new `redis.RedisCluster`, passing `options` to its constructor. The caller closes it."""
         from redis import RedisCluster
 
         return self.connect(RedisCluster, **options)
 
-    def get_async_client(self, **options: Any) -> Any:
+    def get_async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
         """Return a new `redis.asyncio.RedisCluster`, passing `options` to its constructor. The caller closes it."""
         from redis.asyncio import RedisCluster
 

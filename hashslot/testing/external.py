@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from hashslot.testing.endpoints import ClusterEndpoint
 
 if TYPE_CHECKING:
-    from hashslot.testing.state import DataLoader
+    from hashslot.testing.options import DataLoader
 
 
 class ExternalCluster(ClusterEndpoint):
@@ -35,7 +35,7 @@ class ExternalCluster(ClusterEndpoint):
         self._load = load
         self.starts = 1
         self.closing = ExitStack()
-        self._client = self.get_client()
+        self._client: Any = self.get_client()
 
     def _get_entry_address(self) -> tuple[str, int]:
         """Return the host and port that were given to the constructor, which new clients connect to."""

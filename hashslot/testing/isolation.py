@@ -27,7 +27,8 @@ class SessionServers:
 
         If `isolates` is false, servers are reset only for a test with a client fixture, or after an injected failure.
         """
-        self.isolates, self._recorder = isolates, recorder
+        self.isolates = isolates
+        self._recorder = recorder
         self.running: dict[ManagedServers, str] = {}
         """The servers that the plugin's fixtures have started, each with the name of its fixture."""
         self._clean: list[Any] = []
@@ -80,7 +81,7 @@ class SessionServers:
     def reset_disturbed(self) -> None:
         """Reset the servers in which a failure has been injected."""
         for servers in self.running:
-            if servers.is_disturbed:
+            if servers._parts.history.is_disturbed:
                 servers.reset()
 
     # Seed data of wider-scoped fixtures -------------------------------------------------------------------------------
@@ -118,7 +119,7 @@ class SessionServers:
 
         for servers, fixture in self.running.items():
             try:
-                servers.refresh_nodes()
+                servers._parts.group.refresh_nodes()
             except NotStarted as error:
                 return f"The servers of {fixture} are gone. {error}"
         return ""
@@ -128,12 +129,13 @@ class SessionServers:
 
         `replay` is the replayed run of an exploration, whose faults the servers' history may lack.
         """
-        from hashslot.testing.report import NO_FAULTS
+        from hashslot.testing.parts.report import NO_FAULTS
 
         if reason := self.describe_lost_launcher():
             yield "hashslot", reason
             return
         heading = f"Replay of {replay}." if replay else NO_FAULTS
         for servers, fixture in self.running.items():
-            if fixture in fixture_names or servers in self._requested or servers.history or servers.has_had_commands():
+            is_requested = fixture in fixture_names or servers in self._requested
+            if is_requested or servers._parts.history.events or servers._parts.reporter.has_had_commands():
                 yield f"hashslot: {fixture}", servers.report().replace(NO_FAULTS, heading, 1)

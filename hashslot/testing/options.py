@@ -5,10 +5,13 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 from hashslot.local.messages import LaunchOptions
-from hashslot.local.node_options import REPEATABLE_DIRECTIVES, resolve_replica_count
+from hashslot.local.node_options import REPEATABLE_DIRECTIVES, resolve_node_count, resolve_replica_count
 
+DataLoader = Callable[[Any], object]
+"""A function that receives a redis-py client and writes data through it."""
 Version = str | float | tuple[int, ...]
 """A Redis version, such as "7.2", 7 or, as fakeredis takes it, (7, 2)."""
 
@@ -48,17 +51,21 @@ def format_target(target: str | os.PathLike[str] | None) -> dict[str, str]:
     return {"target": os.fspath(target)} if target else {}
 
 
-def resolve_cluster_size(nodes: int | None, replicas: int | None, target: str) -> tuple[int, int]:
+def resolve_cluster_size(shards: int | None, nodes: int | None, replicas: int | None, target: str) -> tuple[int, int]:
     """Return the number of nodes, and of replicas per primary, with the defaults of `target` if there is one.
 
-    Raises: ValueError if the target is invalid, or has another number of shards.
+    Raises: ValueError if both `shards` and `nodes` are given, or the target is invalid or has another number of shards.
     """
     if target:
         from hashslot.local.target_options import fit_to_target  # Imported late, because they delay the start.
         from hashslot.node.settings.target_file import load_target
 
-        fitted = fit_to_target(LaunchOptions(nodes, replicas), load_target(target))
-        nodes, replicas = fitted.nodes, fitted.replicas
+        fitted = fit_to_target(LaunchOptions(nodes, replicas, shards=shards), load_target(target))
+        shards, nodes, replicas = fitted.shards, fitted.nodes, fitted.replicas
+    if shards is not None:
+        if shards < 1:
+            raise ValueError("A cluster needs at least one shard.")
+        nodes = resolve_node_count(nodes, shards, replicas)
     nodes = 6 if nodes is None else nodes
     return nodes, resolve_replica_count(nodes, replicas)
 

@@ -1,34 +1,47 @@
-"""Failures of whole nodes, which all test servers share, and `Server`, the standalone one.
-
-No failure loses an acknowledged write unless the test asks for it, with `lose_writes`, `lag` or a partition that keeps its
-clients. Before a node goes down, it stops serving clients, its replicas catch up, and a node that is killed saves its data.
-A synchronous cluster is stricter: see `cluster.py`.
-"""
+"""`ManagedServers`, which has the public members that all test servers share. The work is done in `parts/`."""
 
 from __future__ import annotations
 
-import math
+import asyncio
 import os
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
-from functools import partial
-from typing import Any
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack
+from datetime import timedelta
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self, cast
 
-from hashslot.client.replies import NodeReplyError, Request
-from hashslot.local.faults import InjectedFaults, Slowness
-from hashslot.local.messages import LauncherCommand, NodeHandle
-from hashslot.testing.exploration.servers import ExplorableServers
-from hashslot.testing.options import Version, check_setting_names, format_settings, format_target, format_version
-from hashslot.testing.processes import NodeName
-from hashslot.testing.state import DataLoader
+from hashslot.formats.units import has_time_unit
+from hashslot.local.launcher_process import LauncherChannel
+from hashslot.local.messages import NodeHandle
+from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.state.adjustable_clock import ClockState
+from hashslot.testing.durations import Duration, convert_to_ms, convert_to_seconds
+from hashslot.testing.endpoints import ClientT, build_access_options, build_tls_options, close_client, format_url
+from hashslot.testing.options import DataLoader, Version, check_setting_names, format_settings, format_version
+from hashslot.testing.parts.assembly import ServerParts, assemble_parts
+from hashslot.testing.parts.clock import Moment, ServerClock
+from hashslot.testing.parts.failover import FailoverPolicy
+from hashslot.testing.parts.group import Key, NodeGroup
+from hashslot.testing.parts.history import FaultHistory
+from hashslot.testing.parts.network import GroupNetwork
+from hashslot.testing.parts.request_faults import InjectedFault, RequestFault
+from hashslot.testing.parts.topology import GroupTopology, NodeName, NodeNames
+from hashslot.testing.parts.writes import WriteGuard
+from hashslot.testing.released_members import add_released_members
+from hashslot.testing.seeds import SeedLayer
 
-_LATENCY_S_MAX = 24 * 3600
+if TYPE_CHECKING:
+    from hashslot.testing.exploration.runs import AllowedErrors, Run
 
 
-class ManagedServers(ExplorableServers):
-    """The base class of `Cluster`, `Server` and `SentinelGroup`: faults of nodes and of the network, and recovery.
+@add_released_members
+class ManagedServers(ABC):
+    """The base class of `Cluster`, `Server` and `SentinelGroup`. Usable with `with` or `async with`.
 
-    As it stands, it handles nodes without replicas. Subclasses add the promotion of replicas.
+    Attributes:
+        password: The nodes' `requirepass`, or "" if there is none.
+        tls_options: The redis-py arguments for connecting with TLS, such as `ssl_ca_certs`. Empty without TLS.
     """
 
     _clustered = True
@@ -55,37 +68,257 @@ class ManagedServers(ExplorableServers):
         """
         check_setting_names(settings, type(self))
         plan |= {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered, "tls": tls}
-        formatted = format_settings(settings) | ({"requirepass": password} if password else {})
-        formatted |= {} if version is None else {"redis-version": format_version(version)}
-        super().__init__(plan, formatted, load, follow_time)
-        self._final_offsets: dict[int, int] = {}
-        """The replication offset at which each primary stopped serving, by node number."""
-        self._sent_network_faults: dict[int, Sequence[Request]] = {}
-        """The requests for lag and latency that each running process has last received, by PID."""
+        formatted = format_settings(settings)
+        if password:
+            formatted["requirepass"] = password
+        if version is not None:
+            formatted["redis-version"] = format_version(version)
+        self.password = formatted.get("requirepass", "")
+        self.tls_options: Mapping[str, Any] = {}
+        self._load = load
+        self._closing = ExitStack()
+        """Callbacks to run before the nodes are stopped."""
+        group = NodeGroup(plan, formatted)
+        history = FaultHistory()
+        self._parts = self._assemble(group, history, ServerClock(group, history, follow_time))
 
-    def _forget_failures(self, restarted: list[NodeHandle]) -> None:
-        """Clear the records of all injected failures, including the lag and latency of nodes that were not `restarted`."""
-        super()._forget_failures(restarted)
-        self._final_offsets.clear()
-        self._sent_network_faults.clear()
+    def _assemble(self, group: NodeGroup, history: FaultHistory, clock: ServerClock) -> ServerParts:
+        """Create the parts of servers without replicas. `Cluster` and `SentinelGroup` choose other ones."""
+        topology = GroupTopology(group)
+        network = GroupNetwork(group, topology)
+        writes = WriteGuard(group, topology, network)
+        return assemble_parts(group, history, clock, topology, network, writes, FailoverPolicy(network))
 
-    # Taking nodes down ------------------------------------------------------------------------------------------------
+    # Starting and connecting ------------------------------------------------------------------------------------------
 
-    def kill(self, which: NodeName | None = None, *, failover: bool = True, save: bool = True) -> None:
+    def start(self) -> Self:
+        """Start the nodes, wait until they are usable, run the `load` function, and return `self`.
+
+        Does nothing if the nodes are already running.
+
+        Raises: NotStarted if the nodes cannot be started. The message gives the reason.
+        """
+        if not self._parts.group.processes.is_attached:
+            self._attach(self._parts.group.launch())
+        return self
+
+    def _attach(self, launcher: LauncherChannel, *, may_have_clients: bool = False) -> None:
+        """Take control of the nodes of `launcher`. `start` calls this, and so does the control port of `hashslot up`.
+
+        With `may_have_clients`, the nodes are not reset, so what their clients have done lasts until the first `reset`.
+        """
+        parts = self._parts
+        try:
+            parts.group.attach(launcher)
+            self.password = parts.group.details.password  # It may come from an included file.
+            self.tls_options = build_tls_options(parts.group.details.tls)
+            parts.resetter.record_initial_state(may_have_clients)
+            self._closing.callback(parts.request_faults.forget)
+            self._closing.enter_context(parts.clock.follow_mocks())
+            parts.clock.restore(ClockState())
+            if self._load is not None:
+                self.load(self._load)
+            parts.reporter.clear()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Stop all nodes and remove their files. Safe to call more than once."""
+        self._closing.close()
+        self._parts.group.close()
+
+    def __enter__(self) -> Self:
+        """Start the nodes, wait until they are usable, and return `self`."""
+        return self.start()
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        """Stop all nodes and remove their files."""
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        """Start the nodes in a thread, so that the event loop is not blocked, and return `self` once they are usable."""
+        return await asyncio.to_thread(self.start)
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Stop all nodes and remove their files, in a thread so that the event loop is not blocked."""
+        await asyncio.to_thread(self.close)
+
+    @property
+    def nodes(self) -> list[NodeHandle]:
+        """All nodes, including those that are killed."""
+        return self._parts.group.nodes
+
+    def node(self, which: NodeName | None = None) -> NodeHandle:
+        """Return an up-to-date handle for a node.
+
+        Args:
+            which: A node's handle, number, port, `(host, port)`, "host:port" or ID. Any other string is a key, and
+                stands for the primary that serves it. None stands for the primary if there is only one.
+
+        Raises: ValueError if there is no such node, or `which` names an availability zone; TypeError for other types.
+        """
+        return self._parts.topology.find_node(which)
+
+    @property
+    def host(self) -> str:
+        """The host of the first reachable node."""
+        return self._parts.topology.get_entry_address()[0]
+
+    @property
+    def port(self) -> int:
+        """The port of the first reachable node."""
+        return self._parts.topology.get_entry_address()[1]
+
+    @property
+    def ports(self) -> list[int]:
+        """The client ports of all nodes, in the order of `nodes`."""
+        return self._parts.group.ports
+
+    @property
+    def url(self) -> str:
+        """The URL of the first reachable node, with any password and TLS files: `redis://127.0.0.1:7000`."""
+        return format_url(self.host, self.port, self.password, self.tls_options)
+
+    def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
+        """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
+
+        With TLS, it is also given `tls_options`.
+
+        Args:
+            client: The client class or factory function.
+            **options: Additional keyword arguments for `client`.
+
+        Example:
+            client = cluster.connect(valkey.ValkeyCluster, decode_responses=True)
+        """
+        return client(host=self.host, port=self.port, **(self._access_options | options))
+
+    @property
+    def _access_options(self) -> dict[str, Any]:
+        """The redis-py arguments for the password and for TLS."""
+        return build_access_options(self.password, self.tls_options)
+
+    @abstractmethod
+    def get_client(self, **options: Any) -> Any:
+        """Return a new redis-py client, passing `options` to its constructor."""
+
+    def _get_data_client(self, **options: Any) -> Any:
+        """Return a redis-py client with `options` for reading and writing the test servers' keys."""
+        return self.get_client(**options)
+
+    # Seed data and the reset ------------------------------------------------------------------------------------------
+
+    def reset(self) -> None:
+        """Restore the state after `start` or the last `load`: data, scripts, settings, users, clock and topology.
+
+        Faults are removed, and connections that are subscribed, blocked, in a transaction or on another database than
+        0 are closed. This takes about a millisecond. After a failure or a topology change, nodes restart
+        and drop their connections: in a cluster usually only the affected ones, and otherwise all, as in `renew`.
+
+        Raises: NotStarted if the nodes are not running.
+        """
+        self._parts.resetter.reset()
+
+    def renew(self) -> None:
+        """Restart all nodes on the same addresses, with the initial topology and the data of the last `load`.
+
+        Raises: NotStarted if the nodes are not running or cannot be restarted.
+        """
+        self._parts.resetter.renew()
+
+    def load(self, fill: DataLoader) -> None:
+        """Reset, write data with `fill`, and make the result the state that `reset` restores from now on.
+
+        Args:
+            fill: A function that receives a redis-py client. The client is closed when it returns.
+
+        Example:
+            cluster.load(lambda client: client.set("stock", 5))
+        """
+        self.reset()
+        details = self._parts.group.details
+        login = {"username": CONTROL_USER, "password": details.secret} if details.restricts_default_user else {}
+        client = self._get_data_client(**login)
+        try:
+            self._run_loader(fill, client)
+        finally:
+            close_client(client)
+        self._parts.seeds.keep_loaded(self._parts.topology.get_initial_primaries())
+
+    def _run_loader(self, fill: DataLoader, client: object) -> None:
+        """Call the user's function `fill` with `client`, so that it writes the servers' initial data."""
+        fill(client)
+
+    def read_changes(self) -> SeedLayer | None:
+        """Return the changes that a reset would undo, to pass to `keep_changes`, or None after an injected failure."""
+        return None if self._parts.history.is_disturbed else self._parts.seeds.read_changes()
+
+    def keep_changes(self, since: SeedLayer | None = None) -> SeedLayer | None:
+        """Make the changes since the last reset survive later resets, until `drop_changes` is called with the result.
+
+        The pytest plugin does this for the data that a session, module or class fixture writes.
+
+        Args:
+            since: An earlier result of `read_changes`, to keep only the changes after it.
+
+        Returns the changes that are kept, or None if nothing has changed or a failure has been injected.
+        """
+        return None if self._parts.history.is_disturbed else self._parts.seeds.keep_changes(since)
+
+    def drop_changes(self, layer: SeedLayer) -> None:
+        """Let the next reset undo the changes in `layer`, a result of `keep_changes`."""
+        self._parts.seeds.drop_changes(layer)
+
+    # The clock --------------------------------------------------------------------------------------------------------
+
+    def advance(self, seconds: Duration) -> None:
+        """Move the clock of all nodes forward. When this returns, keys that are due have expired.
+
+        The clock drives key and field TTLs, TIME, stream IDs, idle times and the timeouts of blocked commands. It does
+        not affect leases or failure detection. A frozen clock stays frozen.
+
+        Raises: ValueError if `seconds` is negative. A positive duration that rounds to 0 ms gives a RuntimeWarning.
+
+        Example:
+            client.set("session", 1, ex=3600)
+            server.advance(3601)
+            assert client.get("session") is None
+        """
+        self._parts.clock.advance(convert_to_ms(seconds))
+
+    def set_time(self, when: Moment) -> None:
+        """Set the clock of all nodes to `when`, a datetime, Unix time or ISO 8601 string. A frozen clock stays frozen."""
+        self._parts.clock.set_time(when)
+
+    def freeze(self, when: Moment | None = None) -> None:
+        """Stop the clock of all nodes, at `when` or at its current time. Blocked commands then wait for `advance`."""
+        self._parts.clock.freeze(when)
+
+    def unfreeze(self) -> None:
+        """Let a frozen clock run on from its current time."""
+        self._parts.clock.unfreeze()
+
+    def time(self) -> float:
+        """Return the nodes' Unix time in seconds."""
+        return self._parts.clock.time()
+
+    # Faults of nodes --------------------------------------------------------------------------------------------------
+
+    def kill(self, which: NodeNames | None = None, *, failover: bool = True, save: bool = True) -> None:
         """Kill a node with SIGKILL. Its clients' connections close, and new ones are refused.
 
         Args:
-            which: The node, a key that it serves, or an availability zone for all its nodes.
+            which: The node, a key that it serves, or an availability zone for all its nodes; or a list of these.
             failover: Whether to promote a replica if the node is a primary. If False, its keys are unavailable until
                 `failover`, `restart` or `heal` is called.
             save: Whether the node saves its data first. If False, it restarts with what its own settings have persisted.
         """
-        nodes = self._select_nodes([which])
-        self._record("kill", nodes, failover)
-        self._kill(nodes, save)
-        self._on_nodes_lost(nodes, failover)
+        self._parts.node_faults.kill(which, failover=failover, save=save)
 
-    def pause(self, which: NodeName | None = None, *, failover: bool = True) -> None:
+    def pause(self, which: NodeNames | None = None, *, failover: bool = True) -> None:
         """Suspend a node with SIGSTOP, so that its clients get no reply until `heal` is called.
 
         Does nothing if the node is already killed or paused. Not available on Windows.
@@ -94,23 +327,24 @@ class ManagedServers(ExplorableServers):
             which: As for `kill`.
             failover: Whether to promote a replica if the node is a primary.
         """
-        if nodes := self._select_running_nodes([which]):
-            self._record("pause", nodes, failover)
-            self._isolate(nodes, keeps_clients=False, failover=failover)
-            for node in nodes:
-                self._save_for_report(node)
-                self._send_to_launcher(LauncherCommand("stop", node.number))
-                self._paused.add(node.number)
-            self._on_nodes_lost(nodes, failover)
+        self._parts.node_faults.pause(which, failover=failover)
 
-    def partition(self, *which: NodeName, failover: bool = True, clients: bool = True, vanish: bool = False) -> None:
+    def partition(
+        self,
+        which: NodeNames | None = None,
+        *more: NodeName,
+        failover: bool = True,
+        clients: bool = True,
+        vanish: bool = False,
+    ) -> None:
         """Partition nodes from all other nodes until `heal` is called.
 
         The partitioned nodes can still reach each other. In a cluster with `sync=True` or automatic failover, that holds
         only if both `failover` and `clients` are False. Killed and paused nodes are skipped.
 
         Args:
-            *which: The nodes, keys that they serve, or availability zones.
+            which: As for `kill`.
+            *more: Further nodes. The simulator takes them only as a list in `which`.
             failover: Whether to promote a replica for each partitioned primary.
             clients: Whether the nodes lose their clients too, which then get no reply. If False, a primary goes on serving
                 them, in a cluster for `cluster-node-timeout`. After a failover, `heal` discards those writes.
@@ -118,19 +352,9 @@ class ManagedServers(ExplorableServers):
 
         Raises: ValueError if `vanish` is combined with `clients=False`.
         """
-        if vanish and not clients:
-            raise ValueError("A node cannot both vanish and keep its clients. Remove one of the two options.")
-        nodes = self._select_running_nodes(which)
-        self._record(
-            "partition",
-            nodes,
-            failover,
-            "so that connecting times out" if vanish else "" if clients else "but not its clients",
-        )
-        self._isolate(nodes, keeps_clients=not clients, failover=failover)
-        self._on_nodes_lost(nodes, failover)
-        self._network.vanished.update(node.id for node in nodes if vanish)
-        self._apply_partitions(nodes if vanish or not clients else [])
+        if more:
+            which = [*self._parts.topology.select_nodes(which), *more]
+        self._parts.node_faults.partition(which, failover=failover, clients=clients, vanish=vanish)
 
     cut_off = partition
 
@@ -150,60 +374,35 @@ class ManagedServers(ExplorableServers):
             cluster.lag("price")
             client.set("price", 2)  # The replica still answers 1.
         """
-        node = self.node(which)
-        pairs = [pair for pair in self._list_replications() if node in pair]
-        if not pairs:
-            raise ValueError(f"{node.host}:{node.port} is no reachable replica and has none, so nothing can lag.")
-        self._record("lag", [replica for _, replica in pairs])
-        for primary, replica in pairs:
-            self._catch_up(primary, [replica])
-            self._network.lagging.add(replica.id)
-        self._apply_network_faults()
+        self._parts.node_faults.lag(which)
 
-    def slow(self, which: NodeName | float | None = None, seconds: float | None = None) -> None:
+    def slow(self, which: NodeNames | Duration | None = None, seconds: Duration | None = None) -> None:
         """Delay all that a node receives, from clients and from other nodes, until `heal` is called.
 
         A pipeline is delayed once. A standalone server needs only `seconds`.
 
         Args:
             which: As for `kill`.
-            seconds: The latency in real time, rounded up to a millisecond. 0 ends it.
+            seconds: The latency in real time, such as "200ms", rounded up to a millisecond. 0 ends it.
 
         Raises: ValueError if `seconds` is negative or more than a day.
         """
-        if seconds is None and isinstance(which, int | float):
-            which, seconds = None, which
-        if seconds is None or isinstance(which, float):
-            raise TypeError("slow() needs a node and a number of seconds, such as slow('orders', 0.2).")
-        if not 0 <= seconds <= _LATENCY_S_MAX:
-            raise ValueError("The latency must be between 0 and one day.")
-        nodes = self._select_running_nodes([which])
-        self._record("slow", nodes, note=f"by {seconds} s")
-        for node in nodes:
-            self._network.slow.pop(node.id, None)
-            self._network.slow |= {node.id: Slowness(math.ceil(round(seconds * 1000, 6)), clients=True)} if seconds else {}
-        self._apply_network_faults()
+        is_duration = isinstance(which, int | float | timedelta) or (isinstance(which, str) and has_time_unit(which))
+        if seconds is None and is_duration:
+            which, seconds = None, cast(Duration, which)
+        if seconds is None or isinstance(which, float | timedelta):
+            raise TypeError("slow() needs a node and a duration, such as slow('orders', '200ms').")
+        self._parts.node_faults.slow(which, convert_to_seconds(seconds))
 
-    def _apply_network_faults(self) -> None:
-        """Configure each running node with its injected replication lag and network latency, if these have changed."""
-        for node in self._running_nodes:
-            requests = self._network.build_delays(node.id, lags=self._is_lagging(node))
-            if requests != self._sent_network_faults.get(node.pid, InjectedFaults().build_delays(node.id)):
-                self._execute([node], *requests)
-                self._sent_network_faults[node.pid] = requests
+    def restart(self, which: NodeNames | None = None, *, save: bool = True) -> None:
+        """Restart a node, killing it first if it is running, and wait until it has rejoined and is in sync.
 
-    def _is_lagging(self, node: NodeHandle) -> bool:
-        """Return whether replication lag has been injected into `node`, so that it must receive nothing from its primary."""
-        return node.id in self._network.lagging
+        A former primary comes back as a replica of the node that was promoted in its place.
 
-    def _end_lag(self, node: NodeHandle) -> None:
-        """Stop `node`, which has just been promoted, from lagging."""
-        self._network.lagging.discard(node.id)
-        self._apply_network_faults()
-
-    def checkpoint(self) -> None:
-        """Mark all writes so far as safe from `lose_writes`."""
-        self._execute(self._reachable_nodes, ["REHEARSE", "CHECKPOINT"])
+        Args:
+            which, save: As for `kill`.
+        """
+        self._parts.node_faults.restart(which, save=save)
 
     def lose_writes(self, which: NodeName | None = None) -> None:
         """Crash a primary so that its latest acknowledged writes are lost, as asynchronous replication allows.
@@ -222,356 +421,140 @@ class ManagedServers(ExplorableServers):
             cluster.lose_writes("lock")
             assert client.set("lock", "second", nx=True)  # Two clients now believe that they hold the lock.
         """
-        node = self.node(which)
-        if node not in self._reachable_nodes or self._fetch_info(node, "replication")["role"] != "master":
-            raise ValueError(f"{node.host}:{node.port} is not a reachable primary. Pass a key to select its primary.")
-        try:
-            ((_, count),) = self._execute([node], self._build_cut(node, clients=True), ["REHEARSE", "ROLLBACK"])
-        except NodeReplyError:
-            self._apply_partitions([node])
-            raise
-        self._record(f"lose the writes to {count} keys on", [node])
-        has_replicas = bool(self._find_replicas(node))
-        self._kill([node], save=True)
-        self._on_nodes_lost([node], failover=True, force=True)
-        if not has_replicas:
-            self._recover([node], [])
+        self._parts.node_faults.lose_writes(which)
 
-    def _select_running_nodes(self, names: Sequence[NodeName | None]) -> list[NodeHandle]:
-        """Return the nodes that `names` stand for, except killed and paused ones."""
-        return [node for node in self._select_nodes(names) if node in self._running_nodes]
-
-    def _record(self, action: str, nodes: Iterable[NodeHandle], failover: bool = True, note: str = "") -> None:
-        """Add a failure to the history, and note that the next reset must restart the nodes."""
-        self.is_disturbed = True
-        names = ", ".join(f"node {node.number} ({node.host}:{node.port})" for node in nodes)
-        self._add_event(" ".join(filter(None, [action, names, note, "" if failover else "without failover"])))
-
-    def _kill(self, nodes: list[NodeHandle], save: bool) -> None:
-        """Stop `nodes` from serving clients, wait until their reachable replicas have all their writes, and kill them.
-
-        Replicas with injected lag are not awaited. With `save`, the nodes write their RDB files before they are killed.
-        """
-        for node in nodes:
-            if node.number in self._paused:
-                self._send_to_launcher(LauncherCommand("continue", node.number))  # It stays partitioned, and must save.
-                self._paused.remove(node.number)
-        for node in nodes:
-            with suppress(ConnectionError, NodeReplyError):  # It has already exited, or a script keeps it busy.
-                if node.pid:
-                    self._stop_serving([node])
-                    self._save_for_report(node)
-                if node.pid and save:
-                    self._wait_until(partial(self._try_save, node), "the node has not saved its data")
-        for node in nodes:
-            self._send_to_launcher(LauncherCommand("kill", node.number))
-            self._network.reconnect([node.id])
-            self._network.lagging.discard(node.id)
-            self._network.slow.pop(node.id, None)
-            self._connections.drop([node.address])
-
-    def _try_save(self, node: NodeHandle) -> bool:
-        """Make `node` write its RDB file. Return False if a background save has to finish first."""
-        try:
-            self._execute([node], ["SAVE"])
-        except NodeReplyError as error:
-            if "in progress" in str(error):
-                return False
-            self._add_event(f"node {node.number} could not save its data: {error}")
-        else:
-            self._on_saved(node)
-        return True
-
-    def _on_saved(self, node: NodeHandle) -> None:
-        """Subclass hook, called when `node` has saved its data and is about to be killed. Does nothing by default."""
-        return
-
-    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:
-        """Partition `nodes` from their clients and then, once their writes are replicated, from the other nodes.
-
-        With `keeps_clients`, the caller lets them serve their clients again. With `failover`, it promotes their replicas.
-        """
-        self._stop_serving(nodes)
-        self._network.reconnect([node.id for node in nodes])
-        # If they were a majority, they could win elections, and `heal` would discard the writes of the other side.
-        separates = self._has_elections and (failover or not keeps_clients)
-        groups = [[node] for node in nodes] if separates else [nodes]
-        for group in groups:
-            self._network.partition([node.id for node in group], clients=not keeps_clients)
-        # These come first. Primaries that could still reach each other would remove their replicas from the in-sync sets.
-        self._apply_partitions(nodes, clients=True)
-        if self._clustered:
-            self._apply_partitions(self._reachable_nodes)
-            for group in () if keeps_clients else groups:  # Those that serve are left to notice the partition.
-                self._execute(group, ["REHEARSE", "FAILED", *(other.id for other in self.nodes if other not in group)])
-
-    @property
-    def _has_elections(self) -> bool:
-        """Whether the nodes hold elections by themselves: for synchronous replication, or for automatic failover."""
-        return self._clustered and self._details.has_elections
-
-    def _stop_serving(self, nodes: list[NodeHandle]) -> None:
-        """Stop `nodes` from serving clients, and wait until their reachable replicas have all their writes."""
-        serving = [node for node in nodes if node in self._running_nodes and node.id not in self._network.without_clients]
-        for node in serving:
-            self._execute([node], ["CLIENT", "UNPAUSE"], self._build_cut(node, clients=True))
-        for node in serving:
-            if (info := self._fetch_info(node, "replication"))["role"] == "master":
-                replicas = self._find_replicas(node) if node in self._reachable_nodes else []
-                self._secure_writes(node, info, replicas)
-
-    def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
-        """Wait for `replicas` to catch up with `primary`, which has stopped serving, and record its final offset.
-
-        Replicas with injected lag are skipped. `info` holds the primary's INFO replication fields, for subclasses.
-        """
-        self._final_offsets[primary.number] = self._catch_up(primary, replicas)
-
-    def _catch_up(self, primary: NodeHandle, replicas: list[NodeHandle]) -> int:
-        """Wait until those of `replicas` that do not lag have all writes of `primary` so far. Return its offset."""
-        offset = self._fetch_offset(primary)
-        for replica in replicas:
-            if not self._is_lagging(replica):
-                self._wait_for_offset(replica, offset)
-        return offset
-
-    def _fetch_offset(self, node: NodeHandle) -> int:
-        """Return the replication offset of `node`."""
-        return int(self._fetch_info(node, "replication")["master_repl_offset"])
-
-    def _wait_for_offset(self, replica: NodeHandle, offset: int) -> None:
-        """Wait until `replica` has applied the stream up to `offset`, unless the test has stopped it with CLIENT PAUSE."""
-
-        def has_caught_up() -> bool:
-            """Return whether the replica has reached the offset, or cannot reach it because of CLIENT PAUSE."""
-            info = self._fetch_info(replica, "replication", "clients")
-            return int(info["master_repl_offset"]) >= offset or info.get("paused_reason") == "client_pause"
-
-        self._wait_until(has_caught_up, f"the replica {replica.host}:{replica.port} has not caught up")
-
-    def _apply_partitions(self, nodes: Iterable[NodeHandle], *, clients: bool = False) -> None:
-        """Configure each of `nodes` with the peers from which it is currently partitioned.
-
-        With `clients`, these nodes also stop serving clients until the next call.
-        """
-        for node in nodes:
-            self._execute([node], self._build_cut(node, clients=clients))
-
-    def _build_cut(self, node: NodeHandle, *, clients: bool) -> Request:
-        """Return the REHEARSE CUT request that applies the current partitions to `node`.
-
-        With `clients`, the request also stops `node` from serving clients. A standalone server has no bus to partition.
-        """
-        return self._network.build_cut(node.id, [member.id for member in self.nodes if self._clustered], clients=clients)
-
-    def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
-        """Return the reachable replicas of `primary`."""
-        return []
-
-    def _list_replications(self) -> list[tuple[NodeHandle, NodeHandle]]:
-        """Return each pair of a reachable primary and one of its reachable replicas."""
-        return [(primary, replica) for primary in self._reachable_nodes for replica in self._find_replicas(primary)]
-
-    def _choose_successor(self, primary: NodeHandle, *, complete: bool = False, force: bool = False) -> NodeHandle | None:
-        """Return the reachable replica of `primary` that has the most data and may replace it, or None.
-
-        With `complete`, it must have all the writes of `primary`. With `force`, any replica qualifies.
-        """
-        infos = {replica: self._fetch_info(replica, "replication") for replica in self._find_replicas(primary)}
-        offsets = {
-            replica: int(info["master_repl_offset"])
-            for replica, info in infos.items()
-            if force or self._may_replace(primary, replica, info, complete)
-        }
-        return max(offsets, key=lambda replica: (offsets[replica], replica.id not in self._network.lagging), default=None)
-
-    def _may_replace(self, primary: NodeHandle, replica: NodeHandle, info: Mapping[str, str], complete: bool) -> bool:
-        """Return whether `replica` may be promoted in place of `primary`.
-
-        `info` holds the replica's INFO replication fields. With `complete`, it must have all the writes of `primary`.
-        """
-        return not complete or int(info["master_repl_offset"]) >= self._final_offsets.get(primary.number, 0)
-
-    def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool, *, force: bool = False) -> None:
-        """Let the reachable nodes react to the loss of `nodes`, and promote replicas if `failover` is true."""
-        self._apply_network_faults()
-        self._announce_unreachable()
-        if failover:
-            self._promote_replicas(nodes, force=force)
-        self.checkpoint()
-
-    def _announce_unreachable(self) -> None:
-        """Subclass hook: notify the reachable nodes of which nodes are unreachable. Does nothing for a single server."""
-        return
-
-    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False, force: bool = False) -> None:
-        """Subclass hook: promote a replica in place of each primary in `nodes`, which are unreachable.
-
-        With `complete`, the replica must have all its primary's writes. With `force`, even a synchronous shard may lose
-        acknowledged writes.
-        """
-        return
-
-    # Recovery ---------------------------------------------------------------------------------------------------------
-
-    def restart(self, which: NodeName | None = None, *, save: bool = True) -> None:
-        """Restart a node, killing it first if it is running, and wait until it has rejoined and is in sync.
-
-        A former primary comes back as a replica of the node that was promoted in its place.
-
-        Args:
-            which, save: As for `kill`.
-        """
-        nodes = self._select_nodes([which])
-        self._record("restart", nodes)
-        if running := [node for node in nodes if node.pid]:
-            self._kill(running, save)
-            self._on_nodes_lost(running, failover=True)
-        self._recover(nodes, [])
+    def checkpoint(self) -> None:
+        """Mark all writes so far as safe from `lose_writes`."""
+        self._parts.writes.checkpoint()
 
     def heal(self) -> None:
         """Restart killed nodes, resume paused ones, end partitions, lag and latency, and wait until all nodes are healthy.
 
         The current data, roles and clock are kept. Use `reset` to return to the initial state.
         """
-        self.refresh_nodes()
-        killed = [node for node in self.nodes if not node.pid]
-        isolated = [node for node in self.nodes if node.pid and self._network.is_partitioned(node.id)]
-        keeps_clients = any(node.id not in self._network.without_clients for node in isolated)
-        is_delayed = bool(self._network.lagging or self._network.slow or keeps_clients)
-        if not (killed or isolated or is_delayed):
-            return
-        self._record("heal", [])
-        self._stop_serving(isolated)
-        self._network.lagging.clear()
-        self._network.slow.clear()
-        self._apply_network_faults()
-        if killed or isolated:
-            self._announce_unreachable()
-            self._promote_replicas(killed, complete=True)
-            self._recover(killed, isolated)
-        if is_delayed:
-            self._execute(self.nodes, ["PING"])  # The requests that a latency has held back run first.
-            for primary, replica in self._list_replications():
-                self._catch_up(primary, [replica])
-            self._wait_for_in_sync_sets()
+        self._parts.node_faults.heal()
 
-    def _wait_for_in_sync_sets(self) -> None:
-        """Wait until synchronous replicas are in their in-sync sets. Only a cluster has any."""
-        return
+    # Faults of requests -----------------------------------------------------------------------------------------------
 
-    def _recover(self, killed: list[NodeHandle], isolated: list[NodeHandle]) -> None:
-        """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""
-        for node in killed:
-            self._connections.drop([node.address])
-            self._send_to_launcher(LauncherCommand("start", node.number, self._build_restart_options(node)))
-        for node in isolated:
-            if node.number in self._paused:
-                self._send_to_launcher(LauncherCommand("continue", node.number))
-                self._send_clock_and_faults(node)
-        for node in killed:
-            self._wait_until_loaded(node)
-            self._restore_volatile_state(node)
-        self._paused -= {node.number for node in (*killed, *isolated)}
-        self._network.reconnect([node.id for node in (*killed, *isolated)])
-        self._apply_network_faults()
-        self._rejoin(isolated)
-        self.checkpoint()
+    def answer(
+        self,
+        key: Key = "*",
+        what: InjectedFault | str = "",
+        *,
+        times: int = 1,
+        command: str = "",
+        to: NodeName | None = None,
+    ) -> RequestFault:
+        """Make the next matching requests fail with an error reply or a closed connection.
 
-    def _wait_until_loaded(self, node: NodeHandle) -> None:
-        """Wait until the restarted `node` responds and has loaded its data."""
-        self._wait_until(
-            lambda: self._fetch_info(node, "persistence")["loading"] == "0", f"{node.host}:{node.port} has not started"
-        )
+        Args:
+            key: The key whose requests are affected, or a glob pattern as in KEYS.
+            what: One of the following, or any other text to send as the error reply.
+                "MOVED", "ASK": a redirect to the node `to`.
+                "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY": Redis's error of that name.
+                "CLOSED": the connection is closed before the request runs.
+                "LOST": the request runs, and the connection is closed before the reply is sent. In a transaction,
+                this happens to EXEC.
+            times: The number of requests to affect, on all nodes together.
+            command: Affect only this command, such as "INCRBY", "EXEC" or "XGROUP CREATE". With the default pattern,
+                it need not have a key.
+            to: The redirect target. Defaults to the node that serves the key, which then serves the retry.
 
-    def _build_restart_options(self, node: NodeHandle) -> list[str]:
-        """Return the arguments with which the killed `node` restarts, besides those of its first start."""
-        return []
+        Returns an object whose `fired` is the number of requests that were affected.
 
-    def _rejoin(self, isolated: list[NodeHandle]) -> None:
-        """Let all reachable nodes serve again. Those in `isolated` have been paused or partitioned until now."""
-        self._apply_partitions(isolated)
+        Raises: ValueError if an argument is invalid, such as an unknown command.
 
+        Example:
+            fault = cluster.answer("visits", "LOST")
+            client.incr("visits")  # redis-py retries, so the counter is incremented twice.
+            assert fault.fired == 1
+        """
+        return self._parts.request_faults.answer(key, what, times, command, to)
 
-class Server(ManagedServers):
-    """A standalone (non-cluster) server in a local process, with 16 databases by default.
+    def delay(self, key: Key, seconds: Duration, *, times: int = 1, command: str = "") -> RequestFault:
+        """Make the next matching requests wait for `seconds` of real time, at least 1 ms, before they run.
 
-    Args:
-        port: The port to listen on. 0 picks a free port.
-        load: A function that receives a client and writes the initial data. `reset` restores this data.
-        password: The password that clients need.
-        tls: Whether clients connect with TLS, with generated certificates. By default, only if `target` needs it.
-        unixsocket: The path of a Unix socket, or True for a temporary one. Clients and `url` then use it, and `port`
-            still works.
-        follow_time: Whether the server's clock follows freezegun and time-machine.
-        version: The Redis version to behave as, from "6.2" to "8.8". Short for the setting `redis-version`.
-            For Valkey, pass a setting such as `valkey_version="8.1"` instead.
-        target: A managed service whose restrictions apply, such as "elasticache", or the path of a target file.
-        settings: redis.conf settings, such as `{"maxmemory": "100mb"}`.
-        **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
+        The other arguments and the result are those of `answer`.
+        """
+        return self._parts.request_faults.delay(key, convert_to_seconds(seconds), times, command)
 
-    Raises: TypeError for an unknown option. NotStarted from `start` or the `with` statement if the server cannot be
-        started, and from other methods if it is not running.
+    # Exploration and reports ------------------------------------------------------------------------------------------
 
-    Example:
-        with Server(maxmemory="100mb") as server:
-            client = server.get_client()
-            client.set("a", 1)
-            server.reset()
-            assert client.get("a") is None
-    """
-
-    _clustered = False
-
-    def __init__(
+    def explore(
         self,
         *,
-        port: int = 0,
-        load: DataLoader | None = None,
-        password: str = "",
-        tls: bool | None = None,
-        unixsocket: str | os.PathLike[str] | bool = False,
-        follow_time: bool = False,
-        version: Version | None = None,
-        target: str | os.PathLike[str] | None = None,
-        settings: Mapping[str, object] | None = None,
-        **more: object,
-    ) -> None:
-        """Configure a standalone test server; nothing runs until `start` or the `with` statement."""
-        more = {**(settings or {}), **more, **format_target(target)}
-        self._socket_path = ""
-        if path := unixsocket or more.get("unixsocket"):
-            # A relative path would be resolved in the node's directory, which suits only the temporary socket.
-            more["unixsocket"] = self._socket_path = "redis.sock" if path is True else os.path.abspath(str(path))
-        super().__init__(
-            nodes=1, replicas=0, port=port, load=load, settings=more,
-            password=password, tls=tls, follow_time=follow_time, version=version,
-        )  # fmt: skip
+        allow: AllowedErrors = (),
+        faults: str | Iterable[str] | None = None,
+        also: str | Iterable[str] = (),
+        pairs: bool = False,
+        timeout: Duration | None = None,
+        ignore: str | bytes | Iterable[str | bytes] = (),
+        max_runs: int | None = None,
+        strict: bool = False,
+        retry: bool = False,
+    ) -> AbstractContextManager[None]:
+        """Run the test again for each request inside the `with` block, and each fault that applies to that request.
 
-    @property
-    def unixsocket(self) -> str:
-        """The path of the Unix socket, or "" if there is none."""
-        return str(self._directory / str(self.port) / self._socket_path) if self._socket_path else ""
+        Leaving the block heals the fault. Outside pytest, use it inside `explore_runs`.
 
-    @property
-    def url(self) -> str:
-        """The server's URL, with any password and TLS files. It starts with `unix://` if there is a Unix socket."""
-        return f"unix://{self._format_login()}{self.unixsocket}" if self._socket_path else super().url
+        Args:
+            allow: The exceptions that the block may raise after a fault. The test then goes on after the block.
+                Any other fails the run, except the client's error during "downtime", which only ends it.
+            faults: The faults to try instead of the default ones, which are "closed", "lost-reply", "late-reply",
+                "crash-before", "crash-after", "slot-move" and "downtime".
+            also: Further faults: "lost-write", "stale-replica", "oom" or "outage".
+            pairs: Whether each run that passes is extended by a second fault at each later request.
+            timeout: The client's timeout, for "late-reply". The `socket_timeout` of redis-py is found anyway,
+                and its wait is then skipped if nothing else is due meanwhile.
+            ignore: Glob patterns for keys whose requests get no faults and may differ between runs.
+            max_runs: The limit on runs with faults, 500 by default, not counting the default "downtime". An exploration
+                that reaches it is incomplete.
+            strict: Whether warnings fail the test: a write that took effect twice, or a key left without its TTL.
+            retry: Whether redis-py and valkey-py clients that never retry, such as those from `from_url`, repeat a command
+                once after a connection error or a timeout. "crash-after" still reaches the application as an error.
 
-    def get_client(self, **options: Any) -> Any:
-        """Return a new `redis.Redis`, passing `options` to its constructor. The caller closes it."""
-        from redis import Redis
+        Raises: ValueError or TypeError if an argument is invalid; ExplorationError if the block sends no request.
 
-        return self._create_client(Redis, options)
+        Example:
+            with cluster.explore():
+                checkout(client, price=30)
+            assert client.get("balance") == b"70"
+        """
+        # Imported on first use, so that other tests do not pay for them.
+        from hashslot.testing.exploration.faults import build_options
+        from hashslot.testing.exploration.injection import ExplorationTarget
+        from hashslot.testing.exploration.runs import explore_block
 
-    def get_async_client(self, **options: Any) -> Any:
-        """Return a new `redis.asyncio.Redis`, passing `options` to its constructor. The caller closes it."""
-        from redis.asyncio import Redis
+        kinds = allow if isinstance(allow, tuple) else (allow,)
+        if not all(isinstance(kind, type) and issubclass(kind, BaseException) for kind in kinds):
+            raise TypeError("`allow` must be an exception class, such as redis.RedisError, or a tuple of them.")
+        timeout_s = None if timeout is None else convert_to_seconds(timeout)
+        options = build_options(faults, also, pairs, timeout_s, ignore, max_runs, strict, retry)
+        return explore_block(ExplorationTarget.from_servers(self), options, allow)
 
-        return self._create_client(Redis, options)
+    def explore_runs(self, replay: str | None = None) -> Iterator[Run]:
+        """Yield the runs of an exploration, for unittest and scripts. These servers are reset before each.
 
-    def _create_client(self, client: Any, options: dict[str, Any]) -> Any:
-        """Return an instance of the redis-py class `client`, on the Unix socket if there is one."""
-        if not self._socket_path:
-            return self.connect(client, **options)
-        return client(**({"unix_socket_path": self.unixsocket, "password": self.password or None} | options))
+        Args:
+            replay: The ID of the only run with faults, from a report. The default is the variable HASHSLOT_REPLAY.
+
+        Raises: At the end, AssertionError with the report if a run has failed, or unittest.SkipTest if runs are missing.
+
+        Example:
+            for run in server.explore_runs():
+                with run, server.get_client() as client:
+                    with server.explore():
+                        client.incr("visits")
+                    assert client.get("visits") == b"1"
+        """
+        from hashslot.testing.exploration.runs import iterate_runs
+
+        return iterate_runs(self.reset, os.environ.get("HASHSLOT_REPLAY", "") if replay is None else replay)
+
+    def report(self) -> str:
+        """Describe what has happened since the last reset, to explain a failed test.
+
+        The text has the faults and clock changes, the last commands with their nodes and replies, and each node's role,
+        state and new log lines. Of a healthy node that has had no command, only warnings are shown. It shows no password.
+        """
+        return self._parts.reporter.format_report(self._parts.clock.list_hints)

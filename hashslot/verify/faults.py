@@ -14,10 +14,8 @@ from hashslot.admin.planning.observed import NodeEntry, NodesReply, parse_nodes_
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
-from hashslot.local.faults import InjectedFaults
 from hashslot.local.health import STATUS_REQUESTS, is_healthy, parse_status
 from hashslot.local.local_cluster import LocalCluster
-from hashslot.local.messages import LauncherAction
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload
 
@@ -25,8 +23,6 @@ _REQUEST_TIMEOUT_S = 2.0
 _POLL_INTERVAL_S = 0.1
 _QUIET_S = 0.5
 """Clients run undisturbed for this long before each fault."""
-_SIGNAL_NAMES = {"stop": "pause", "continue": "resume", "start": "restart"}
-"""The timeline's names for the launcher's commands."""
 
 
 class FaultEvent(Struct, frozen=True):
@@ -94,15 +90,15 @@ class FaultRunner:
 
     async def _kill_primary(self, shard: _Shard) -> None:
         """Kill the primary with SIGKILL, and restart it before or after the failover."""
-        await self._signal("kill", [shard.primary])
+        await self._apply(self._cluster.kill, [shard.primary])
         await self._wait(0.1, 2)
-        await self._signal("start", [shard.primary])
+        await self._apply(self._cluster.restart, [shard.primary])
 
     async def _pause_primary(self, shard: _Shard) -> None:
         """Suspend the primary with SIGSTOP, and resume it before or after the failover."""
-        await self._signal("stop", [shard.primary])
+        await self._apply(self._cluster.pause, [shard.primary])
         await self._wait(0.5, 2)
-        await self._signal("continue", [shard.primary])
+        await self._apply(self._cluster.resume, [shard.primary])
 
     async def _partition_primary(self, shard: _Shard) -> None:
         """Partition the primary from all other nodes, while clients can still reach it."""
@@ -130,48 +126,61 @@ class FaultRunner:
     async def _kill_all(self, shard: _Shard) -> None:
         """Kill every node of the cluster with SIGKILL, and restart them all in random order."""
         nodes = _sort_by_port(shard.view.nodes.values())
-        await self._signal("kill", self._source.sample(nodes, len(nodes)))
-        await self._signal("start", self._source.sample(nodes, len(nodes)))
+        await self._apply(self._cluster.kill, self._source.sample(nodes, len(nodes)))
+        await self._apply(self._cluster.restart, self._source.sample(nodes, len(nodes)))
 
     async def _kill_primary_of_lagging_replicas(self, shard: _Shard) -> None:
         """Partition the primary from only its replicas while it accepts writes, then kill it until after the failover."""
         async with self._partition(shard.primary, shard.replicas):
             await self._wait(0.25, 0.5)
-            await self._signal("kill", [shard.primary])
+            await self._apply(self._cluster.kill, [shard.primary])
         await self._wait(1.5, 2)
-        await self._signal("start", [shard.primary])
+        await self._apply(self._cluster.restart, [shard.primary])
 
     async def _restart_stale_replicas_first(self, shard: _Shard) -> None:
         """Kill the replicas and later the primary, then restart the replicas well before the primary."""
-        await self._signal("kill", shard.replicas)
+        await self._apply(self._cluster.kill, shard.replicas)
         await self._wait(0.5, 1)
-        await self._signal("kill", [shard.primary])
-        await self._signal("start", shard.replicas)
+        await self._apply(self._cluster.kill, [shard.primary])
+        await self._apply(self._cluster.restart, shard.replicas)
         await self._wait(2, 2.5)
-        await self._signal("start", [shard.primary])
+        await self._apply(self._cluster.restart, [shard.primary])
 
     # Steps of a fault -------------------------------------------------------------------------------------------------
 
-    async def _signal(self, command: LauncherAction, nodes: Sequence[NodeEntry]) -> None:
-        """Apply the launcher's `command` ("kill", "start", "stop" or "continue") to `nodes`, and log it."""
+    async def _apply(self, operation: Callable[[int], Awaitable[str]], nodes: Sequence[NodeEntry]) -> None:
+        """Apply `operation`, the cluster's `kill`, `restart`, `pause` or `resume`, to `nodes`, and log it by that name."""
         if nodes:
-            self._log(f"{_SIGNAL_NAMES.get(command, command)} {_format_ports(nodes)}")
+            self._log(f"{operation.__name__} {_format_ports(nodes)}")
         for node in nodes:
-            await self._cluster.send_command(command, node.port)
+            await operation(node.port)
 
     @asynccontextmanager
     async def _partition(self, node: NodeEntry, others: Sequence[NodeEntry]) -> AsyncIterator[None]:
         """Cut the cluster bus and replication links between `node` and `others` for the duration of the block."""
         self._log(f"partition {node.port} from {_format_ports(others) or 'no other node'}")
-        faults, members = InjectedFaults(), {member.id: member.port for member in (node, *others)}
-        faults.partition([node.id], clients=False)
-        for member, port in members.items():
-            await self._try_execute(port, *faults.build_cut(member, members))
+        members = [node, *others]
+        for other in others:
+            self._cluster.faults.cut_link(node.id, other.id)
+        for member in members:
+            try:
+                await self._send_faults(member, members)
+            except (NoReplyError, NodeReplyError) as error:
+                self._log(f"REHEARSE CUT failed on {member.port}: {error}")
         yield
         self._log("heal the partition")
-        for member, port in members.items():
-            with suppress(NoReplyError):  # A node that was killed has forgotten the partition.
-                await self._execute(port, *InjectedFaults().build_cut(member, members))
+        self._cluster.faults.heal()
+        for member in members:
+            with suppress(NoReplyError):  # A node that has exited has forgotten the partition.
+                await self._send_faults(member, members)
+
+    async def _send_faults(self, node: NodeEntry, members: Sequence[NodeEntry]) -> None:
+        """Bring `node` up to date with its faults, which involve only `members`."""
+        faults = self._cluster.faults
+        requests = faults.build_requests(node.id, [member.id for member in members])
+        with faults.track_requests(node.id, requests) as missing:
+            for request in missing:
+                await self._execute(node.port, *request)
 
     async def _wait(self, shortest: float, longest: float) -> None:
         """Sleep for a random time between `shortest` and `longest` node timeouts."""

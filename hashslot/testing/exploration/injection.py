@@ -62,6 +62,22 @@ class ExplorationTarget:
     primary_count: int
     is_clustered: bool
 
+    @classmethod
+    def from_servers(cls, servers: ManagedServers) -> ExplorationTarget:
+        """Return the target for the running `servers`."""
+        group = servers._parts.group
+        topology = servers._parts.topology
+        return cls(
+            servers,
+            group.shared_directory,
+            group.execute,
+            lambda: list(filter(topology.serves_data, group.running_nodes)),
+            topology.find_primary,
+            topology.find_replicas,
+            len(topology.get_initial_primaries()),
+            topology.is_clustered,
+        )
+
 
 class _Stop(NamedTuple):
     """A request that waits at a breakpoint."""
@@ -76,10 +92,13 @@ class TracedBlock:
 
     def __init__(self, target: ExplorationTarget, options: ExploreOptions, injections: Sequence[Injection]) -> None:
         """Prepare to trace one `explore()` block on the servers of `target`, and inject the `injections` in order."""
-        self._target, self._servers, self._injections = target, target.servers, injections
+        self._target = target
+        self._servers = target.servers
+        self._injections = injections
         self.recording = Recording(options)
         self._steps = self._inject_all()
-        self._cleanup, self._repairs = ExitStack(), ExitStack()
+        self._cleanup = ExitStack()
+        self._repairs = ExitStack()
         self._remaining_s = max((injection.block_s for injection in injections), default=0) + _RECOVERY_S
         """How long the block may go on after a timeout. A skipped wait would be missing from any deadline in that time."""
         self._early_timeout = EarlyTimeout(self._remaining_s)
@@ -93,7 +112,8 @@ class TracedBlock:
 
         Raises: ValueError if the servers are already being traced, or a planned fault is impossible on them.
         """
-        path, calls = self._target.directory.trace_path, CallLog()
+        path = self._target.directory.trace_path
+        calls = CallLog()
         if path.exists():
             raise ValueError("These servers are being explored already. Blocks cannot be nested.")
         self.recording.impossible = self._list_impossible_faults()
@@ -138,7 +158,8 @@ class TracedBlock:
 
     def _count_faults(self) -> int:
         """Return a number that changes with each injected fault and each restart."""
-        return self._servers.starts + sum(not str(event).startswith("clock") for event in self._servers.history)
+        parts = self._servers._parts
+        return parts.group.starts + sum(not str(event).startswith("clock") for event in parts.history.events)
 
     def _end_trace(self) -> None:
         """Stop tracing on all nodes that still answer, and read the last events."""
@@ -149,7 +170,8 @@ class TracedBlock:
 
     def _list_impossible_faults(self) -> dict[Fault, str]:
         """Return the faults that these servers cannot have, each with the reason."""
-        nodes, impossible = self._target.list_nodes(), {}
+        nodes = self._target.list_nodes()
+        impossible = {}
         if self._target.primary_count == 1:
             impossible[Fault.SLOT_MOVE] = "there is only one primary" if self._target.is_clustered else NO_SLOTS
         if len(nodes) <= self._target.primary_count:
@@ -211,7 +233,8 @@ class TracedBlock:
         for number, injection in enumerate(self._injections, 1):
             if (stop := (yield from self._await_stop())) is None:
                 return
-            fault, waiting = injection.fault, cast("_Stop | None", stop)
+            fault = injection.fault
+            waiting: _Stop | None = stop
             if fault is Fault.LOST_WRITE:
                 waiting = yield from self._acknowledge_write(stop)
             for following in self._injections[number : number + 1]:
@@ -231,7 +254,8 @@ class TracedBlock:
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:
         """Inject `fault`, such as a crash or a closed connection, while a node holds a request at the breakpoint `stop`."""
-        servers, node = self._servers, stop.node
+        servers = self._servers
+        node = stop.node
         match fault:
             case Fault.CLOSED | Fault.LOST_REPLY:
                 self._send(node, "CLIENT", "KILL", "ID", stop.client_id)
@@ -286,7 +310,8 @@ class TracedBlock:
         """Move the slot of `key` to another primary."""
         cluster = cast("Cluster", self._servers)
         source = self._target.find_primary(key)
-        others = (node for node in self._target.list_nodes() if node != source and cluster.describe_state(node) == "up")
+        group = cluster._parts.group
+        others = (node for node in self._target.list_nodes() if node != source and group.describe_state(node) == "up")
         cluster.move_slot(key, next(filter(self._is_primary, others), source))
         if len(self._injections) == 1:  # With the slot back in place, the next reset need not restart the nodes.
             self._repairs.callback(cluster.move_slot, key, source)
@@ -310,14 +335,16 @@ class TracedBlock:
         Most clients disconnect when they time out. A client that stays connected counts as timed out only if the test has
         stated its timeout.
         """
-        stated_s, call = self.recording.options.timeout_s, stop.request.call
+        stated_s = self.recording.options.timeout_s
+        call = stop.request.call
         if stated_s is not None:
             limit_s = 1.5 * stated_s + 0.1
         elif call is not None and call.timeout_s is not None and call.timeout_s < inf:
             limit_s = call.timeout_s + _TIMEOUT_MARGIN_S
         else:
             limit_s = UNKNOWN_TIMEOUT_S
-        deadline_ns, may_skip = ticks_ns() + limit_s * 1e9, self._may_skip_wait(stop.request)
+        deadline_ns = ticks_ns() + limit_s * 1e9
+        may_skip = self._may_skip_wait(stop.request)
         while not self._is_ending and self._send(stop.node, "CLIENT", "LIST", "ID", stop.client_id):
             if may_skip and self._early_timeout.arm():
                 self._send(stop.node, "CLIENT", "KILL", "ID", stop.client_id)
@@ -336,7 +363,8 @@ class TracedBlock:
         The request must come from the block's own thread, and no key may expire before the timeout and the rest of the
         block would have passed. A timeout that the test has given as an option is never skipped.
         """
-        call, recording = request.call, self.recording
+        call = request.call
+        recording = self.recording
         if call is None or call.timeout_s is None or recording.options.timeout_s is not None:
             return False
         replies = self._target.execute(self._target.list_nodes(), ["REHEARSE", "TRACE", "EXPIRY"])

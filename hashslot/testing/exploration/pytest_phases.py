@@ -16,6 +16,7 @@ import pytest
 
 from hashslot.testing.exploration.faults import RunPlan
 from hashslot.testing.exploration.identities import SourceIndex
+from hashslot.testing.exploration.injection import ExplorationTarget
 from hashslot.testing.exploration.leftovers import collect_garbage
 from hashslot.testing.exploration.pytest_options import format_replay, read_options
 from hashslot.testing.exploration.recording import RunError
@@ -85,7 +86,7 @@ class RepeatedTest:
         """
         for servers, fixture in session.running.items():
             if self._options.body is not None and not self.run.has_own_blocks:
-                block = self.run.create_block(servers.exploration_target, self._options.body, fixture)
+                block = self.run.create_block(ExplorationTarget.from_servers(servers), self._options.body, fixture)
                 self.run.whole_body.enter_context(inject_in_background(block))
         return self.run.whole_body
 

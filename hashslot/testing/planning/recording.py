@@ -16,6 +16,7 @@ import msgspec
 from hashslot.node.rehearse.trace import CommandRan
 from hashslot.testing.cluster import Cluster
 from hashslot.testing.exploration.call_sites import CallLog
+from hashslot.testing.exploration.injection import ExplorationTarget
 from hashslot.testing.servers import ManagedServers
 
 _DECODER = msgspec.json.Decoder(CommandRan)
@@ -55,7 +56,8 @@ class SuiteRecorder:
         self.is_incomplete = False
         self._traces: list[_FollowedTrace] = []
         self.calls = CallLog()
-        self._test, self._is_body = "", False
+        self._test = ""
+        self._is_body = False
 
     @contextmanager
     def record(self, servers: ManagedServers) -> Iterator[None]:
@@ -66,7 +68,7 @@ class SuiteRecorder:
     @contextmanager
     def _follow(self, servers: ManagedServers) -> Iterator[None]:
         """Make `servers` log each command to a trace file, and collect the commands from it until the context ends."""
-        target = servers.exploration_target
+        target = ExplorationTarget.from_servers(servers)
         trace = _FollowedTrace(target.directory.commands_path, [])
         trace.path.write_bytes(b"")
         target.execute(target.list_nodes(), ["REHEARSE", "TRACE", "COMMANDS"])
@@ -84,7 +86,8 @@ class SuiteRecorder:
 
         `is_body` is false during setup and teardown, when cleanup commands such as FLUSHALL are not recorded.
         """
-        self._test, self._is_body = test, is_body
+        self._test = test
+        self._is_body = is_body
         yield
         self._read_all()
         self.calls.clear()
@@ -92,7 +95,8 @@ class SuiteRecorder:
     def enter_body(self) -> ExitStack:
         """Attribute commands to the test's body, not its setup or teardown, until the returned `ExitStack` is closed."""
         self._read_all()
-        self._is_body, ending = True, ExitStack()
+        self._is_body = True
+        ending = ExitStack()
         ending.callback(setattr, self, "_is_body", False)
         ending.callback(self._read_all)
         return ending

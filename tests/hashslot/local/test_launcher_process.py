@@ -16,13 +16,13 @@ def test_cancelled_command_does_not_leave_its_reply_for_the_next():
         cluster = LocalCluster()
         try:
             _, port = await cluster.start(1, 0, 0, {})
-            status = asyncio.create_task(cluster.send_command("status"))
+            status = asyncio.create_task(cluster.refresh_nodes())
             await asyncio.sleep(0)
             status.cancel()
-            await cluster.send_command("kill", port)
+            await cluster.kill(port)
             assert cluster.nodes[0].pid == 0
-            await cluster.send_command("start", port)
-            assert await cluster.send_command("stop", port) == f"kill -STOP {cluster.nodes[0].pid}"
+            await cluster.restart(port)
+            assert await cluster.pause(port) == f"kill -STOP {cluster.nodes[0].pid}"
         finally:
             await cluster.close()
         with pytest.raises(ProcessLookupError):

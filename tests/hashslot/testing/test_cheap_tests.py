@@ -14,7 +14,9 @@ pytestmark = pytest.mark.real
 
 
 def count_command_calls(cluster):
-    stats = [cluster._fetch_info(node, "commandstats").get("cmdstat_command", "calls=0,") for node in cluster.nodes]
+    stats = [
+        cluster._parts.group.fetch_info(node, "commandstats").get("cmdstat_command", "calls=0,") for node in cluster.nodes
+    ]
     return sum(int(line.partition(",")[0].removeprefix("calls=")) for line in stats)
 
 
@@ -47,29 +49,19 @@ def test_client_sends_command_if_a_fault_may_refuse_it(cluster):
         cluster.get_client()
 
 
-def describe_topology(client):
-    manager = client.nodes_manager
-    slots = {slot: [node.name for node in nodes] for slot, nodes in manager.slots_cache.items()}
-    roles = {node.name: node.server_type for node in client.get_nodes()}
-    return slots, roles, set(manager.startup_nodes), client.get_default_node().name, manager._require_full_coverage
-
-
-def test_client_of_an_unused_cluster_has_the_topology_without_connecting(cluster):
+def test_later_client_discovers_the_topology_like_any_new_client(cluster):
     cluster.get_client().close()
     cluster.reset()
-    with cluster.get_client() as first, cluster.get_client() as second:
-        assert cluster._list_used_nodes() == []
-        with cluster.connect(redis.RedisCluster) as plain:
-            assert describe_topology(first) == describe_topology(plain)
-        assert first.get_default_node() is not second.get_default_node()
-        assert first.set("a", 1) and first.client_info()["lib-ver"] == redis.__version__
+    with cluster.get_client() as client:
+        assert cluster._parts.group.list_used_nodes() == [cluster.nodes[0]]
+        assert sorted(node.port for node in client.get_nodes()) == sorted(cluster.ports)
+        assert client.nodes_manager._last_refresh_at is not None, "redis-py's limit on refreshes applies"
+        assert client.set("a", 1)
         cluster.kill("a")
-        assert first.get("a") == b"1"
+        assert client.get("a") == b"1"
 
 
-def test_client_asks_for_the_topology_once_the_cluster_has_been_used(cluster):
-    cluster.get_client().close()
-    cluster.reset()
+def test_reset_undoes_a_failover_that_a_client_has_started(cluster):
     with redis.Redis(*cluster.nodes[3].address) as replica, redis.Redis(*cluster.nodes[0].address) as primary:
         replica.execute_command("CLUSTER", "FAILOVER")
         until(lambda: primary.role()[0] == b"slave", "failed over")
@@ -83,12 +75,12 @@ def test_reset_skips_unused_nodes_but_notices_one_that_has_died(cluster):
     cluster.reset()
     with redis.Redis(*cluster.nodes[4].address) as replica:
         replica.config_set("maxclients", 55)
-        assert cluster._list_used_nodes() == [cluster.nodes[4]]
+        assert cluster._parts.group.list_used_nodes() == [cluster.nodes[4]]
         cluster.reset()
-        assert cluster._list_used_nodes() == [] and replica.config_get("maxclients") != {"maxclients": "55"}
+        assert cluster._parts.group.list_used_nodes() == [] and replica.config_get("maxclients") != {"maxclients": "55"}
     cluster.reset()
     os.kill(pid := cluster.nodes[1].pid, signal.SIGKILL)
-    until(lambda: cluster._list_used_nodes() == cluster.nodes, "noticed")
+    until(lambda: cluster._parts.group.list_used_nodes() == cluster.nodes, "noticed")
     cluster.reset()
     assert cluster.nodes[1].pid not in (0, pid)
 
@@ -123,7 +115,7 @@ def seeded():
 )
 def test_reset_after_faults_restores_everything_and_restarts_only_what_it_must(seeded, faults, restarted):
     seeded.reset()
-    before, layout = seeded.nodes, seeded._fetch_layout(seeded.nodes[0])
+    before, layout = seeded.nodes, seeded._parts.topology.fetch_layout(seeded.nodes[0])
     with seeded.get_client() as client:
         client.mset_nonatomic(dict.fromkeys(["a", "b", "c", "{a}new", "{a}layer"], "changed"))
         client.config_set("maxclients", 88, target_nodes="all")
@@ -132,8 +124,8 @@ def test_reset_after_faults_restores_everything_and_restarts_only_what_it_must(s
     for _ in range(2):  # The second one shows that all nodes have the right state to return to.
         seeded.reset()
         assert [node.number for node in seeded.nodes if node not in before] == restarted
-        assert all(seeded._fetch_layout(node) == layout for node in seeded.nodes)
-        replies = seeded._execute(seeded.nodes, ["KEYS", "*"], ["CONFIG", "GET", "maxclients"])
+        assert all(seeded._parts.topology.fetch_layout(node) == layout for node in seeded.nodes)
+        replies = seeded._parts.group.execute(seeded.nodes, ["KEYS", "*"], ["CONFIG", "GET", "maxclients"])
         assert [sorted(keys) for keys, _ in replies] == [[b"b"], [b"c"], [b"a", b"{a}layer"]] * 2
         assert {setting[1] for _, setting in replies} == {b"77"}
         with seeded.get_client() as client:

@@ -17,12 +17,14 @@ NEW_YEAR_S = int(NEW_YEAR.timestamp())
 
 
 def read_all_clocks(servers):
-    return {tuple(map(int, reply)) for (reply,) in servers._execute(servers._reachable_nodes, ["TIME"])}
+    return {
+        tuple(map(int, reply)) for (reply,) in servers._parts.group.execute(servers._parts.group.reachable_nodes, ["TIME"])
+    }
 
 
 def start_blpop(pool, servers, client, timeout):
     blocked = pool.submit(client.blpop, "queue", timeout)
-    until(lambda: servers._fetch_info(servers.node("queue"), "clients")["blocked_clients"] == "1", "blocked")
+    until(lambda: servers._parts.group.fetch_info(servers.node("queue"), "clients")["blocked_clients"] == "1", "blocked")
     return blocked
 
 
@@ -38,7 +40,7 @@ def test_advance_expires_keys_and_fields_at_once(servers):
         servers.advance(timedelta(minutes=30))
         assert 1700 < client.ttl("{a}0") <= 1800
         servers.advance(1801)
-        assert servers._execute([servers.node("a")], ["DBSIZE"]) == [[1]]
+        assert servers._parts.group.execute([servers.node("a")], ["DBSIZE"]) == [[1]]
         assert client.hkeys("{a}hash") == [b"long"]
 
 
@@ -79,7 +81,7 @@ def test_blocked_command_times_out_by_the_servers_clock(servers):
         blocked = start_blpop(pool, servers, client, 3600)
         servers.freeze(NEW_YEAR)  # Going back does not add years to the timeout.
         servers.advance(3000)
-        assert servers._fetch_info(servers.node("queue"), "clients")["blocked_clients"] == "1"
+        assert servers._parts.group.fetch_info(servers.node("queue"), "clients")["blocked_clients"] == "1"
         servers.advance(601)
         assert blocked.result(20) is None
 
@@ -101,15 +103,18 @@ def test_clock_survives_failovers_and_restarts(servers):
 def test_clock_does_not_affect_leases_or_failure_detection():
     with Cluster(nodes=2, replicas=0, cluster_replica_no_failover=False, timeout=60) as cluster:
         for change in (lambda: cluster.advance(10**8), lambda: cluster.freeze(NEW_YEAR)):
-            pongs = cluster._execute(cluster.nodes[:1], ["CLUSTER", "INFO"])[0][0]
+            pongs = cluster._parts.group.execute(cluster.nodes[:1], ["CLUSTER", "INFO"])[0][0]
             change()
-            cluster._execute(cluster.nodes, ["REHEARSE", "TELL"])
-            until(lambda before=pongs: cluster._execute(cluster.nodes[:1], ["CLUSTER", "INFO"])[0][0] != before, "gossiping")
+            cluster._parts.group.execute(cluster.nodes, ["REHEARSE", "TELL"])
+            until(
+                lambda before=pongs: cluster._parts.group.execute(cluster.nodes[:1], ["CLUSTER", "INFO"])[0][0] != before,
+                "gossiping",
+            )
             with cluster.get_client() as client:
                 assert client.set("a", 1) and client.set("b", 1)
             assert not any(
                 b"fail" in view.replace(b"nofailover", b"")
-                for (view,) in cluster._execute(cluster.nodes, ["CLUSTER", "NODES"])
+                for (view,) in cluster._parts.group.execute(cluster.nodes, ["CLUSTER", "NODES"])
             )
 
 

@@ -45,7 +45,7 @@ def client(cluster: Cluster) -> Iterator[Any]:
 
 def roles(cluster: Cluster) -> list[bool]:
     """Return, for each node, whether ROLE reports it as a primary."""
-    return [cluster._execute([node], ["ROLE"])[0][0][0] == b"master" for node in cluster.nodes]
+    return [cluster._parts.group.execute([node], ["ROLE"])[0][0][0] == b"master" for node in cluster.nodes]
 
 
 def test_three_primaries_and_their_replicas_on_free_ports(cluster: Cluster, client: Any) -> None:
@@ -59,7 +59,7 @@ def test_reset_empties_replicas_too(cluster: Cluster, client: Any) -> None:
     for number in range(50):
         client.set(f"k{number}", 1)
     cluster.reset()
-    assert [cluster._execute([node], ["DBSIZE"]) for node in cluster.nodes] == [[[0]]] * 6
+    assert [cluster._parts.group.execute([node], ["DBSIZE"]) for node in cluster.nodes] == [[[0]]] * 6
 
 
 def test_a_killed_primary_is_replaced_and_comes_back_as_a_replica(cluster: Cluster, client: Any) -> None:
@@ -81,7 +81,7 @@ def test_kill_without_failover_leaves_slots_unavailable_until_failover_is_called
     cluster.kill("a", failover=False)
     with pytest.raises(redis.RedisError):
         client.get("a")
-    replies = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
+    replies = cluster._parts.group.execute(cluster._parts.group.reachable_nodes, ["CLUSTER", "INFO"])
     assert all(b"cluster_state:fail" in info for (info,) in replies), "every node knows"
     cluster.failover("a")
     assert client.get("a") == b"1"
@@ -129,7 +129,7 @@ def test_small_cluster_serves_immediately_after_a_failure(nodes: int) -> None:
         cluster.get_client().set("a", 1)
         for how in (cluster.kill, cluster.cut_off):
             how("a")
-            replies = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
+            replies = cluster._parts.group.execute(cluster._parts.group.reachable_nodes, ["CLUSTER", "INFO"])
             assert all(b"cluster_state:ok" in info for (info,) in replies)
             assert cluster.get_client().get("a") == b"1"
             cluster.heal()
@@ -140,14 +140,14 @@ def test_consecutive_failures_in_one_shard(cluster: Cluster, client: Any) -> Non
     cluster.kill("a")
     cluster.kill("a")  # Kill the promoted replica too, so that no node has the slot.
     cluster.restart(first)
-    assert first.number in [node.number for node in cluster._reachable_nodes], "a replica whose primary is gone"
-    other = next(node for node in cluster._reachable_nodes if node.number != first.number)
+    assert first.number in [node.number for node in cluster._parts.group.reachable_nodes], "a replica whose primary is gone"
+    other = next(node for node in cluster._parts.group.reachable_nodes if node.number != first.number)
     cluster.pause(other)
     cluster.kill(other)
     cluster.pause(other)
     cluster.cut_off(other)
     cluster.heal()
-    assert len(cluster._reachable_nodes) == 6 and client.set("a", 1)
+    assert len(cluster._parts.group.reachable_nodes) == 6 and client.set("a", 1)
     for node in cluster.nodes:
         cluster.kill(node)
     cluster.heal()
@@ -245,8 +245,8 @@ def test_reset_restores_the_loaded_data(cluster: Cluster, client: Any) -> None:
     finally:
         cluster.reset()
         client.delete("h", "n")
-        cluster._execute(cluster._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
-        cluster._send_to_launcher(LauncherCommand("keep"))
+        cluster._parts.group.execute(cluster._parts.topology.get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
+        cluster._parts.group.send_to_launcher(LauncherCommand("keep"))
 
 
 # Other configurations, and shutdown -----------------------------------------------------------------------------------

@@ -127,7 +127,9 @@ def test_cluster_with_password_tls_and_settings():
             assert by_url.get("a") == b"1" and by_url.config_get("maxclients") == {"maxclients": "77"}
         assert cluster.url.startswith("rediss://")
         files = {
-            name: cluster._execute(cluster._reachable_nodes, ["CONFIG", "GET", name])[0][0][1].decode()
+            name: cluster._parts.group.execute(cluster._parts.group.reachable_nodes, ["CONFIG", "GET", name])[0][0][
+                1
+            ].decode()
             for name in ("tls-cert-file", "tls-key-file", "tls-ca-cert-file")
         }
         with Cluster(nodes=2, settings={"tls-cluster": "yes", **files}) as own, own.get_client() as client:
@@ -180,7 +182,9 @@ def shared_sync_cluster():
 @pytest.fixture
 def sync_cluster(shared_sync_cluster):
     shared_sync_cluster.reset()
-    states = [shared_sync_cluster._fetch_info(node, "replication")["sync_state"] for node in shared_sync_cluster.nodes]
+    states = [
+        shared_sync_cluster._parts.group.fetch_info(node, "replication")["sync_state"] for node in shared_sync_cluster.nodes
+    ]
     assert states == ["active"] * 3 + ["in-sync"] * 3
     return shared_sync_cluster
 
@@ -221,7 +225,7 @@ def increment(cluster):
 def increment_without_replica(cluster):
     """Have a write acknowledged that the replica lacks. Closing its link saves half a node timeout."""
     cluster.lag("a")
-    cluster._execute([cluster.node("a")], ["CLIENT", "KILL", "TYPE", "replica"])
+    cluster._parts.group.execute([cluster.node("a")], ["CLIENT", "KILL", "TYPE", "replica"])
     return increment(cluster)
 
 
@@ -299,7 +303,7 @@ def test_only_synchronous_shard_never_has_two_primaries_that_acknowledge_writes(
         cluster.partition(0)
         check_shard_waits(cluster)
         cluster.heal()
-        cluster._execute(cluster.nodes, ["CONFIG", "SET", "appendonly", "yes"])
+        cluster._parts.group.execute(cluster.nodes, ["CONFIG", "SET", "appendonly", "yes"])
         cluster.kill(0)
         check_shard_waits(cluster)
 

@@ -64,7 +64,7 @@ def test_fixture_runs_fails_over_and_resets_with_a_production_file(tmp_path, kin
     (tmp_path / "redis.conf").write_text(PRODUCTION + lines)
     with KINDS[kind](include=tmp_path / "redis.conf", load=lambda client: client.set("a", 1)) as servers:
         assert servers.password == ("pw" if users == "password" else "")
-        assert servers._execute([servers.node("a")], ["CONFIG", "GET", "maxmemory"])[0][0][1] == b"104857600"
+        assert servers._parts.group.execute([servers.node("a")], ["CONFIG", "GET", "maxmemory"])[0][0][1] == b"104857600"
         with connect(servers, **login) as client:
             assert client.incr("a") == 2
             servers.restart("a")

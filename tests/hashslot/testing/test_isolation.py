@@ -72,12 +72,12 @@ def test_reset_closes_only_connections_that_hold_state(server, request_):
     with socket.create_connection((server.host, server.port), 20) as connection:
         connection.sendall(hiredis.pack_command(tuple(request_.split())))
         if request_.startswith("BLPOP"):
-            until(lambda: server._fetch_info(server.nodes[0], "clients")["blocked_clients"] == "1", "blocked")
+            until(lambda: server._parts.group.fetch_info(server.nodes[0], "clients")["blocked_clients"] == "1", "blocked")
         else:
             assert connection.recv(100).startswith(b"+")
         server.reset()
-        assert server._fetch_info(server.nodes[0], "clients")["blocked_clients"] == "0"
-        listed = server._execute(server.nodes, ["CLIENT", "LIST"])[0][0].decode()
+        assert server._parts.group.fetch_info(server.nodes[0], "clients")["blocked_clients"] == "0"
+        listed = server._parts.group.execute(server.nodes, ["CLIENT", "LIST"])[0][0].decode()
         assert (f" addr=127.0.0.1:{connection.getsockname()[1]} " in listed) == (request_ == "PING")
 
 
@@ -125,9 +125,9 @@ def test_seed_data_lasts_as_long_as_its_fixture(run, kind):
 
         def test_second(client, seed, proc, late):
             check(client, seed)
-            assert proc._execute(proc.nodes[:1], ["PUBLISH", "news", ""]) == [[1]]
+            assert proc._parts.group.execute(proc.nodes[:1], ["PUBLISH", "news", ""]) == [[1]]
             proc.restart(0)
-            assert proc._execute(proc.nodes[:1], ["SCRIPT", "EXISTS", seed]) == [[[1]]]
+            assert proc._parts.group.execute(proc.nodes[:1], ["SCRIPT", "EXISTS", seed]) == [[[1]]]
 
         def test_after_a_failure(client, seed):
             check(client, seed)

@@ -35,7 +35,7 @@ def ask(node, *command):
 
 def find_shard(servers):
     primary = servers.node("a")
-    return primary, servers._find_replicas(primary)[0]
+    return primary, servers._parts.topology.find_replicas(primary)[0]
 
 
 def test_lagging_replica_serves_stale_reads_until_heal(replicated):
@@ -158,9 +158,9 @@ def test_lag_and_latency_apply_again_to_nodes_that_a_reset_did_not_restart(clust
 def test_heal_keeps_the_writes_of_replicas_that_replaced_a_synchronous_majority():
     with Cluster(sync=True) as cluster:
         replaced = [cluster.node(key) for key in "abc"]
-        epochs = [cluster._fetch_info(node, "replication")["sync_epoch"] for node in replaced]
+        epochs = [cluster._parts.group.fetch_info(node, "replication")["sync_epoch"] for node in replaced]
         cluster.partition("a", "b", "c")
-        assert [cluster._fetch_info(node, "replication")["sync_epoch"] for node in replaced] == epochs
+        assert [cluster._parts.group.fetch_info(node, "replication")["sync_epoch"] for node in replaced] == epochs
         promoted = cluster.node("a")
         assert ask(promoted, "INCR", "a") == 1
         cluster.heal()

@@ -10,6 +10,7 @@ from hashslot import Server
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.replies import NodeReplyError
 from hashslot.node.native.choice import NATIVE
+from hashslot.testing.parts.group import wait_until
 from tests.hashslot.testing.checks import ONCE
 
 pytestmark = pytest.mark.real
@@ -68,7 +69,7 @@ def test_replies_are_summarized_on_the_fast_path(server):
         client.mget("none", "big")
         client.lrange("list", 0, -1)
         client.pipeline().incr("n").incr("list").execute(raise_on_error=False)
-        assert not NATIVE or server._execute(server.nodes, ["INFO", "slowpath"])[0][0].count(b"set:") == 0
+        assert not NATIVE or server._parts.group.execute(server.nodes, ["INFO", "slowpath"])[0][0].count(b"set:") == 0
         with pytest.raises(redis.TimeoutError):
             client.blpop("empty", 0)
     assert [line.removeprefix("node 0: ") for line in list_commands(server)[1:]] == [
@@ -103,17 +104,17 @@ def test_node_that_a_script_keeps_busy_is_named_and_lists_its_commands(server):
     with closing(BlockingConnection(*server.node().address)) as connection:
         connection.execute_all([["CONFIG", "SET", "busy-reply-threshold", 1], ["SET", "a", 1]])
         connection.send([["EVAL", "while true do end", 0]])
-        server._wait_until(lambda: "(up): does not answer: BUSY" in server.report(), "the script has not started")
+        wait_until(lambda: "(up): does not answer: BUSY" in server.report(), "the script has not started")
         assert "node 0: SET a 1 -> OK" in list_commands(server)
         with pytest.raises(NodeReplyError, match="BUSY"):
-            server._execute(server.nodes, ["REHEARSE", "RESET"])
-        server._execute(server.nodes, ["SCRIPT", "KILL"])
+            server._parts.group.execute(server.nodes, ["REHEARSE", "RESET"])
+        server._parts.group.execute(server.nodes, ["SCRIPT", "KILL"])
 
 
 def test_node_that_has_exited_by_itself_is_not_reported_as_up(server):
     with server.get_client(**ONCE) as client:
         client.shutdown(nosave=True)
-    server._wait_until(lambda: "(killed): has exited by itself" in server.report(), "the node has not exited")
+    wait_until(lambda: "(killed): has exited by itself" in server.report(), "the node has not exited")
 
 
 def test_client_pause_holds_up_neither_the_report_nor_a_fault(cluster):

@@ -111,7 +111,10 @@ def test_redis_py_follows_each_switch(group):
 
 
 def test_heal_waits_for_a_replica_that_is_loading_its_full_sync(group, monkeypatch):
-    execute, refusals = group._connections.execute, [NodeReplyError("LOADING Redis is loading the dataset in memory")]
+    execute, refusals = (
+        group._parts.group.connections.execute,
+        [NodeReplyError("LOADING Redis is loading the dataset in memory")],
+    )
 
     def refuse_once(addresses, *requests):
         if requests[0][0] == "REPLICAOF" and refusals:
@@ -119,7 +122,7 @@ def test_heal_waits_for_a_replica_that_is_loading_its_full_sync(group, monkeypat
         return execute(addresses, *requests)
 
     group.kill(group.replicas[0])
-    monkeypatch.setattr(group._connections, "execute", refuse_once)
+    monkeypatch.setattr(group._parts.group.connections, "execute", refuse_once)
     group.heal()
     assert not refusals and len(group.get_client().discover_slaves("mymaster")) == 2
 

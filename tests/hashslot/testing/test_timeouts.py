@@ -65,10 +65,10 @@ def test_partitioned_node_sends_nothing_until_heal(servers):
         node, killed_id = servers.node("n"), killed.client_id()
         subscriber.execute_command("SUBSCRIBE", "news")
         blocked.connection.send_command("BRPOP", "empty", 100)
-        until(lambda: servers._fetch_info(node, "clients")["blocked_clients"] == "1", "blocked")
+        until(lambda: servers._parts.group.fetch_info(node, "clients")["blocked_clients"] == "1", "blocked")
         servers.partition(node, failover=False)
         servers.advance(101)
-        servers._execute([node], ["PUBLISH", "news", "late"], ["CLIENT", "KILL", "ID", killed_id])
+        servers._parts.group.execute([node], ["PUBLISH", "news", "late"], ["CLIENT", "KILL", "ID", killed_id])
         assert not any(client.connection.can_read(0.02) for client in (blocked, subscriber, killed))
         servers.heal()
         assert blocked.connection.read_response() is None

@@ -1,0 +1,206 @@
+"""The roles and slot owners of a test cluster: reading them from the nodes, and waiting until the nodes agree on them."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import suppress
+
+from hashslot.admin.planning.observed import NodeEntry, NodesReply, parse_nodes_reply
+from hashslot.local.health import (
+    STATUS_REQUESTS,
+    Layout,
+    are_replicas_online,
+    explain_not_serving,
+    get_layout,
+    parse_members,
+    parse_status,
+)
+from hashslot.local.messages import NodeHandle
+from hashslot.testing.parts.group import Key, NodeGroup, wait_until
+from hashslot.testing.parts.topology import GroupTopology
+
+_POLLS_PER_BROADCAST = 4
+_ANNOUNCEMENT_TIMEOUT_S = 2.0
+RENEWAL_TIMEOUT_S = 3.0
+"""After this time, restarting all nodes is the quicker way back to the initial layout."""
+
+
+class ClusterTopology(GroupTopology):
+    """The roles of test servers in cluster mode.
+
+    Attributes:
+        shard_count: The current number of shards that own slots.
+        initial_layout: The slots and roles that the nodes started with.
+        is_resized: Whether a shard has been added or removed since all nodes were started.
+    """
+
+    is_clustered = True
+
+    def __init__(self, group: NodeGroup, primary_count: int) -> None:
+        """Create a view of the roles in `group`, whose first `primary_count` nodes start as primaries."""
+        super().__init__(group)
+        self._primary_count = primary_count
+        self.shard_count = primary_count
+        self.initial_layout: Layout = {}
+        self.is_resized = False
+
+    def record_initial_roles(self) -> None:
+        """Record the roles and slots of the nodes, which have all just started."""
+        self.shard_count = self._primary_count
+        self.is_resized = False
+        self.initial_layout = self.fetch_layout(self._group.nodes[0])
+
+    def mark_resized(self) -> None:
+        """Note that a shard is being added or removed."""
+        self.is_resized = True
+
+    def count_shards(self) -> None:
+        """Update `shard_count` after a move, which may have given a shard its first slot or taken its last."""
+        layout = self.fetch_layout(self._group.reachable_nodes[0])
+        self.shard_count = sum(bool(slots) for slots, _ in layout.values())
+
+    def get_initial_primaries(self) -> list[NodeHandle]:
+        """Return the nodes that were primaries when the cluster started, whatever their roles are now."""
+        return self._group.nodes[: self._primary_count]
+
+    def find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
+        """Return the reachable nodes that replicate `primary`, according to their own view."""
+        others = [node for node in self._group.reachable_nodes if node.number != primary.number]
+        roles = self._group.execute(others, ["ROLE"])
+        return [node for node, (role,) in zip(others, roles, strict=True) if role[0] == b"slave" and role[2] == primary.port]
+
+    def describe_role(self, node: NodeHandle) -> str:
+        """Return the role of the running `node` in its own view, with the slots of a primary."""
+        ranges = [f"{low}-{high}" if high > low else str(low) for low, high in self.fetch_view(node)[node.id].slots]
+        return f"primary of slots {', '.join(ranges)}" if ranges else super().describe_role(node)
+
+    def find_primary(self, key: Key | None) -> NodeHandle:
+        """Return the primary that serves `key`.
+
+        Raises: TypeError if there is no key to choose by; ValueError if no node is reachable.
+        """
+        if key is None and self.shard_count > 1:
+            raise TypeError("Pass a node, or a key to select the primary that serves it.")
+        if not self._group.reachable_nodes:
+            raise ValueError("No node is reachable, so the key's primary is unknown. Pass a node, or call heal().")
+        return self.find_slot_owner(self.fetch_slot(key or b""))
+
+    def fetch_slot(self, key: Key) -> int:
+        """Return the hash slot of `key`."""
+        return int(self._group.execute(self._group.reachable_nodes[:1], ["CLUSTER", "KEYSLOT", key])[0][0])
+
+    def find_slot_owner(self, slot: int) -> NodeHandle:
+        """Return the owner of `slot` according to the first reachable node."""
+        view = self.fetch_view(self._group.reachable_nodes[0])
+        return next(
+            member for member in self._group.nodes if any(low <= slot <= high for low, high in view[member.id].slots)
+        )
+
+    def fetch_view(self, node: NodeHandle) -> dict[str, NodeEntry]:
+        """Return the parsed CLUSTER NODES output of `node`, keyed by node ID."""
+        return parse_members(self._group.execute([node], ["CLUSTER", "NODES"])[0][0].decode())
+
+    def fetch_layout(self, node: NodeHandle) -> Layout:
+        """Return the slot owners and roles that `node` knows."""
+        return get_layout(self.fetch_view(node))
+
+    def fetch_primary_views(self) -> dict[NodeHandle, NodesReply]:
+        """Return the CLUSTER NODES of each reachable primary. Only a node's own reply has its open slots."""
+        nodes = self._group.reachable_nodes
+        views = [parse_nodes_reply(text.decode()) for (text,) in self._group.execute(nodes, ["CLUSTER", "NODES"])]
+        return {node: view for node, view in zip(nodes, views, strict=True) if view.nodes[view.myself].is_primary}
+
+    def owns_slots(self, node: NodeHandle) -> bool:
+        """Return whether `node` is a primary with slots, according to its own view."""
+        return bool(self.fetch_view(node)[node.id].slots)
+
+    def list_fenced(self) -> list[NodeHandle]:
+        """Return the reachable synchronous primaries that cannot prove that they have their data, and so do not serve."""
+        nodes = self._group.reachable_nodes if self.has_elections else []
+        replies = zip(nodes, self._group.execute(nodes, ["INFO", "replication"]), strict=True)
+        return [node for node, (info,) in replies if b"sync_state:fenced" in info and self.owns_slots(node)]
+
+    # Waiting for convergence -------------------------------------------------------------------------------------------
+
+    def wait_for_agreement(self, expected: Layout | None = None) -> None:
+        """Wait until all reachable nodes report the same slot owners and roles: the `expected` ones, if given."""
+        polls = itertools.count(1)
+        nodes = self._group.reachable_nodes
+
+        def do_views_agree() -> bool:
+            """Return whether all nodes report the same layout. After repeated failures, make them gossip at once."""
+            first = expected or self.fetch_layout(nodes[0])
+            for node in nodes if expected else nodes[1:]:
+                if self.fetch_layout(node) != first:
+                    nodes.insert(0 if expected else 1, nodes.pop(nodes.index(node)))  # The next poll can stop early.
+                    if next(polls) % _POLLS_PER_BROADCAST == 0:
+                        self._group.execute(nodes, ["REHEARSE", "TELL"])
+                    return False
+            return True
+
+        timeout = {"timeout_s": RENEWAL_TIMEOUT_S} if expected else {}
+        wait_until(do_views_agree, "the nodes disagree about slot owners or roles", **timeout)
+
+    def wait_for_replicas(self) -> None:
+        """Wait until the reachable replicas are in sync, and the reachable nodes serve clients."""
+        wait_until(self._are_replicas_in_sync, "a replica is not in sync")
+        wait_until(self.is_serving, "a node still reports that the cluster is down")
+
+    def wait_for_in_sync_sets(self) -> None:
+        """Wait until every synchronous replica knows that it is in its primary's in-sync set.
+
+        A replica that is promoted earlier loses its slots and its writes when the former primary returns. Does not wait if
+        any node has a fault or is fenced.
+        """
+        group = self._group
+        if not self.has_elections or any(group.describe_state(node) != "up" for node in group.nodes) or self.list_fenced():
+            return
+        wait_until(
+            lambda: all(group.fetch_info(node, "replication").get("sync_state") != "catching-up" for node in group.nodes),
+            "a replica has not joined its in-sync set",
+        )
+
+    def _are_replicas_in_sync(self) -> bool:
+        """Return whether each replica and its primary both report their replication link as online.
+
+        Unreachable nodes, fenced primaries and replicas that the test has made lag are skipped.
+        """
+        nodes = self._group.reachable_nodes
+        view = self.fetch_view(nodes[0])
+        infos = {node.id: self._group.fetch_info(node, "replication") for node in nodes}
+        following = [node.id for node in nodes if not self.is_lagging(node)]
+        return all(
+            are_replicas_online(info, [infos[replica] for replica in following if view[replica].primary == primary])
+            for primary, info in infos.items()
+            if info.get("sync_state") != "fenced"
+        )
+
+    def is_serving(self) -> bool:
+        """Return whether all reachable nodes serve.
+
+        Also returns True if an unreachable or fenced node owns slots, because the cluster cannot recover by waiting then.
+        """
+        nodes = self._group.reachable_nodes
+        view = self.fetch_view(nodes[0])
+        if any(view[member.id].slots for member in self._group.nodes if member not in nodes) or self.list_fenced():
+            return True
+        return not any(
+            explain_not_serving("", parse_status(replies)) for replies in self._group.execute(nodes, *STATUS_REQUESTS)
+        )
+
+    def wait_until_listed(self) -> None:
+        """Wait briefly until CLUSTER SLOTS lists all nodes, so that a new client knows the replicas."""
+        with suppress(TimeoutError):
+            wait_until(self._are_all_listed, "", _ANNOUNCEMENT_TIMEOUT_S)
+
+    def _are_all_listed(self) -> bool:
+        """Return whether CLUSTER SLOTS lists all nodes.
+
+        As in Redis, a replica is listed only once the others know that it has received some data. Nodes that are missing
+        are therefore asked to announce their offsets.
+        """
+        ranges = self._group.execute(self._group.nodes[:1], ["CLUSTER", "SLOTS"])[0][0]
+        listed = {node[2].decode() for _, _, *nodes in ranges for node in nodes}
+        missing = [node for node in self._group.nodes if node.id not in listed]
+        self._group.execute(missing, ["REHEARSE", "TELL"])
+        return not missing

@@ -1,0 +1,227 @@
+"""The nodes of test servers: starting and stopping them, and sending them commands."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from hashslot.client.blocking import BlockingConnectionPool
+from hashslot.client.replies import Request, parse_info_fields
+from hashslot.local.launcher_process import LauncherChannel, LauncherProcess
+from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
+from hashslot.local.node_options import REHEARSE_SETTINGS, format_arguments
+from hashslot.local.node_processes import NodeProcesses
+from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.base.system_errors import ADDRESS_IN_USE
+from hashslot.node.net.clock import ticks_ns
+from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
+
+Key = str | bytes
+
+_WAIT_TIMEOUT_S = 30.0
+_FIRST_PAUSE_S = 0.003
+_PAUSE_S_MAX = 0.015
+"""The pauses between polls. Shorter ones would take CPU time from the work that is awaited."""
+
+
+class NodeGroup:
+    """A set of local nodes, with a privileged connection to each.
+
+    Attributes:
+        processes: Kills, pauses, resumes and restarts the nodes.
+        faults: Their active faults.
+        starts: How many times the whole set of nodes has been started. Existing connections are stale once this changes.
+        needs_full_reset: Whether this object may have changed a node since the last reset. The nodes report their other
+            clients.
+    """
+
+    def __init__(self, plan: Mapping[str, Any], settings: Mapping[str, str]) -> None:
+        """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `launch`."""
+        self._plan = plan
+        self._settings = {**settings, **{name: value for name, value in REHEARSE_SETTINGS.items() if name not in settings}}
+        self.processes = NodeProcesses()
+        self.faults = self.processes.faults
+        self.connections = BlockingConnectionPool("", CONTROL_USER.encode())
+        self.starts = 0
+        self.needs_full_reset = True
+
+    # Lifecycle --------------------------------------------------------------------------------------------------------
+
+    def launch(self) -> LauncherProcess:
+        """Start a launcher for the configured nodes, and return it for `attach`."""
+        launcher = LauncherProcess(LaunchOptions(**self._plan, options=format_arguments(self._settings)))
+        with suppress(ImportError):
+            import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
+        return launcher
+
+    def attach(self, launcher: LauncherChannel) -> None:
+        """Wait until the nodes of `launcher` are usable, and take control of them.
+
+        Raises: NotStarted if they cannot be started.
+        """
+        self.processes.attach(launcher)
+        try:
+            self.processes.start()
+        except NotStarted as error:
+            if self._plan["port"] and "PYTEST_XDIST_WORKER" in os.environ and ADDRESS_IN_USE in str(error):
+                error.add_note("The workers of pytest-xdist cannot share a fixed port. Remove the port, or pytest's -n.")
+            raise
+        details = self.details
+        self.connections.credentials = [CONTROL_USER, details.secret]
+        if details.tls:
+            from hashslot.local.tls_setup import build_client_context
+
+            self.connections.tls = build_client_context(details.tls, details.tls_key_password)
+        self.starts += 1
+
+    def renew(self) -> None:
+        """Restart all initial nodes from their kept files, and remove the nodes that were added."""
+        self.send_to_launcher(LauncherCommand("renew"))
+        self.starts += 1
+
+    def close(self) -> None:
+        """Stop all nodes and remove their files."""
+        self.connections.close()
+        self.processes.close()
+
+    def require_running(self) -> None:
+        """Check that the nodes have been started, and not closed.
+
+        Raises: NotStarted otherwise.
+        """
+        if not self.processes.is_attached:
+            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
+
+    @property
+    def details(self) -> LauncherReply:
+        """The latest reply from the launcher process that runs the nodes. Raises: NotStarted if they are not running."""
+        self.require_running()
+        return self.processes.last_reply
+
+    def send_to_launcher(self, command: LauncherCommand) -> None:
+        """Have the launcher execute `command`, and update `nodes`."""
+        self.require_running()
+        self.processes.execute(command)
+
+    def refresh_nodes(self) -> None:
+        """Update `nodes`, so that a node that has exited by itself counts as killed."""
+        self.send_to_launcher(LauncherCommand("status"))
+
+    def read_system_ms(self) -> int:
+        """Return the real Unix time in ms. It comes from the launcher, because a test may have mocked this process's."""
+        self.refresh_nodes()
+        return self.details.time_ms
+
+    @property
+    def shared_directory(self) -> RehearseDirectory:
+        """The directory of files through which the test process and its nodes exchange state."""
+        return RehearseDirectory(Path(self.details.directory) / DIRECTORY_NAME)
+
+    # Nodes ------------------------------------------------------------------------------------------------------------
+
+    @property
+    def nodes(self) -> list[NodeHandle]:
+        """All nodes, oldest first, including those that are not running."""
+        return self.processes.nodes
+
+    @property
+    def running_nodes(self) -> list[NodeHandle]:
+        """The nodes that answer this object's commands: all that are neither killed nor paused."""
+        return [node for node in self.nodes if node.pid and node.number not in self.processes.paused]
+
+    @property
+    def reachable_nodes(self) -> list[NodeHandle]:
+        """The nodes that both clients and the other nodes reach: all that are not killed, paused or partitioned."""
+        return [node for node in self.running_nodes if not self.faults.is_partitioned(node.id)]
+
+    @property
+    def ports(self) -> list[int]:
+        """The client ports of all nodes, in the order of `nodes`."""
+        return [node.port for node in self.nodes]
+
+    def describe_state(self, node: NodeHandle) -> str:
+        """Return "killed", "paused", "partitioned", "lagging", "slow" or "up": the first that applies."""
+        if not any(member.pid for member in self.nodes if member.number == node.number):
+            return "killed"
+        if node.number in self.processes.paused:
+            return "paused"
+        return self.faults.describe_node(node.id)
+
+    def require_states(self, action: str, *allowed: str) -> None:
+        """Check that every node is in one of the `allowed` states, as `describe_state` names them.
+
+        Raises: ValueError, saying that `action` is not possible, if a node is in another state or none is reachable.
+        """
+        self.refresh_nodes()
+        for node in self.nodes:
+            if (state := self.describe_state(node)) not in allowed:
+                raise ValueError(f"Cannot {action} while node {node.number} is {state}. Call heal() first.")
+        if not self.reachable_nodes:
+            raise ValueError(f"Cannot {action} while all nodes are killed. Call heal() first.")
+
+    # Commands ---------------------------------------------------------------------------------------------------------
+
+    def execute(self, nodes: Iterable[NodeHandle], *requests: Request) -> list[list[Any]]:
+        """Send `requests` to each of `nodes` and return one list of replies per node.
+
+        Raises: NotStarted if the nodes are not running; OSError if a connection fails or a reply is an error.
+        """
+        self.require_running()
+        self.needs_full_reset = True
+        return self.connections.execute([node.address for node in nodes], *requests)
+
+    def mark_changed(self) -> None:
+        """Make the next reset include all nodes."""
+        self.needs_full_reset = True
+
+    def mark_reset(self) -> None:
+        """Let the next reset skip the nodes that no client uses until then."""
+        self.needs_full_reset = False
+
+    def list_used_nodes(self) -> list[NodeHandle]:
+        """Return the nodes that may have changed since the last reset."""
+        may_change_alone = self.details.has_elections
+        if self.needs_full_reset or may_change_alone:
+            return self.nodes
+        if not self.connections.are_all_open(node.address for node in self.nodes):  # A node may have exited.
+            return self.nodes
+        ports = self.shared_directory.list_used_ports()
+        return [node for node in self.nodes if node.port in ports]
+
+    def fetch_info(self, node: NodeHandle, *sections: str) -> dict[str, str]:
+        """Return the fields of INFO `sections` on `node`."""
+        return parse_info_fields(self.execute([node], ["INFO", *sections])[0][0])
+
+    def fetch_offset(self, node: NodeHandle) -> int:
+        """Return the replication offset of `node`."""
+        return int(self.fetch_info(node, "replication")["master_repl_offset"])
+
+    def wait_until_loaded(self, node: NodeHandle) -> None:
+        """Wait until the restarted `node` responds and has loaded its data."""
+        wait_until(
+            lambda: self.fetch_info(node, "persistence")["loading"] == "0", f"{node.host}:{node.port} has not started"
+        )
+
+
+def wait_until(condition: Callable[[], bool], message: str, timeout_s: float = _WAIT_TIMEOUT_S) -> None:
+    """Poll `condition` until it returns True, treating OSError as False.
+
+    Raises: TimeoutError with `message` after `timeout_s`.
+    """
+    deadline_ns = ticks_ns() + timeout_s * 1e9  # Unlike `time.monotonic`, freezegun does not stop this clock.
+    last_error = ""
+    pause_s = _FIRST_PAUSE_S
+    while True:
+        try:
+            if condition():
+                return
+        except OSError as error:
+            last_error = f" ({error})"
+        if ticks_ns() > deadline_ns:
+            raise TimeoutError(message + last_error)
+        time.sleep(pause_s)
+        pause_s = min(1.5 * pause_s, _PAUSE_S_MAX)
