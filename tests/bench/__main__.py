@@ -49,23 +49,16 @@ from tests.bench import (
     states,
 )
 from tests.bench import complexity as costs
-from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan
+from tests.bench.errors import BenchError
 from tests.bench.pauses_plan import PausePlan
 from tests.bench.report_sections import SECTIONS
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
-from tests.bench.servers import (
-    BASELINE,
-    NAMES,
-    OURS,
-    ServerProgram,
-    find_real_server,
-    prepare_hashslot,
-    prepare_previous,
-    read_version,
-)
+from tests.bench.servers import BASELINE, NAMES, OURS, find_real_server, prepare_hashslot, prepare_previous, read_version
 from tests.bench.simple_commands import SimpleCommandResults
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import RequestFailed
+from tests.support.processes.servers import ServerProgram
 from tests.support.tools import ROOT
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
@@ -102,11 +95,11 @@ def _parse_servers(names: str, checkout: Path = ROOT) -> list[ServerProgram]:
 
 @contextlib.contextmanager
 def _show_progress(initial_status: str = "") -> Iterator[Callable[[str], None]]:
-    """Show a status line on stderr, and yield a function that updates it. A BenchError ends the program."""
+    """Show a status line on stderr, and yield a function that updates it. A failed measurement ends the program."""
     try:
         with Console(stderr=True).status(initial_status) as status:
             yield status.update
-    except BenchError as error:
+    except (BenchError, RequestFailed) as error:
         click.echo(f"tests.bench: {error}", err=True)
         sys.exit(2)
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 import subprocess
 
-from tests.bench.client import encode
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.servers import BenchServer, start_servers
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import encode
 
 COUNT = 200_000
 PIPED = "Server CPU time per command from `redis-cli --pipe`, µs"
@@ -41,7 +41,7 @@ def _build_input(line: str, count: int, protocol: str) -> bytes:
 def _load(server: BenchServer, data: bytes) -> float:
     """Replace the server's keys by piping `data` to it, and return its CPU seconds."""
     server.execute("FLUSHALL", "SYNC")
-    server.wait_until("has freed its keys", lambda: server.info("memory")["lazyfree_pending_objects"] == "0")
+    server.wait_until("done freeing its keys", lambda: server.info("memory")["lazyfree_pending_objects"] == "0")
     began_s = server.read_cpu_s()
     subprocess.run(["redis-cli", "-p", str(server.port), "--pipe"], input=data, check=True, capture_output=True)
     return server.read_cpu_s() - began_s

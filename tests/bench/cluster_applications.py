@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
-from tests.bench.client import encode
 from tests.bench.comparison import require
 from tests.bench.workload_cluster import WorkloadCluster
+from tests.support.processes.client import encode
 
 _COUNT_SCRIPT = "redis.call('incr', KEYS[1]) redis.call('pexpire', KEYS[1], 900)"
 _WORKER_BLOCKS_S = 0.001

@@ -8,13 +8,13 @@ import subprocess
 import tempfile
 import time
 
-from tests.bench.client import encode
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison, require
 from tests.bench.load import CLIENTS, find_redis_benchmark
 from tests.bench.requests import KEYS
 from tests.bench.servers import OURS, PREVIOUS
 from tests.bench.tables import ResultTable
 from tests.bench.workload_cluster import COMPOSE_OPTIONS, WorkloadCluster, list_cluster_servers, start_clusters
+from tests.support.processes.client import encode
 
 LATENCY = "latency"
 PACED, SATURATED = "paced-requests", "redis-benchmark"
@@ -60,7 +60,7 @@ def _measure_throughput(cluster: WorkloadCluster, command: str, depth: int) -> f
     with tempfile.TemporaryFile() as output, subprocess.Popen(line, stdout=output, stderr=output) as process:
         try:
             first.wait_until(
-                "received requests", lambda: process.poll() is not None or _count_calls(cluster, command)[0][0] > calls
+                "receiving requests", lambda: process.poll() is not None or _count_calls(cluster, command)[0][0] > calls
             )
             time.sleep(_WARM_UP_S * cluster.plan.share)
             before = _count_calls(cluster, command)

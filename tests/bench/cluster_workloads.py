@@ -9,10 +9,10 @@ from functools import partial
 
 import redis
 
-from tests.bench.client import BenchClient, encode
 from tests.bench.comparison import require
 from tests.bench.servers import BenchServer
 from tests.bench.workload_cluster import WorkloadCluster
+from tests.support.processes.client import PipeliningClient, encode
 
 _MIX = (
     "GET page:{}", "SET page:{} 0123456789 EX 600", "GET page:{}", "HINCRBY cart:{} items 1",
@@ -76,7 +76,7 @@ def monitor(cluster: WorkloadCluster) -> None:
 def load(cluster: WorkloadCluster) -> None:
     """Write new keys as a cluster client's pipeline does: each step sends one batch to each primary."""
     for step in range(cluster.plan.scale(1000)):
-        batches: dict[BenchClient, list[bytes]] = {}
+        batches: dict[PipeliningClient, list[bytes]] = {}
         for number in range(step * _KEYS_PER_LOAD_STEP, (step + 1) * _KEYS_PER_LOAD_STEP):
             batches.setdefault(cluster.route(f"user:{number}"), []).append(encode("SET", f"user:{number}", "v" * 100))
         for client, requests in batches.items():

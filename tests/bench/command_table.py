@@ -9,11 +9,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
-from tests.bench.client import BATCH_SIZE, BenchError, encode
 from tests.bench.command_rows import CLUSTER_ROWS, LIBRARY, MODULE_ROWS, ROWS, SCRIPT, Row
 from tests.bench.comparison import BenchPlan, Comparison, require
-from tests.bench.servers import OURS, BenchServer, ServerProgram, find_module_reference, start_empty_server, start_servers
+from tests.bench.errors import BenchError
+from tests.bench.servers import OURS, BenchServer, find_module_reference, start_empty_server, start_servers
 from tests.bench.tables import Cell, ResultTable, rate_against_target
+from tests.support.processes.client import BATCH_SIZE, RequestFailed, encode
+from tests.support.processes.servers import ServerProgram
 
 DEPTH = 16
 CPU = "CPU time"
@@ -68,7 +70,7 @@ class RowSession:
         try:
             self.prepare(_encode_setup(row, DEPTH))
             self.run(row, self.encode_pipelines(row, DEPTH))
-        except BenchError:
+        except (BenchError, RequestFailed):
             if self.server.kind.name == OURS:
                 raise
             return False
@@ -108,7 +110,7 @@ def _start_clusters(kinds: Sequence[ServerProgram], stack: contextlib.ExitStack)
     """Start a cluster of each kind as `CLUSTER_ROWS` needs it, and return the first node of each."""
     clusters = [_start_cluster(kind, stack) for kind in kinds]
     for first, second, _ in clusters:
-        first.wait_until("says cluster_state:ok", first.is_serving)
+        first.wait_until("serving", first.is_serving)
         first.execute("CLUSTER", "SETSLOT", key_slot(b"moved"), "MIGRATING", second.execute("CLUSTER", "MYID"))
     return [nodes[0] for nodes in clusters]
 

@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from tests.bench.client import BenchError
-from tests.bench.servers import OURS, PREVIOUS, ServerProgram
+from tests.bench.errors import BenchError
+from tests.bench.servers import OURS, PREVIOUS
 from tests.bench.tables import Cell, format_number, rate_against_target
+from tests.support.processes.servers import ServerProgram
 
 Item = TypeVar("Item")
 THROUGHPUT = "requests per second"

@@ -9,10 +9,11 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from tests.bench.client import encode
 from tests.bench.datasets import ADD_COMMANDS, fill, make_element
-from tests.bench.servers import BenchServer, ServerProgram, start_servers
+from tests.bench.servers import BenchServer, start_servers
 from tests.bench.tables import ResultTable, format_number
+from tests.support.processes.client import encode
+from tests.support.processes.servers import ServerProgram
 
 SIZES = (1000, 100_000, 1_000_000)
 _PIPELINE = 20

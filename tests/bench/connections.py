@@ -8,10 +8,10 @@ from functools import partial
 
 import redis
 
-from tests.bench.client import BenchClient, encode
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.servers import BenchServer, start_servers
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import PipeliningClient, encode
 
 CPU = "CPU time"
 NAME = "handshakes"
@@ -33,7 +33,7 @@ class NewClient:
 
 def _send_handshake(requests: str, port: int) -> object:
     """Send `requests`, which are separated by commas, and then the GET. Redis 7.0 may reject CLIENT SETINFO."""
-    with BenchClient(port) as client:
+    with PipeliningClient(port) as client:
         for request in requests.split(","):
             client.execute_batch([encode(*request.split())], allow_errors="SETINFO" in request)
         return client.execute("GET", _KEY)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.bench.client import encode
 from tests.bench.servers import BenchServer
+from tests.support.processes.client import encode
 
 ADD_COMMANDS = {"hash": "HSET", "list": "RPUSH", "set": "SADD", "zset": "ZADD", "stream": "XADD"}
 """The command that adds elements to each collection type."""

@@ -10,9 +10,10 @@ from pathlib import Path
 from hashslot.local.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 from tests.bench.load import run
 from tests.bench.requests import REQUESTS, generate_setup_requests
-from tests.bench.servers import ServerProgram, start_servers
+from tests.bench.servers import start_servers
 from tests.bench.tables import ResultTable, format_number
 from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProgram
 
 MEASURED_REQUESTS = ("GET", "SET")
 PIPELINES = (1, 16)

@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 
-from tests.bench.client import BenchClient, encode
-from tests.bench.servers import BenchServer, ServerProgram, start_servers
+from tests.bench.servers import BenchServer, start_servers
 from tests.bench.tables import Cell, ResultTable
+from tests.support.processes.client import PipeliningClient, encode
+from tests.support.processes.servers import ServerProgram
 
 POLICIES = ("allkeys-lru", "allkeys-lfu")
 SKEWS = (0.8, 1.1)
@@ -76,7 +77,7 @@ def _batches(trace: Sequence[int], size: int) -> Iterator[Sequence[int]]:
     return (trace[at : at + size] for at in range(0, len(trace), size))
 
 
-def _count_hits(client: BenchClient, trace: Sequence[int]) -> int:
+def _count_hits(client: PipeliningClient, trace: Sequence[int]) -> int:
     """GET the keys in `trace`, SET those that are missing, and return the number of hits."""
     hits = 0
     for batch in _batches(trace, _BATCH_SIZE):

@@ -6,12 +6,12 @@ import contextlib
 import statistics
 
 from tests.bench import mixes
-from tests.bench.client import encode
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.idle import QuietCluster
 from tests.bench.mix_definitions import MIXES
 from tests.bench.servers import NAMES, OURS, start_servers
 from tests.bench.tables import Cell, ResultTable
+from tests.support.processes.client import encode
 
 TARGET = 1.2
 _WITHOUT = "without it"

@@ -9,10 +9,11 @@ from collections.abc import Sequence
 from functools import partial
 
 from hashslot.cluster.slots import key_slot
-from tests.bench.client import BenchClient
 from tests.bench.comparison import BenchPlan, Comparison, require
-from tests.bench.servers import NAMES, BenchServer, ServerProgram, start_empty_server, start_servers
+from tests.bench.servers import NAMES, BenchServer, start_empty_server, start_servers
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import PipeliningClient
+from tests.support.processes.servers import ServerProgram
 
 SIZES = (6, 60)
 WRITES_PER_S = 100
@@ -33,7 +34,7 @@ class QuietCluster:
         self.name = kind.name
         self.nodes = [stack.enter_context(start_empty_server(kind, *options)) for _ in range(size)]
         self.primaries, self.replicas = self.nodes[: size // 2], self.nodes[size // 2 :]
-        self.clients: list[BenchClient] = [stack.enter_context(node.connect()) for node in self.primaries]
+        self.clients: list[PipeliningClient] = [stack.enter_context(node.connect()) for node in self.primaries]
         self._owners = [slot * len(self.primaries) // _SLOTS for slot in range(_SLOTS)]
         for index, client in enumerate(self.clients):
             first = self._owners.index(index)
@@ -51,7 +52,7 @@ class QuietCluster:
         for replica in self.replicas:
             replica.wait_until_synced()
         for node in self.nodes:
-            node.wait_until("knows the whole cluster", partial(self._knows_all_nodes, node))
+            node.wait_until("aware of the whole cluster", partial(self._knows_all_nodes, node))
 
     def _knows_all_nodes(self, node: BenchServer) -> bool:
         view = node.execute("CLUSTER", "NODES")

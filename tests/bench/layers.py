@@ -23,11 +23,11 @@ from hashslot.node.assembly.node import Node
 from hashslot.node.net.connection import Connection
 from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.settings.config import Config
-from tests.bench.client import encode
 from tests.bench.datasets import generate_add_requests
 from tests.bench.requests import KEYS, NUMBER, REQUESTS, generate_setup_requests
 from tests.bench.tables import ResultTable
 from tests.support.harness import RecordingIO
+from tests.support.processes.client import encode
 
 CHUNKS_MIN = 200
 REQUESTS_MIN = 20_000

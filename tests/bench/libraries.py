@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan, Comparison, require
+from tests.bench.errors import BenchError
 from tests.bench.servers import OURS, BenchServer, start_servers
 from tests.bench.tables import ResultTable
 from tests.support.processes.environments import ensure_node_modules, ensure_python_environment

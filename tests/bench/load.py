@@ -8,10 +8,11 @@ import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from tests.bench.client import BenchError
 from tests.bench.datasets import fill
+from tests.bench.errors import BenchError
 from tests.bench.requests import BenchRequest, generate_setup_requests
-from tests.bench.servers import BenchServer, ServerProgram, start_servers
+from tests.bench.servers import BenchServer, start_servers
+from tests.support.processes.servers import ServerProgram
 
 CLIENTS = 50
 RUN_TIMEOUT_S = 300

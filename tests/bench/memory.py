@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from tests.bench.client import BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, generate_add_requests
-from tests.bench.servers import BenchServer, ServerProgram, start_servers
+from tests.bench.errors import BenchError
+from tests.bench.servers import BenchServer, start_servers
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
+from tests.support.processes.client import encode
+from tests.support.processes.servers import ServerProgram
 
 KEYS = 1_000_000
 COLLECTIONS = 100_000

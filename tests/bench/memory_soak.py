@@ -20,7 +20,8 @@ import hiredis
 
 from hashslot.cluster.slots import key_slot
 from tests.support.generators.value_shapes import SHAPES, Request
-from tests.support.processes.eviction_run import Connection, read_private_bytes
+from tests.support.processes.client import PipeliningClient
+from tests.support.processes.eviction_run import read_private_bytes
 from tests.support.processes.servers import ServerProcess, start
 
 MIB = 1 << 20
@@ -49,20 +50,20 @@ class _Soak:
 
     def __init__(self, servers: list[ServerProcess], seed: int) -> None:
         self.servers, self.primaries, self.rng = servers, servers[:2], random.Random(seed)
-        self.clients = [Connection(server.port) for server in self.primaries]
-        self.ids = [client.run("CLUSTER", "MYID") for client in self.clients]
+        self.clients = [PipeliningClient(server.port, allow_errors=True) for server in self.primaries]
+        self.ids = [client.execute("CLUSTER", "MYID") for client in self.clients]
         self.owners = [2 * number // _RANGES for number in range(_RANGES)]
         self.counts: Counter[str] = Counter()
         self.recent: deque[tuple[bytes, str]] = deque(maxlen=1000)
         for index, client in enumerate(self.clients):
-            client.run("CLUSTER", "ADDSLOTSRANGE", 8192 * index, 8192 * index + 8191)
+            client.execute("CLUSTER", "ADDSLOTSRANGE", 8192 * index, 8192 * index + 8191)
         for server in servers[1:]:
-            self.clients[0].run("CLUSTER", "MEET", "127.0.0.1", server.port)
-        replica = Connection(servers[2].port)
-        servers[2].until(lambda: replica.run("CLUSTER", "REPLICATE", self.ids[0]) == b"OK", "a replica")
+            self.clients[0].execute("CLUSTER", "MEET", "127.0.0.1", server.port)
+        replica = PipeliningClient(servers[2].port, allow_errors=True)
+        servers[2].until(lambda: replica.execute("CLUSTER", "REPLICATE", self.ids[0]) == b"OK", "a replica")
         servers[2].until_in_sync()
         for server, client in zip(self.primaries, self.clients, strict=True):
-            server.until(lambda client=client: b"cluster_state:ok" in client.run("CLUSTER", "INFO"), "serving")
+            server.until(lambda client=client: b"cluster_state:ok" in client.execute("CLUSTER", "INFO"), "serving")
 
     def _generate_requests(self) -> tuple[bytes, list[Request]]:
         """Return a key and requests for it: they create it with a TTL, use a recent key, or run a script."""
@@ -83,8 +84,12 @@ class _Soak:
         key, requests = self._generate_requests()
         index = key_slot(key) // _RANGE_SLOTS
         is_new = self.rng.random() < 0.02
-        client = Connection(self.primaries[self.owners[index]].port) if is_new else self.clients[self.owners[index]]
-        replies = client.run_all(requests)
+        client = (
+            PipeliningClient(self.primaries[self.owners[index]].port, allow_errors=True)
+            if is_new
+            else self.clients[self.owners[index]]
+        )
+        replies = client.execute_pipeline(requests)
         if is_new:
             client.close()
         self.counts["requests"] += len(requests)
@@ -99,28 +104,28 @@ class _Soak:
             self.counts["other error: " + errors[0][:60]] += 1
 
     def force_full_sync(self) -> None:
-        self.clients[0].run("DEBUG", "CHANGE-REPL-ID")
-        self.clients[0].run("CLIENT", "KILL", "TYPE", "replica")
+        self.clients[0].execute("DEBUG", "CHANGE-REPL-ID")
+        self.clients[0].execute("CLIENT", "KILL", "TYPE", "replica")
 
     def is_settled(self) -> bool:
         """Return whether no full sync and no slot move is running."""
-        jobs = [job for client in self.clients for job in client.run("CLUSTER", "GETSLOTMIGRATIONS")]
+        jobs = [job for client in self.clients for job in client.execute("CLUSTER", "GETSLOTMIGRATIONS")]
         has_ended = all(job[job.index(b"state") + 1] in (b"success", b"failed", b"cancelled") for job in jobs)
-        return has_ended and b"state=online" in self.clients[0].run("INFO", "replication")
+        return has_ended and b"state=online" in self.clients[0].execute("INFO", "replication")
 
     def move_slots(self) -> None:
         """Start moving a range of slots away from the primary that has more."""
         source = int(sum(self.owners) > _RANGES // 2 or (sum(self.owners) == _RANGES // 2 and self.rng.random() < 0.5))
         first = self.rng.choice([index for index, owner in enumerate(self.owners) if owner == source]) * _RANGE_SLOTS
         slots = first, first + _RANGE_SLOTS - 1
-        self.clients[source].run("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *slots, "NODE", self.ids[1 - source])
+        self.clients[source].execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *slots, "NODE", self.ids[1 - source])
 
 
 def _judge(soak: _Soak, growth: list[list[float]]) -> list[str]:
     """Print the results, and return what has failed. `growth` has each primary's samples, as multiples of `maxmemory`."""
     counts = soak.counts
     counts["full syncs"] = soak.primaries[0].info("stats")["sync_full"] - 1
-    counts["evicted keys"] = sum(client.info("evicted_keys") for client in soak.clients)
+    counts["evicted keys"] = sum(client.read_info_number("evicted_keys") for client in soak.clients)
     click.echo(", ".join(f"{count:,} {name}" for name, count in counts.items()))
     failures = [f"no {name}" for name in ("full syncs", "slot moves", "evicted keys") if not counts[name]]
     failures += [f"{count} x {name}" for name, count in counts.items() if name == "refused" or name.startswith("other")]
@@ -131,9 +136,9 @@ def _judge(soak: _Soak, growth: list[list[float]]) -> list[str]:
     for server, client, samples in zip(soak.primaries, soak.clients, growth, strict=True):
         quarter = len(samples) // 4
         second, last = statistics.median(samples[quarter : 2 * quarter]), statistics.median(samples[-quarter:])
-        client.run("FLUSHALL")
-        server.until(lambda client=client: not client.info("lazyfree_pending_objects"), "done freeing")
-        left = client.info("used_memory") - client.info("mem_total_replication_buffers")
+        client.execute("FLUSHALL")
+        server.until(lambda client=client: not client.read_info_number("lazyfree_pending_objects"), "done freeing")
+        left = client.read_info_number("used_memory") - client.read_info_number("mem_total_replication_buffers")
         click.echo(
             f"primary {server.port}: grew by {second:.2f} times maxmemory in the second quarter and {last:.2f} in the last "
             f"(medians; at most {max(samples):.2f}); {left / MIB:.1f} MB used after FLUSHALL"

@@ -7,11 +7,12 @@ from collections.abc import Iterable, Iterator
 
 import click
 
-from tests.bench.client import encode
-from tests.bench.servers import BenchServer, ServerProgram, find_real_server, prepare_hashslot, start_empty_server
+from tests.bench.servers import BenchServer, find_real_server, prepare_hashslot, start_empty_server
 from tests.bench.tables import ResultTable
 from tests.support.generators.value_shapes import SHAPES
+from tests.support.processes.client import encode
 from tests.support.processes.eviction_run import read_private_bytes, run_eviction
+from tests.support.processes.servers import ServerProgram
 
 MIB = 1 << 20
 _COST_REQUESTS = 300_000

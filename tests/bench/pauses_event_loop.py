@@ -16,12 +16,13 @@ from dataclasses import dataclass, replace
 from mmap import mmap
 from pathlib import Path
 
-from tests.bench.client import BenchError
 from tests.bench.datasets import generate_mixed_requests
+from tests.bench.errors import BenchError
 from tests.bench.instrumented_node import SIZE, STEP_NS, STEPS
 from tests.bench.pauses_plan import PausePlan, PauseRow
-from tests.bench.servers import BenchServer, ServerProgram, prepare_hashslot, start_and_load
+from tests.bench.servers import BenchServer, prepare_hashslot, start_and_load
 from tests.bench.tables import ResultTable, format_number, rate_against_target
+from tests.support.processes.servers import ServerProgram
 
 KEYS = 1_000_000
 TARGET_MS = 5.0

@@ -15,10 +15,11 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 
-from tests.bench.client import BenchClient, encode
 from tests.bench.datasets import ADD_COMMANDS, generate_add_requests, make_element
 from tests.bench.pauses_plan import PausePlan, PauseRow
-from tests.bench.servers import OURS, ServerProgram, start_and_load
+from tests.bench.servers import OURS, start_and_load
+from tests.support.processes.client import PipeliningClient, encode
+from tests.support.processes.servers import ServerProgram
 
 PHASES = ("growing", "BGSAVE with writes", "evicting and freeing, with an AOF")
 ELEMENTS = 5_000_000
@@ -68,7 +69,7 @@ _BATCH_BYTES = 8192
 class _PauseMeter:
     """Sends requests, and records the longest pause."""
 
-    def __init__(self, client: BenchClient, pid: int) -> None:
+    def __init__(self, client: PipeliningClient, pid: int) -> None:
         self._client = client
         self._files = [os.open(f"/proc/{path}/schedstat", os.O_RDONLY) for path in (f"{pid}/task/{pid}", "thread-self")]
         self._longest_ns = 0

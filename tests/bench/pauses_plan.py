@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from tests.bench.servers import ServerProgram
+from tests.support.processes.servers import ServerProgram
 
 _MIN_SIZE = 1000
 

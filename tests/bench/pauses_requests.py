@@ -16,11 +16,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import IO
 
-from tests.bench.client import BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, fill
+from tests.bench.errors import BenchError
 from tests.bench.pauses_plan import PausePlan, PauseRow
 from tests.bench.ping_probe import record_pings
-from tests.bench.servers import BenchServer, ServerProgram, start_servers
+from tests.bench.servers import BenchServer, start_servers
+from tests.support.processes.client import encode
+from tests.support.processes.servers import ServerProgram
 
 PIPELINED_SETS = 1_000_000
 ELEMENTS = 1_000_000

@@ -14,21 +14,15 @@ from textwrap import fill
 from typing import Any
 
 from tests.bench import load, pauses_event_loop
-from tests.bench.client import BenchClient, BenchError, encode
 from tests.bench.datasets import ADD_COMMANDS, MIXED_ELEMENTS, generate_add_requests, generate_mixed_requests
+from tests.bench.errors import BenchError
 from tests.bench.pauses_event_loop import LoopLatency, run_background_load
 from tests.bench.ping_probe import record_pings
 from tests.bench.requests import REQUESTS
-from tests.bench.servers import (
-    NAMES,
-    OURS,
-    BenchServer,
-    ServerProgram,
-    describe_platform,
-    start_and_load,
-    start_without_waiting,
-)
+from tests.bench.servers import NAMES, OURS, BenchServer, describe_platform, start_and_load, start_without_waiting
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
+from tests.support.processes.client import PipeliningClient, encode
+from tests.support.processes.servers import ServerProgram
 
 MIXED = "mixed"
 _OPTIONS = ("--save", "", "--cluster-enabled", "no")
@@ -171,7 +165,7 @@ def _measure_latency_while_saving(server: BenchServer, count: int) -> Iterator[P
 def _measure_latency_while_loading(label: str, directory: Path, kind: ServerProgram, *options: str) -> PingLatency:
     """Return the PING latency from a starting server's first reply until it has loaded its data."""
     with start_without_waiting(directory, kind, *_OPTIONS, *options) as server:
-        with BenchClient(server.port, kind.name, loading=True) as client:
+        with PipeliningClient(server.port, kind.name, loading=True) as client:
             client.execute("PING")
         return _measure_latency(server, label, server.wait_until_loaded)
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.bench.client import BenchClient
 from tests.bench.servers import BenchServer
+from tests.support.processes.client import PipeliningClient
 from tests.support.processes.servers import ServerProcess
 
 
@@ -31,7 +31,7 @@ def record_pings(
     durations_ms: list[float] = []
     stop = threading.Event()
 
-    def ping_until_stopped(client: BenchClient) -> None:
+    def ping_until_stopped(client: PipeliningClient) -> None:
         while True:
             began_ns = read_ns()
             client.execute("PING")
@@ -39,7 +39,11 @@ def record_pings(
             if stop.wait(interval_s):
                 return
 
-    with _suspend_garbage_collection(), BenchClient(server.port, loading=loading) as client, ThreadPoolExecutor(1) as pool:
+    with (
+        _suspend_garbage_collection(),
+        PipeliningClient(server.port, loading=loading) as client,
+        ThreadPoolExecutor(1) as pool,
+    ):
         pinging = pool.submit(ping_until_stopped, client)
         try:
             yield durations_ms

@@ -19,8 +19,9 @@ import psutil
 from hashslot.node.base.version import HASHSLOT_VERSION
 from tests.bench.comparison import MODES, BenchPlan, require
 from tests.bench.report_sections import REPORT, SECTIONS
-from tests.bench.servers import OURS, ServerProgram, describe_platform, read_version
+from tests.bench.servers import OURS, describe_platform, read_version
 from tests.support.processes.namespaces import missing_requirement
+from tests.support.processes.servers import ServerProgram
 
 CAPTION = "caption"
 NOT_MEASURED = "This section has not been measured yet."

@@ -29,11 +29,12 @@ from tests.bench.command_rows import ROWS
 from tests.bench.comparison import BenchPlan, require
 from tests.bench.pauses_plan import PausePlan
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS
-from tests.bench.servers import NAMES, OURS, ServerProgram
+from tests.bench.servers import NAMES, OURS
 from tests.bench.simple_commands import SimpleCommandResults
 from tests.bench.tables import ResultTable
 from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES
+from tests.support.processes.servers import ServerProgram
 from tests.support.tools import ROOT
 
 REPORT = ROOT / "docs" / "internals" / "benchmarks.md"

@@ -6,8 +6,8 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from tests.bench.client import encode
 from tests.bench.datasets import generate_add_requests
+from tests.support.processes.client import encode
 
 KEYS = 100_000
 """The number of distinct values that redis-benchmark substitutes for `NUMBER`."""

@@ -20,10 +20,10 @@ from math import dist
 from random import Random
 from typing import Any
 
-from tests.bench.client import BenchClient, encode
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.servers import OURS, BenchServer, list_module_servers, start_empty_server
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import PipeliningClient, encode
 
 DOCUMENTS, WORDS, DIMENSIONS, CLUSTERS = 100_000, 30_000, 128, 200
 QUERY_TARGET = 1.1
@@ -126,7 +126,7 @@ QUERIES: dict[str, dict[str, tuple[int, Callable[[Corpus], Request]]]] = {
 """For each index, its queries: how many a round sends, and the function that makes one."""
 
 
-def _settle(client: BenchClient) -> None:
+def _settle(client: PipeliningClient) -> None:
     """Wait until the index has all writes, and has linked all vectors."""
     while b"vectors_to_link" in (info := client.execute("FT.INFO", "index")) and info[info.index(b"vectors_to_link") + 1]:
         time.sleep(0.1)
@@ -154,7 +154,7 @@ def _measure_recall(corpus: Corpus, count: int, servers: list[BenchServer], resu
     ours = next(server for server in servers if server.kind.name == OURS)
     vectors = [corpus.make_vector() for _ in range(200)]
 
-    def find_keys(client: BenchClient, vector: bytes, options: str) -> set[bytes]:
+    def find_keys(client: PipeliningClient, vector: bytes, options: str) -> set[bytes]:
         return set(client.execute(*search(f"*=>[KNN 10 @vector $v {options}]", "NOCONTENT", "PARAMS", 2, "v", vector))[1:])
 
     with ours.connect() as client:

@@ -7,8 +7,10 @@ import random
 import sys
 from contextlib import ExitStack
 
-from tests.bench.client import BenchError, encode
-from tests.bench.servers import ServerProgram, find_module_reference, start_empty_server
+from tests.bench.errors import BenchError
+from tests.bench.servers import find_module_reference, start_empty_server
+from tests.support.processes.client import RequestFailed, encode
+from tests.support.processes.servers import ServerProgram
 from tests.support.search_grammar import comparison
 from tests.support.search_grammar.queries import Request, list_setup_requests
 
@@ -34,7 +36,7 @@ class Reference(ExitStack):
         try:
             (reply,) = self._client.execute_batch([encode(*request)], allow_errors=True)
             answer = comparison.REFUSED if isinstance(reply, Exception) else comparison.summarize_reply(reply)
-        except (BenchError, OSError):
+        except (BenchError, RequestFailed, OSError):
             answer = comparison.CRASHED
             self._server.process.kill()
             self.close()

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import time
 
-from tests.bench.client import BenchClient, encode
 from tests.bench.ping_probe import record_pings
 from tests.bench.search import INDEXES, QUERIES, Corpus, search
 from tests.bench.servers import prepare_hashslot, start_empty_server
+from tests.support.processes.client import PipeliningClient, encode
 
 SIZES, MEASURED_WRITES, MEASURED_QUERIES = (100_000, 1_000_000), 20_000, 3000
 
 
-def write(client: BenchClient, corpus: Corpus, numbers: range) -> None:
+def write(client: PipeliningClient, corpus: Corpus, numbers: range) -> None:
     def encode_write(number: int) -> bytes:
         category, _, price = corpus.numbers[number % len(corpus.bodies)]
         fields = ("category", f"c{category}", "owner", f"u{number // 20}", "price", price, "stock", number % 500)

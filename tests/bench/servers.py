@@ -1,4 +1,4 @@
-"""Start the servers to compare: standalone, or in cluster mode and owning all slots, optionally with a replica."""
+"""The servers to compare, and their measurement: standalone, or in cluster mode with all slots and perhaps a replica."""
 
 from __future__ import annotations
 
@@ -7,11 +7,8 @@ import contextlib
 import os
 import platform
 import re
-import socket
-import subprocess
 import sys
 import tempfile
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -20,10 +17,11 @@ from typing import Any
 
 import psutil  # type: ignore[import-untyped]
 
-from tests.bench.client import BenchClient, BenchError
+from tests.bench.errors import BenchError
 from tests.support import tools
-from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.client import PipeliningClient, RequestFailed
 from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, ServerProgram, launch
 from tests.support.tools import ROOT
 
 START_TIMEOUT_S = 60
@@ -35,19 +33,6 @@ BASELINE = "baseline"
 HASHSLOT_NAMES = (OURS, PREVIOUS, BASELINE)
 _NOBODY = 65534
 NAMES = {"redis": "redis-server", "redis8": "redis-server 8", "valkey": "valkey-server"}
-
-
-@dataclass(frozen=True)
-class ServerProgram:
-    """A server program: its `name` in tables, the start of its `command` line, and the `directory` to run it in.
-
-    If `user` is set, it runs with that user ID.
-    """
-
-    name: str
-    command: tuple[str, ...]
-    directory: Path | None = None
-    user: int | None = None
 
 
 def find_real_server(kind: str) -> ServerProgram:
@@ -109,7 +94,8 @@ def describe_platform() -> str:
 
 def describe_machine() -> str:
     """Return the description of the platform, with a warning if the machine is busy."""
-    cores, load = os.cpu_count() or 1, os.getloadavg()[0]
+    cores = os.cpu_count() or 1
+    load = os.getloadavg()[0]
     busy = f"; load average {load:.1f}, too high for reliable latency and throughput" if load > cores else ""
     return describe_platform() + busy
 
@@ -131,16 +117,16 @@ class ServerUsage:
 class BenchServer:
     """A running server. Times are CPU seconds since it started, and sizes are bytes. `replica` is its replica, if any."""
 
-    def __init__(self, kind: ServerProgram, port: int, process: subprocess.Popen[bytes], log: Path) -> None:
+    def __init__(self, kind: ServerProgram, server: ServerProcess) -> None:
         self.kind = kind
-        self.port = port
-        self.process = process
+        self.port = server.port
+        self.process = server.process
         self.replica: BenchServer | None = None
-        self._log = log
-        self._psutil = psutil.Process(process.pid)
+        self._server = server
+        self._psutil = psutil.Process(server.process.pid)
 
-    def connect(self, timeout_s: float = 60.0) -> BenchClient:
-        return BenchClient(self.port, self.kind.name, timeout_s)
+    def connect(self, timeout_s: float = 60.0) -> PipeliningClient:
+        return PipeliningClient(self.port, self.kind.name, timeout_s)
 
     def execute(self, *args: str | bytes | int) -> Any:
         """Send one request on a new connection, and return the reply."""
@@ -166,13 +152,14 @@ class BenchServer:
         """Yield an object that holds, after the block, what the server used during it."""
         usage = ServerUsage()
         with self.connect() as client:  # It stays open, so that closing it is not measured.
-            calls, cpu_s = self._count_slow_path_calls(client), self.read_cpu_s()
+            calls = self._count_slow_path_calls(client)
+            cpu_s = self.read_cpu_s()
             yield usage
             usage.cpu_s = self.read_cpu_s() - cpu_s
             usage.slow_path_calls = self._count_slow_path_calls(client) - calls - Counter(["info"])
 
     @staticmethod
-    def _count_slow_path_calls(client: BenchClient) -> Counter[str]:
+    def _count_slow_path_calls(client: PipeliningClient) -> Counter[str]:
         found = re.findall(r"slowpath_(\S+):calls=(\d+)", client.execute("INFO", "slowpath").decode())
         return Counter({name: int(calls) for name, calls in found})
 
@@ -194,37 +181,28 @@ class BenchServer:
             raise BenchError(f"{self.kind.name}: INFO stats does not report total_error_replies")
         return int(stats["total_error_replies"])
 
-    def wait_until_listening(self) -> None:
-        """Poll the port every millisecond, until the server accepts a connection, exits or runs out of time."""
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < deadline and self.process.poll() is None:
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self.port)) == 0:
-                    break
-            time.sleep(0.001)
-
     def wait_until(self, description: str, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true.
 
-        Raises: BenchError, with `what` and the end of the server's log, on a timeout or if the server exits.
+        Raises: BenchError, with `description` and the end of the server's log, on a timeout or if the server exits.
         """
 
-        def holds_while_running() -> bool:
-            if self.process.poll() is not None:
-                raise GiveUp(f"exit status {self.process.returncode}")
-            with contextlib.suppress(BenchError):
+        def holds_without_error() -> bool:
+            try:
                 return holds()
-            return False
+            except ConnectionError:
+                raise  # The server may have exited, which ends the wait.
+            except (BenchError, RequestFailed):
+                return False
 
         try:
-            until(holds_while_running, description, START_TIMEOUT_S)
-        except AssertionError:
-            tail = self._log.read_text(errors="replace")[-1500:]
-            raise BenchError(f"{self.kind.name}: never {description}. The end of its log:\n{tail}") from None
+            self._server.until(holds_without_error, description, START_TIMEOUT_S, interval_s=0.02)
+        except AssertionError as error:
+            raise BenchError(f"{self.kind.name}: {error}") from None
 
     def wait_until_loaded(self) -> None:
         """Wait until the server answers PING."""
-        self.wait_until("answers PING", lambda: bool(self.execute("PING") == b"PONG"))
+        self.wait_until("answering PING", lambda: bool(self.execute("PING") == b"PONG"))
 
     def is_serving(self) -> bool:
         return b"cluster_state:ok" in self.execute("CLUSTER", "INFO")
@@ -232,7 +210,7 @@ class BenchServer:
     def replicate(self, primary: BenchServer) -> None:
         """Make this cluster node a replica of `primary`, as soon as it knows that node."""
         name = primary.execute("CLUSTER", "MYID")
-        self.wait_until("knows its primary", lambda: bool(self.execute("CLUSTER", "REPLICATE", name) == b"OK"))
+        self.wait_until("aware of its primary", lambda: bool(self.execute("CLUSTER", "REPLICATE", name) == b"OK"))
 
     def wait_until_synced(self) -> None:
         """Wait until this replica has completed its full sync."""
@@ -246,16 +224,6 @@ class BenchServer:
             client.execute("SET", "bench:last", "1")
             if client.execute("WAIT", 1, START_TIMEOUT_S * 1000) != 1:
                 raise BenchError(f"{self.kind.name}: its replica is not replicating")
-
-
-def _terminate(process: subprocess.Popen[bytes]) -> None:
-    if process.poll() is None:
-        process.terminate()
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(5)
-            return
-        process.kill()
-    process.wait(10)
 
 
 @contextlib.contextmanager
@@ -279,30 +247,15 @@ def start_and_load(directory: Path, kind: ServerProgram, *options: str) -> Itera
 @contextlib.contextmanager
 def start_without_waiting(directory: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
     """Start a server on a free port with its data in `directory`, and yield it as soon as it listens."""
-    port, log = free_port(), directory / "log"
-    environment = dict(os.environ)
-    if kind.directory is not None:
-        environment["PYTHONPATH"] = str(kind.directory)
-    command = [*kind.command, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(directory), *options]
     if kind.user is not None:
         os.chown(directory, kind.user, -1)
-    with log.open("wb") as out:
-        process = subprocess.Popen(
-            command,
-            cwd=kind.directory or directory,
-            env=environment,
-            stdout=out,
-            stderr=subprocess.STDOUT,
-            user=kind.user,
-            group=kind.user,
-            extra_groups=None if kind.user is None else [],
-        )
+    server = launch(kind.name, directory, free_port(), options, spawn=kind.spawn)
     try:
-        running = BenchServer(kind, port, process, log)
-        running.wait_until_listening()
+        running = BenchServer(kind, server)
+        server.until_listening(START_TIMEOUT_S)
         yield running
     finally:
-        _terminate(process)
+        server.shut_down()
 
 
 def read_version(kind: ServerProgram) -> str:
@@ -328,7 +281,7 @@ def start_servers(
             for server in servers:
                 server.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             for server in servers:
-                server.wait_until("says cluster_state:ok", server.is_serving)
+                server.wait_until("serving", server.is_serving)
         if replica:
             replicas = [stack.enter_context(start_empty_server(kind)) for kind in kinds]
             for server, node in zip(servers, replicas, strict=True):

@@ -7,11 +7,12 @@ import statistics
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from tests.bench.client import encode
 from tests.bench.load import run
 from tests.bench.requests import REQUESTS, generate_setup_requests
-from tests.bench.servers import ServerProgram, start_servers
+from tests.bench.servers import start_servers
 from tests.bench.tables import ResultTable, format_number
+from tests.support.processes.client import encode
+from tests.support.processes.servers import ServerProgram
 
 MEASURED_REQUESTS = ("GET", "SET")
 PIPELINE = 16

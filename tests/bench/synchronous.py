@@ -16,7 +16,7 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.bench.client import BenchError
+from tests.bench.errors import BenchError
 from tests.bench.load import CLIENTS
 from tests.bench.tables import ResultTable, format_number
 from tests.bench.write_load import REPLY_TIMEOUT_S, build_pipelines, generate_load

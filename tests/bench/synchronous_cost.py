@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tests.bench.client import encode
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.servers import HASHSLOT_NAMES, BenchServer
 from tests.bench.tables import ResultTable
 from tests.bench.workload_cluster import COMPOSE_OPTIONS, WorkloadCluster, list_cluster_servers, start_clusters
 from tests.bench.write_load import KEY_TAG, build_pipelines, generate_load
+from tests.support.processes.client import encode
 
 CPU, ELAPSED = "CPU time", "elapsed"
 NAME = "synchronous"
@@ -29,7 +29,7 @@ def _measure_writes(cluster: WorkloadCluster, clients: int, name: str, results: 
     """Send a fixed number of writes to one primary, and record the CPU microseconds of all nodes per write."""
     is_synchronous, primary = cluster.name in HASHSLOT_NAMES, cluster.find_primary(KEY_TAG)
     if is_synchronous:
-        primary.wait_until("has a replica in its in-sync set", lambda: _read_in_sync_set(primary)[1] == 1)
+        primary.wait_until("joined by a replica in its in-sync set", lambda: _read_in_sync_set(primary)[1] == 1)
     in_sync_set = _read_in_sync_set(primary) if is_synchronous else None
     load, cpu_s = build_pipelines(1, with_wait=not is_synchronous), cluster.read_cpu_s()
     writes, elapsed_s = generate_load(

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.native.choice import NATIVE
-from tests.bench.client import BenchClient, encode
 from tests.bench.mix_definitions import MIXES, Mix
 from tests.bench.mixes import MixSession, encode_batches
+from tests.support.processes.client import PipeliningClient, encode
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
@@ -59,7 +59,7 @@ class Endpoint:
     """A server as `MixSession` uses it."""
 
     def __init__(self, server):
-        self.connect = lambda: BenchClient(server.port)
+        self.connect = lambda: PipeliningClient(server.port)
 
 
 @pytest.fixture(scope="module")
@@ -152,7 +152,7 @@ def test_requests_on_the_slow_path_are_counted(cluster):
 @pytest.mark.parametrize("configuration", ["default", "always"])
 def test_reads_on_a_replica_and_a_bulk_load_need_no_python(cluster, configuration):
     servers = configure(cluster, configuration)
-    with BenchClient(servers[0].port) as writer, BenchClient(servers[1].port) as reader:
+    with PipeliningClient(servers[0].port) as writer, PipeliningClient(servers[1].port) as reader:
         reader.execute("READONLY")
         bulk = [encode("SET", f"{{bulk}}:{number % 100}", "v" * 500) for number in range(200)]
         bulk.append(encode("WAIT", 1, 0))  # Python takes over by design while a replica is behind, as on a busy machine.

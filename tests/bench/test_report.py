@@ -4,7 +4,7 @@ import pytest
 
 from hashslot.node.base.version import HASHSLOT_VERSION
 from tests.bench import report
-from tests.bench.client import BenchError
+from tests.bench.errors import BenchError
 from tests.bench.report_sections import REPORT, SECTIONS, Section
 from tests.bench.tables import ResultTable
 

@@ -13,10 +13,10 @@ from itertools import accumulate, count, islice
 from random import Random
 from typing import Any
 
-from tests.bench.client import encode
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.servers import BenchServer, list_module_servers, start_empty_server
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import encode
 
 SERIES, WRITES, HISTORY, LONG_HISTORY = 1000, 300_000, 1_000_000, 10_000_000
 _CPU, _BYTES, _PAUSE = "CPU time", "bytes", "pause"

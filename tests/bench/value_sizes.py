@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from tests.bench import load
-from tests.bench.client import encode
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison, require
 from tests.bench.requests import KEYS, NUMBER, BenchRequest
 from tests.bench.servers import OURS, BenchServer, start_servers
 from tests.bench.tables import ResultTable
+from tests.support.processes.client import encode
 
 PIPELINE = 16
 TARGET = 0.8

@@ -10,10 +10,11 @@ from collections.abc import Iterator, Sequence
 import psutil
 
 from hashslot.cluster.slots import key_slot
-from tests.bench.client import BenchClient, encode
 from tests.bench.comparison import BenchPlan, require
 from tests.bench.idle import QuietCluster
-from tests.bench.servers import NAMES, BenchServer, ServerProgram
+from tests.bench.servers import NAMES, BenchServer
+from tests.support.processes.client import PipeliningClient, encode
+from tests.support.processes.servers import ServerProgram
 
 COMPOSE_OPTIONS = ("--cluster-node-timeout", "5000", "--appendonly", "yes")
 """The settings of docker-compose.yml's nodes."""
@@ -48,7 +49,7 @@ class WorkloadCluster(QuietCluster):
         """Return the replica of the shard that serves `key`, assuming that no failover has happened."""
         return self.replicas[self.primaries.index(self.find_primary(key))]
 
-    def route(self, key: str) -> BenchClient:
+    def route(self, key: str) -> PipeliningClient:
         """Return the open connection to the primary that serves `key`."""
         return self.connections[self.find_primary(key).port]
 
@@ -59,7 +60,7 @@ class WorkloadCluster(QuietCluster):
             time.sleep(max(0, began + number / per_s - time.monotonic()))
             yield number
 
-    def send_and_wait(self, client: BenchClient, requests: Sequence[bytes]) -> None:
+    def send_and_wait(self, client: PipeliningClient, requests: Sequence[bytes]) -> None:
         """Send `requests` and WAIT 1 as one pipeline."""
         replies = client.execute_batch([*requests, encode("WAIT", 1, 20_000)])
         require(replies[-1] == 1, f"a replica of {self.name} did not acknowledge")

@@ -10,9 +10,10 @@ import socket
 import time
 from functools import cache
 
-from tests.bench.client import BenchError, encode
+from tests.bench.errors import BenchError
 from tests.bench.load import CLIENTS
 from tests.bench.requests import KEYS
+from tests.support.processes.client import encode
 from tests.support.processes.cluster import tag_of
 
 KEY_TAG = tag_of(0).decode()

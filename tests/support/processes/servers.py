@@ -7,12 +7,17 @@ with start("hashslot", tmp_path) as ours, start("redis", tmp_path) as real:
 
 from __future__ import annotations
 
+import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
@@ -44,12 +49,41 @@ Spawn = Callable[[str, Sequence[str], Path], "subprocess.Popen[bytes] | ForkedPr
 """A function like `spawn_locally`."""
 
 
+@dataclass(frozen=True)
+class ServerProgram:
+    """A server program: its `name` in tables, the start of its `command` line, and the `directory` to run it in.
+
+    Python imports from that directory first. If `user` is set, the program runs with that user ID.
+    """
+
+    name: str
+    command: tuple[str, ...]
+    directory: Path | None = None
+    user: int | None = None
+
+    def spawn(self, _kind: str, options: Sequence[str], log_path: Path) -> subprocess.Popen[bytes]:
+        """Start this program with the command-line `options`, and its output in `log_path`. This is a `Spawn`."""
+        environment = dict(os.environ)
+        if self.directory is not None:
+            environment["PYTHONPATH"] = str(self.directory)
+        with log_path.open("wb") as log:
+            return subprocess.Popen(
+                [*self.command, *options],
+                cwd=self.directory or log_path.parent,
+                env=environment,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                user=self.user,
+                group=self.user,
+                extra_groups=None if self.user is None else [],
+            )
+
+
 def spawn_locally(kind: str, options: Sequence[str], log_path: Path) -> subprocess.Popen[bytes] | ForkedProcess:
     """Start a server of `kind` with the command-line `options`, and its output in the file `log_path`."""
     if kind == "hashslot":
         return fork(["node", *options], log_path)
-    with log_path.open("wb") as log:
-        return subprocess.Popen([*program(kind), *options], cwd=ROOT, stdout=log, stderr=subprocess.STDOUT)
+    return ServerProgram(kind, tuple(program(kind)), ROOT).spawn(kind, options, log_path)
 
 
 class ServerProcess:
@@ -67,7 +101,10 @@ class ServerProcess:
         log_path: Path | None = None,
         spawn: Spawn = spawn_locally,
     ) -> None:
-        self.kind, self.host, self.port, self.directory = kind, host, port, directory
+        self.kind = kind
+        self.host = host
+        self.port = port
+        self.directory = directory
         self.password = password or None
         self.log_path = log_path or directory / f"{kind}-{port}.log"
         self.log_path.touch()
@@ -106,13 +143,13 @@ class ServerProcess:
         with self.connect(retry=Retry(NoBackoff(), 0)) as once:
             return bool(once.ping()) and once.info("server")["process_id"] == self.process.pid
 
-    def until(self, holds: Callable[[], object], what: str, timeout_s: float = 20.0) -> None:
+    def until(self, holds: Callable[[], object], what: str, timeout_s: float = 20.0, interval_s: float = 0.01) -> None:
         """Wait as `polling.until` does, but give up if the server exits, and show the end of its log on a failure."""
 
         def holds_while_running() -> object:
             try:
                 return holds()
-            except redis.ConnectionError:
+            except (redis.ConnectionError, ConnectionError):
                 if (status := self.process.poll()) is not None:
                     raise GiveUp(f"exit status {status}") from None
                 raise
@@ -120,7 +157,16 @@ class ServerProcess:
         def describe() -> str:
             return "\n".join([f"--- {self.kind} on {self.port}", *self.log_text().splitlines()[-15:]])
 
-        until(holds_while_running, what, timeout_s, interval_s=0.01, details=describe)
+        until(holds_while_running, what, timeout_s, interval_s=interval_s, details=describe)
+
+    def until_listening(self, timeout_s: float) -> None:
+        """Poll the port every millisecond, until the server accepts a connection, exits or runs out of time."""
+        deadline = time.monotonic() + timeout_s
+        while time.monotonic() < deadline and self.process.poll() is None:
+            with socket.socket() as probe:
+                if probe.connect_ex((self.host, self.port)) == 0:
+                    break
+            time.sleep(0.001)
 
     def until_in_sync(self, timeout_s: float = 20.0) -> None:
         """Wait until this replica's link to its primary is up."""
@@ -147,11 +193,37 @@ class ServerProcess:
         self.client.close()
         self.kill()
 
+    def shut_down(self) -> None:
+        """Give the server five seconds to exit on SIGTERM, in which it ends its own children, and then `stop` it."""
+        if self.process.poll() is None:
+            self.process.send_signal(signal.SIGTERM)
+            with suppress(subprocess.TimeoutExpired):
+                self.process.wait(5)
+        self.stop()
+
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+
+
+def launch(
+    kind: str,
+    directory: Path,
+    port: int,
+    options: Sequence[str],
+    *,
+    password: str = "",
+    file: Path | None = None,
+    spawn: Spawn = spawn_locally,
+) -> ServerProcess:
+    """Start a server on `port` with its data in `directory`, without waiting for it. `file` is a configuration file."""
+    arguments = [] if file is None else [str(file)]
+    arguments += ["--port", str(port), "--bind", "127.0.0.1", "--dir", str(directory)]
+    if password:
+        arguments += ["--requirepass", password, "--masterauth", password]
+    return ServerProcess(kind, [*arguments, *options], port, directory, password, spawn=spawn)
 
 
 def start(
@@ -174,11 +246,7 @@ def start(
         chosen_port = port or free_port()
         server_dir = parent if in_place else parent / f"{kind}-{chosen_port}"
         server_dir.mkdir(exist_ok=True)
-        words = [] if file is None else [str(file)]
-        words += ["--port", str(chosen_port), "--bind", "127.0.0.1", "--save", "", "--dir", str(server_dir)]
-        if password:
-            words += ["--requirepass", password, "--masterauth", password]
-        server = ServerProcess(kind, [*words, *options], chosen_port, server_dir, password)
+        server = launch(kind, server_dir, chosen_port, ["--save", "", *options], password=password, file=file)
         try:
             server.until(server.is_ready, "ready", START_TIMEOUT_S)
             return server

@@ -18,8 +18,8 @@ import pytest
 
 from hashslot.node.native.choice import NATIVE
 from tests.support.generators.typical_requests import build_requests
+from tests.support.processes.client import PipeliningClient
 from tests.support.processes.command_work import setup_requests
-from tests.support.processes.eviction_run import Connection
 from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import ROOT
 
@@ -158,7 +158,10 @@ def start_capped(directory: Path, extra_bytes: int, *options: str) -> Iterator[S
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with start_capped(tmp_path_factory.mktemp("limits"), 600 * MIB) as capped:
-        assert not any(isinstance(reply, Exception) for reply in Connection(capped.port).run_all(_SETUP))
+        assert not any(
+            isinstance(reply, Exception)
+            for reply in PipeliningClient(capped.port, allow_errors=True).execute_pipeline(_SETUP)
+        )
         yield capped
 
 
@@ -179,22 +182,22 @@ def test_every_documented_limit_has_a_test() -> None:
 
 @pytest.mark.parametrize("limit", EXCEEDED)
 def test_request_past_a_limit_gets_an_error_within_a_second(server: ServerProcess, limit: str) -> None:
-    client = Connection(server.port)
+    client = PipeliningClient(server.port, allow_errors=True)
     for request, text in EXCEEDED[limit]:
-        reply = run_within_a_second(server, lambda request=request: client.run_all([request])[0], request[:4])
+        reply = run_within_a_second(server, lambda request=request: client.execute_pipeline([request])[0], request[:4])
         assert isinstance(reply, hiredis.ReplyError) and text in str(reply), (str(request[:4])[:100], str(reply)[:200])
-    assert client.run("EXISTS", "k", "to") == 0
+    assert client.execute("EXISTS", "k", "to") == 0
 
 
 def test_transaction_with_excessive_replies_still_makes_its_changes(tmp_path: Path) -> None:
     """Its reads would need 8 GB. The time is not checked, because most of it goes into sending the first 256 MB."""
     with start_capped(tmp_path, 1500 * MIB) as server:
-        client = Connection(server.port)
-        client.run("SET", "big", b"v" * (8 * MIB))
+        client = PipeliningClient(server.port, allow_errors=True)
+        client.execute("SET", "big", b"v" * (8 * MIB))
         queued = [*[words("GET big")] * 1000, words("GETEX big EX 1000"), words("INCR counter")]
-        *reads, dropped, counter = client.run_all([words("MULTI"), *queued, words("EXEC")])[-1]
+        *reads, dropped, counter = client.execute_pipeline([words("MULTI"), *queued, words("EXEC")])[-1]
         assert 32 <= sum(isinstance(reply, bytes) for reply in reads) <= 36 and "did not run" in str(reads[-1])
-        assert "dropped after it ran" in str(dropped) and counter == 1 and client.run("TTL", "big") > 0
+        assert "dropped after it ran" in str(dropped) and counter == 1 and client.execute("TTL", "big") > 0
 
 
 @pytest.mark.parametrize(("limit", "size"), [(3 * MIB, 4 * MIB), (3 * MIB, 3 * MIB + 100), (150_000, 160_000)])
@@ -202,10 +205,10 @@ def test_request_above_maxmemory_clients_always_closes_its_connection(tmp_path: 
     with start("hashslot", tmp_path, "--maxmemory-clients", str(limit)) as server:
         for _ in range(5):
             with pytest.raises(ConnectionError):
-                Connection(server.port).run("SET", "k", b"v" * size)
-        exempt = Connection(server.port)
-        assert exempt.run("CLIENT", "NO-EVICT", "ON") == b"OK" and exempt.run("EXISTS", "k") == 0
-        assert exempt.run("SET", "k", b"v" * size) == b"OK"
+                PipeliningClient(server.port, allow_errors=True).execute("SET", "k", b"v" * size)
+        exempt = PipeliningClient(server.port, allow_errors=True)
+        assert exempt.execute("CLIENT", "NO-EVICT", "ON") == b"OK" and exempt.execute("EXISTS", "k") == 0
+        assert exempt.execute("SET", "k", b"v" * size) == b"OK"
 
 
 def send_raw(server: ServerProcess, data: bytes) -> bytes:
@@ -230,46 +233,54 @@ def test_large_request_before_auth_is_refused(tmp_path: Path) -> None:
     "pattern", [b"[a-z]" * 200_000, b"a*" * 200_000, b"*" + b"v" * 3000 + b"x*", b"[" + b"a-z" * 200_000]
 )
 def test_long_glob_pattern_is_answered_within_a_second(server: ServerProcess, pattern: bytes) -> None:
-    client = Connection(server.port)
+    client = PipeliningClient(server.port, allow_errors=True)
     for request in (["KEYS", pattern], ["SSCAN", "set", 0, "MATCH", pattern], ["CONFIG", "GET", pattern]):
-        assert run_within_a_second(server, lambda request=request: client.run(*request), request[0]) in ([], [b"0", []])
+        assert run_within_a_second(server, lambda request=request: client.execute(*request), request[0]) in ([], [b"0", []])
 
 
 def test_largest_picture_is_drawn_within_a_second(server: ServerProcess) -> None:
-    assert run_within_a_second(server, lambda: Connection(server.port).run("LOLWUT", "VERSION", 5, 1000, 1, 200), "LOLWUT")
+    assert run_within_a_second(
+        server,
+        lambda: PipeliningClient(server.port, allow_errors=True).execute("LOLWUT", "VERSION", 5, 1000, 1, 200),
+        "LOLWUT",
+    )
 
 
 def test_no_numeric_argument_makes_a_command_slow(tmp_path: Path) -> None:
     """Each number in a valid request for each command is replaced with extreme values, one at a time."""
     extremes = [b"%d" % number for number in (2**31 - 1, 2**40, 2**63 - 1, -(2**31), -(2**63) + 1, -(2**63), 2**64 - 1)]
     with start_capped(tmp_path, 600 * MIB, "--proto-max-bulk-len", "1mb") as server:
-        client = Connection(server.port)
-        client.run_all(setup_requests(100))
+        client = PipeliningClient(server.port, allow_errors=True)
+        client.execute_pipeline(setup_requests(100))
         for name, request in build_requests().items():
             if name.startswith(("BL", "BR", "BZ", "DEL ", "UNLINK", "FLUSHALL")):
                 continue  # An extreme timeout would block, and the others would remove the data.
             for counted in (request, [*request, b"1"], [*request, b"COUNT", b"1"]):
                 positions = [at for at, arg in enumerate(counted) if arg.lstrip(b"-").isdigit()]
                 variants = [[*counted[:at], extreme, *counted[at + 1 :]] for at in positions for extreme in extremes]
-                replies = run_within_a_second(server, lambda variants=variants: client.run_all(variants), counted)
+                replies = run_within_a_second(server, lambda variants=variants: client.execute_pipeline(variants), counted)
                 assert not any("internal error" in str(reply) for reply in replies if isinstance(reply, Exception)), counted
-            if client.run("DBSIZE") < 120:
-                client.run("FLUSHALL")
-                client.run_all(setup_requests(100))
+            if client.execute("DBSIZE") < 120:
+                client.execute("FLUSHALL")
+                client.execute_pipeline(setup_requests(100))
 
 
 def test_failed_large_allocation_gives_oom_and_changes_nothing(tmp_path: Path) -> None:
     with start_capped(tmp_path, 200 * MIB) as server:
-        client = Connection(server.port)
-        client.run("SET", "old", "text")
+        client = PipeliningClient(server.port, allow_errors=True)
+        client.execute("SET", "old", "text")
         for request in (
             "SETRANGE new 536870911 x",
             "SETRANGE old 536870911 x",
             "SETBIT old 4294967295 1",
             "CF.RESERVE new 500000000",
         ):
-            assert str(client.run(*request.split())).startswith("OOM"), request
-        assert client.run("GET", "old") == b"text" and client.run("DBSIZE") == 1 and client.run("SET", "new", 1) == b"OK"
+            assert str(client.execute(*request.split())).startswith("OOM"), request
+        assert (
+            client.execute("GET", "old") == b"text"
+            and client.execute("DBSIZE") == 1
+            and client.execute("SET", "new", 1) == b"OK"
+        )
 
 
 @pytest.mark.skipif(not NATIVE, reason="only the native engine keeps a reserve")
@@ -278,13 +289,13 @@ def test_failed_large_allocation_gives_oom_and_changes_nothing(tmp_path: Path) -
 )
 def test_node_that_runs_out_of_address_space_refuses_whole_writes_and_recovers(tmp_path: Path, template: str) -> None:
     with start_capped(tmp_path, 40 * MIB) as server:
-        client, accepted = Connection(server.port), 0
+        client, accepted = PipeliningClient(server.port, allow_errors=True), 0
         for number in range(10_000):
-            reply = client.run(*(b"v" * 5000 if word == "V" else word for word in template.format(number).split()))
+            reply = client.execute(*(b"v" * 5000 if word == "V" else word for word in template.format(number).split()))
             if isinstance(reply, hiredis.ReplyError):
                 break
             accepted += 3 if template.startswith("MSET") else 1
-        assert str(reply).startswith("OOM") and client.run("DBSIZE") == accepted > 1000
-        client.run("FLUSHALL")
-        server.until(lambda: client.run("SET", "k", 1) == b"OK", "accepting writes")
-        assert client.run("DBSIZE") == 1
+        assert str(reply).startswith("OOM") and client.execute("DBSIZE") == accepted > 1000
+        client.execute("FLUSHALL")
+        server.until(lambda: client.execute("SET", "k", 1) == b"OK", "accepting writes")
+        assert client.execute("DBSIZE") == 1

@@ -5,14 +5,14 @@ from __future__ import annotations
 import os
 import signal
 import socket
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from random import Random
 
 import hiredis
 import pytest
 
 from hashslot import Cluster, Server
-from tests.support.processes.eviction_run import Connection
+from tests.support.processes.client import PipeliningClient
 from tests.support.processes.polling import until
 from tests.support.processes.servers import start
 
@@ -30,28 +30,28 @@ def server(tmp_path):
 
 @pytest.fixture
 def client(server):
-    with closing(Connection(server.port)) as connection:
+    with PipeliningClient(server.port, allow_errors=True) as connection:
         yield connection
 
 
 def store_documents(*clients):
     """Store 3,000 hashes of 4 KB. A cluster node refuses those of other shards."""
-    assert clients[0].run("FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC") == b"OK"
+    assert clients[0].execute("FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC") == b"OK"
     for client in clients:
         for first in range(0, 3000, 50):
-            client.run_all(("HSET", f"d{n}", "n", n, "text", b"%04d" % n * 1000) for n in range(first, first + 50))
-    assert clients[0].run("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [3000]
+            client.execute_pipeline(("HSET", f"d{n}", "n", n, "text", b"%04d" % n * 1000) for n in range(first, first + 50))
+    assert clients[0].execute("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [3000]
 
 
 def leave_little_room(client, policy="allkeys-lru"):
-    limit = client.info("used_memory") + MIB // 2
-    assert client.run("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy) == b"OK"
+    limit = client.read_info_number("used_memory") + MIB // 2
+    assert client.execute("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy) == b"OK"
 
 
 def check_writable(*clients):
     for client in clients:
-        assert client.info("used_memory") and "OOM" not in str(client.run("SET", "k", "v"))
-        assert client.info("evicted_keys") == 0
+        assert client.read_info_number("used_memory") and "OOM" not in str(client.execute("SET", "k", "v"))
+        assert client.read_info_number("evicted_keys") == 0
 
 
 def read_while_writing(port, writers, *request):
@@ -72,15 +72,15 @@ def read_while_writing(port, writers, *request):
 
 def test_ranges_of_time_series_evict_nothing_and_fail_at_their_own_limit(server, client):
     for key in range(20):
-        client.run("TS.CREATE", key, "LABELS", "a", "b")
-        client.run("TS.MADD", key, 1, 1, key, 10_000, 1)
+        client.execute("TS.CREATE", key, "LABELS", "a", "b")
+        client.execute("TS.MADD", key, 1, 1, key, 10_000, 1)
     leave_little_room(client)
     request = ("TS.MRANGE", "-", "+", "AGGREGATION", "sum", 1, "EMPTY", "FILTER", "a=b", "GROUPBY", "a", "REDUCE", "avg")
     assert len(read_while_writing(server.port, [client], *request)[0][2]) == 10_000
-    client.run("CONFIG", "SET", "maxmemory-queries", "1mb")
+    client.execute("CONFIG", "SET", "maxmemory-queries", "1mb")
     assert "raise maxmemory-queries" in str(read_while_writing(server.port, [client], *request))
-    assert "raise maxmemory-queries" in str(client.run_all([["MULTI"], request, ["EXEC"]])[2])
-    server.until(lambda: client.info("mem_queries") == 0, "rid of the queries")
+    assert "raise maxmemory-queries" in str(client.execute_pipeline([["MULTI"], request, ["EXEC"]])[2])
+    server.until(lambda: client.read_info_number("mem_queries") == 0, "rid of the queries")
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
@@ -88,24 +88,24 @@ def test_cursors_and_unsent_replies_leave_maxmemory_to_the_keys(server, client, 
     store_documents(client)
     leave_little_room(client, policy)
     assert len(read_while_writing(server.port, [client], "FT.SEARCH", "i", "*", "LIMIT", 0, 3000)) == 6001
-    client.run("CONFIG", "SET", "maxmemory-queries", "32mb")
+    client.execute("CONFIG", "SET", "maxmemory-queries", "32mb")
     first, second, refusal = (read_while_writing(server.port, [client], *WITH_CURSOR) for _ in range(3))
-    assert "FT.CURSOR DEL" in str(refusal) and 20 * MIB < client.info("mem_queries") < 32 * MIB
-    client.run("CONFIG", "SET", "maxmemory-queries", "10mb")
-    assert client.run("FT.SEARCH", "i", "*")[0] == 3000
+    assert "FT.CURSOR DEL" in str(refusal) and 20 * MIB < client.read_info_number("mem_queries") < 32 * MIB
+    client.execute("CONFIG", "SET", "maxmemory-queries", "10mb")
+    assert client.execute("FT.SEARCH", "i", "*")[0] == 3000
     assert len(read_while_writing(server.port, [client], "FT.CURSOR", "READ", "i", first[1], "COUNT", 2900)[0]) == 2901
-    assert client.run("FT.CURSOR", "DEL", "i", second[1]) == b"OK"
-    server.until(lambda: check_writable(client) or client.info("mem_queries") < 2 * MIB, "rid of the rows")
-    replies = client.run_all(("SET", n, "v" * 10_000) for n in range(200))
-    assert client.info("evicted_keys") or "OOM" in str(replies[-1])
-    client.run("FLUSHALL")
-    server.until(lambda: client.info("mem_queries") == 0, "rid of the cursors")
+    assert client.execute("FT.CURSOR", "DEL", "i", second[1]) == b"OK"
+    server.until(lambda: check_writable(client) or client.read_info_number("mem_queries") < 2 * MIB, "rid of the rows")
+    replies = client.execute_pipeline(("SET", n, "v" * 10_000) for n in range(200))
+    assert client.read_info_number("evicted_keys") or "OOM" in str(replies[-1])
+    client.execute("FLUSHALL")
+    server.until(lambda: client.read_info_number("mem_queries") == 0, "rid of the cursors")
 
 
 def test_replies_of_shards_evict_nothing_on_any_node():
     with Cluster(nodes=2, replicas=0) as cluster:
         ports = [node.port for node in cluster.nodes]
-        with closing(Connection(ports[0])) as one, closing(Connection(ports[1])) as other:
+        with PipeliningClient(ports[0], allow_errors=True) as one, PipeliningClient(ports[1], allow_errors=True) as other:
             store_documents(one, other)
             leave_little_room(one)
             leave_little_room(other)
@@ -118,30 +118,34 @@ def test_replies_of_shards_evict_nothing_on_any_node():
 
 
 def test_reset_deletes_the_cursors_of_a_seeded_index():
-    with Server() as server, closing(Connection(server.nodes[0].port)) as client:
+    with Server() as server, PipeliningClient(server.nodes[0].port, allow_errors=True) as client:
         server.load(lambda _: store_documents(client))
         for _ in range(2):
-            cursor = client.run(*WITH_CURSOR)[1]
+            cursor = client.execute(*WITH_CURSOR)[1]
             server.reset()
-            assert str(client.run("FT.CURSOR", "READ", "i", cursor)) == f"Cursor not found, id: {cursor}"
-            assert client.run("FT._LIST") == [b"i"]
+            assert str(client.execute("FT.CURSOR", "READ", "i", cursor)) == f"Cursor not found, id: {cursor}"
+            assert client.execute("FT._LIST") == [b"i"]
 
 
 @pytest.mark.parametrize("command", ["BGSAVE", "BGREWRITEAOF", "PSYNC ? -1", "MIGRATE 127.0.0.1 {} large 0 60000 COPY"])
 def test_buffers_of_a_transfer_evict_nothing(server, client, command):
     """Neither the replica nor the target reads. The writes replace values with others of the same size."""
     value = Random(1).randbytes(2000)
-    client.run("CONFIG", "SET", "repl-backlog-size", "16kb", "repl-diskless-sync-delay", 0)
+    client.execute("CONFIG", "SET", "repl-backlog-size", "16kb", "repl-diskless-sync-delay", 0)
     for first in range(0, 5000, 50):
-        client.run_all(each for n in range(first, first + 50) for each in (("HSET", "large", n, value), ("SET", n, value)))
+        client.execute_pipeline(
+            each for n in range(first, first + 50) for each in (("HSET", "large", n, value), ("SET", n, value))
+        )
     leave_little_room(client)
     with socket.create_server(("127.0.0.1", 0)) as target, socket.create_connection(("127.0.0.1", server.port)) as sender:
         sender.sendall(b"REPLCONF capa eof\r\n%b\r\n" % command.format(target.getsockname()[1]).encode())
         assert sender.recv(5) == b"+OK\r\n"
         for first in range(0, 5000, 10):
-            client.run_all(("SET", n, value) for n in range(first, first + 10))
+            client.execute_pipeline(("SET", n, value) for n in range(first, first + 10))
             check_writable(client)
-    server.until(lambda: check_writable(client) or client.info("mem_not_counted_for_evict") == 0, "rid of the buffers")
+    server.until(
+        lambda: check_writable(client) or client.read_info_number("mem_not_counted_for_evict") == 0, "rid of the buffers"
+    )
 
 
 @contextmanager
@@ -155,17 +159,20 @@ def suspended(pid):
 
 def test_writes_that_wait_for_a_stalled_migration_target_evict_nothing():
     """The target's replica is paused first, so that the migration cannot end."""
-    with Cluster(nodes=4, replicas=1) as cluster, closing(Connection(cluster.node("b").port)) as source:
+    with Cluster(nodes=4, replicas=1) as cluster, PipeliningClient(cluster.node("b").port, allow_errors=True) as source:
         target, (replica,) = cluster.node("a"), cluster.replicas_of("a")
-        source.run("CONFIG", "SET", "repl-backlog-size", "16kb")
-        source.run_all(("SET", f"{{b}}{n}", "v" * 10_000) for n in range(100))
+        source.execute("CONFIG", "SET", "repl-backlog-size", "16kb")
+        source.execute_pipeline(("SET", f"{{b}}{n}", "v" * 10_000) for n in range(100))
         with suspended(replica.pid):
-            assert source.run("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", target.id) == b"OK"
-            until(lambda: b"replicating" in source.run("CLUSTER", "GETSLOTMIGRATIONS")[0], "the snapshot is sent")
+            assert source.execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", target.id) == b"OK"
+            until(lambda: b"replicating" in source.execute("CLUSTER", "GETSLOTMIGRATIONS")[0], "the snapshot is sent")
             with suspended(target.pid):
                 leave_little_room(source)
                 for n in range(1200):
-                    assert source.run("SET", f"{{b}}{n % 100}", "w" * 10_000) == b"OK"
+                    assert source.execute("SET", f"{{b}}{n % 100}", "w" * 10_000) == b"OK"
                 check_writable(source)
-                assert source.run("CLUSTER", "CANCELSLOTMIGRATIONS") == b"OK"
-                until(lambda: check_writable(source) or source.info("mem_not_counted_for_evict") < MIB, "rid of the buffer")
+                assert source.execute("CLUSTER", "CANCELSLOTMIGRATIONS") == b"OK"
+                until(
+                    lambda: check_writable(source) or source.read_info_number("mem_not_counted_for_evict") < MIB,
+                    "rid of the buffer",
+                )

@@ -1,4 +1,4 @@
-"""A minimal pipelining client for benchmarks. hiredis parses the replies, and any error reply ends the measurement."""
+"""The blocking client of tests and benchmarks. It costs little CPU time, because hiredis parses the replies."""
 
 from __future__ import annotations
 
@@ -15,8 +15,12 @@ BATCH_SIZE = 500
 _CHUNK = 1 << 16
 
 
-class BenchError(Exception):
-    """A measurement cannot be taken. The message is shown to the user."""
+class RequestFailed(Exception):
+    """A server has answered with an error, or not at all."""
+
+
+class ConnectionClosed(RequestFailed, ConnectionError):
+    """A server has closed the connection before it answered."""
 
 
 def encode(*args: str | bytes | int) -> bytes:
@@ -25,15 +29,19 @@ def encode(*args: str | bytes | int) -> bytes:
     return packed
 
 
-class BenchClient:
-    """One connection. Its methods raise BenchError on an error reply or a disconnect.
+class PipeliningClient:
+    """One connection. Its methods raise RequestFailed on an error reply or a disconnect.
 
-    `who` names the server in error messages. With `loading`, LOADING errors are tolerated.
+    `who` names the server in error messages. With `allow_errors`, error replies are returned instead of raised, and with
+    `loading` only LOADING errors are.
     """
 
-    def __init__(self, port: int, who: str = "server", timeout_s: float = 60.0, *, loading: bool = False) -> None:
+    def __init__(
+        self, port: int, who: str = "server", timeout_s: float = 60.0, *, loading: bool = False, allow_errors: bool = False
+    ) -> None:
         self._who = who
         self._loading = loading
+        self._allows_errors = allow_errors
         self._socket = socket.create_connection(("127.0.0.1", port), timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._reader = hiredis.Reader()
@@ -41,6 +49,15 @@ class BenchClient:
     def execute(self, *args: str | bytes | int) -> Any:
         """Send one request and return its reply."""
         return self.execute_batch([encode(*args)])[0]
+
+    def execute_pipeline(self, requests: Iterable[Iterable[str | bytes | int]]) -> list[Any]:
+        """Encode `requests`, send them in one write, and return their replies."""
+        return self.execute_batch([encode(*request) for request in requests])
+
+    def read_info_number(self, name: str) -> int:
+        """Return `evicted_keys`, or a numeric field of INFO memory."""
+        section = "stats" if name == "evicted_keys" else "memory"
+        return int(self.execute("INFO", section).partition(b"\n%b:" % name.encode())[2].split()[0])
 
     def send_without_waiting(self, requests: Sequence[bytes]) -> None:
         """Send encoded requests without waiting for replies."""
@@ -63,16 +80,16 @@ class BenchClient:
             if reply is False:
                 chunk = self._socket.recv(_CHUNK)
                 if not chunk:
-                    raise BenchError(f"{self._who}: closed the connection")
+                    raise ConnectionClosed(f"{self._who}: closed the connection")
                 self._reader.feed(chunk)
             elif isinstance(reply, hiredis.ReplyError) and not (allow_errors or self._tolerates(reply)):
-                raise BenchError(f"{self._who}: answered {reply}")
+                raise RequestFailed(f"{self._who}: answered {reply}")
             else:
                 replies.append(reply)
         return replies
 
     def _tolerates(self, error: Exception) -> bool:
-        return self._loading and str(error).startswith("LOADING")
+        return self._allows_errors or (self._loading and str(error).startswith("LOADING"))
 
     def execute_all(self, requests: Iterable[bytes], batch_size: int = BATCH_SIZE) -> None:
         """Send any number of encoded requests in pipelines of `batch_size`, discarding the replies."""
