@@ -22,6 +22,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.formats.host_port import HostPort
+from hashslot.formats.units import has_time_unit
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import InvalidLoadError, parse_load
@@ -166,7 +167,7 @@ class LabActions:
         if name == "clients":
             return "from nodes and clients" if value == "on" else ""
         if name == "ms":
-            return f"by {value} ms"
+            return f"by {value}" if has_time_unit(value) else f"by {value} ms"
         node = self._monitor.sample.nodes.get(value)
         return node.name if node is not None else value
 

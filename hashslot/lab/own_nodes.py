@@ -15,6 +15,7 @@ from dataclasses import replace
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError, NotConnectedError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
+from hashslot.formats.units import parse_duration
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.local.local_cluster import LocalCluster
@@ -201,9 +202,8 @@ class OwnNodes:
 
         Raises: ActionError if `ms` is out of range.
         """
-        if not (ms.isascii() and ms.isdecimal() and len(ms) < 10 and 1 <= int(ms) <= _MAX_SLOW_MS):
-            raise ActionError(f"the delay must be a whole number of milliseconds from 1 to {_MAX_SLOW_MS:,}")
-        self.faults.slow(self._find_nodes(target), int(ms), clients=clients)
+        delay_ms = _parse_delay_ms(ms)
+        self.faults.slow(self._find_nodes(target), delay_ms, clients=clients)
         return await self._update_running_nodes()
 
     async def heal(self) -> str:
@@ -292,3 +292,15 @@ class OwnNodes:
             elif members[node].is_responding or not isinstance(result, NotConnectedError):
                 raise result
         return "\n".join(commands)
+
+
+def _parse_delay_ms(text: str) -> int:
+    """Parse the delay of a slow node, such as "200ms" or "1s". A bare number is in milliseconds.
+
+    Raises: ActionError unless it is a whole number of milliseconds within the lab's limit.
+    """
+    with suppress(ValueError):
+        delay_ms = parse_duration(text, "ms")
+        if 1 <= delay_ms <= _MAX_SLOW_MS and delay_ms == int(delay_ms):
+            return int(delay_ms)
+    raise ActionError(f"the delay must be a whole number of milliseconds from 1 to {_MAX_SLOW_MS:,}")

@@ -116,8 +116,9 @@ def test_gossip_and_cluster_do_no_io(name: str) -> None:
 
 
 def test_planning_does_no_io_and_imports_no_tool() -> None:
-    package = [source for source in sources() if source.name.startswith("hashslot.admin.planning.")]
-    allowed = ("hashslot.admin.planning", "hashslot.cluster", "hashslot.gossip")
+    pure = ("hashslot.admin.planning.", "hashslot.formats.host_port", "hashslot.formats.quantities")
+    package = [source for source in sources() if source.name.startswith(pure)]
+    allowed = (*pure, "hashslot.admin.planning", "hashslot.cluster", "hashslot.gossip")
     imported = {module for source in package for _, module in find_imports(source.tree) if module.startswith("hashslot")}
     assert imported and [module for module in imported if not module.startswith(allowed)] == []
     assert [f"{source.path}:{finding}" for source in package for finding in find_impurities(source.tree)] == []

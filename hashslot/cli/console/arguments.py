@@ -75,6 +75,13 @@ def _parse_seconds(text: str) -> float:
     return min(parse_duration(text, "s"), 10**9)  # A socket refuses a much longer one.
 
 
+def _parse_ms(text: str) -> int:
+    """Parse a duration such as 500 or 2min into milliseconds. Raises: ValueError if it is invalid."""
+    from hashslot.formats.units import parse_duration
+
+    return int(min(parse_duration(text, "ms"), 2**63))
+
+
 def _parse_integer(text: str, minimum: int = 0, maximum: int = 2**63) -> int:
     """Parse a whole number. Raises: ValueError if it is invalid or out of range."""
     if not text.removeprefix("-").isdecimal():
@@ -180,7 +187,7 @@ OPTIONS: dict[str, list[OptionRow]] = {
         ),
         ("--cluster-replace", "cluster_replace", True, "With fix: a moved key replaces the owner's copy."),
         ("--cluster-pipeline COUNT", "cluster_pipeline", _parse_integer, "With fix: keys per MIGRATE."),
-        ("--cluster-timeout MILLISECONDS", "cluster_timeout_ms", _parse_integer, "With fix: the timeout of MIGRATE."),
+        ("--cluster-timeout MILLISECONDS", "cluster_timeout_ms", _parse_ms, "With fix: the timeout of MIGRATE."),
         ("--cluster-only-masters, --cluster-only-primaries", "cluster_only_primaries", True, "With call: skip replicas."),
         ("--cluster-only-replicas", "cluster_only_replicas", True, "With call: skip primaries."),
         ("-v, --version", "version", True, "Show the version and exit."),

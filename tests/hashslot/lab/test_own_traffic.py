@@ -73,6 +73,8 @@ def test_lagging_replica_stays_linked_and_slow_node_delays_clients(lab: LabClien
     assert lab.do("lag", node=replica["id"]).endswith("REHEARSE LAG 1")
     lab.until(lambda frame: find_nodes(frame, id=replica["id"], link="up", state="up")[0]["lag"] > 1000)
     assert lab.do("slow-link", node=replica["id"], ms="20").endswith("REHEARSE SLOW 20 PEERS")
+    assert lab.do("slow-link", node=replica["id"], ms="0.03s").endswith("REHEARSE SLOW 30 PEERS")
+    assert lab.do("slow-link", node=replica["id"], ms="20ms").endswith("REHEARSE SLOW 20 PEERS")
     assert "from 1 to 2,000" in lab.do("slow", node=replica["follows"], ms="1e9")
     lab.do("slow", node=replica["follows"], ms="60")
     lab.until(lambda frame: (frame["client"]["p99_1s"] or 0) >= 60 and len(frame["faults"]["slow"]) == 2)
