@@ -5,6 +5,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DataDropped, Level, RoleChanged
+from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.failover_state import (
     Challenge,
     DataHistory,
@@ -197,6 +198,8 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         # Within a shard, open slots are kept: they mirror the primary's, which this node may replace later.
         core.slotmap.close_all_slots()
         core.handovers.pending.clear()
+    if myself.is_primary and lease.count_others_needed(core) > 0:
+        core.history.led_until_ms = max(lease.majority_acked_ms(core), core.lease.granted_ms)
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
     myself.lease_blocked_until_ms = 0

@@ -41,6 +41,8 @@ While the replicas answer in time, the caller may take over the requests (`deleg
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from hashslot.cluster import idle
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, RequestReplicaAcks
@@ -69,16 +71,32 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     Excludes replicas that never fail over, and those that failed so long ago that `elections.find_data_obstacle` rules
     them out.
     """
+    return _select_electable(core, core.myself.replicas, now_ms)
+
+
+def list_possible_successors(core: ClusterCore, now_ms: int) -> list[Member]:
+    """Return the failover candidates, and the replaced primaries of this shard that can become candidates.
+
+    A primary that has been replaced while it was suspended or partitioned is not a replica yet. When it returns, it can be
+    elected with the data and the slots that it had.
+    """
+    shard = core.myself.shard_id
+    replaced = [member for member in core.gossip.members.others() if member.is_primary and member.shard_id == shard]
+    return _select_electable(core, [*core.myself.replicas, *replaced], now_ms)
+
+
+def _select_electable(core: ClusterCore, members: Iterable[Member], now_ms: int) -> list[Member]:
+    """Return the `members` of this shard that may fail over, and whose data may be recent enough for that."""
     settings = core.settings
     excluded = HANDSHAKE | NOFAILOVER
     max_data_age_ms = (
         settings.node_timeout_ms * (settings.replica_validity_factor + 1) + settings.repl_ping_replica_period_s * 1000
     )
     return [
-        replica
-        for replica in core.myself.replicas
-        if not replica.flags & excluded
-        and not (replica.is_failed and settings.replica_validity_factor and now_ms - replica.fail_since_ms > max_data_age_ms)
+        member
+        for member in members
+        if not member.flags & excluded
+        and not (member.is_failed and settings.replica_validity_factor and now_ms - member.fail_since_ms > max_data_age_ms)
     ]
 
 
