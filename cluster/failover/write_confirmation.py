@@ -74,7 +74,7 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     return _select_electable(core, core.myself.replicas, now_ms)
 
 
-def list_possible_successors(core: ClusterCore, now_ms: int) -> list[Member]:
+def list_present_and_future_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     """Return the failover candidates, and the replaced primaries of this shard that can become candidates.
 
     A primary that has been replaced while it was suspended or partitioned is not a replica yet. When it returns, it can be

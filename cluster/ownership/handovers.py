@@ -272,7 +272,7 @@ def _list_possible_successors(core: ClusterCore, now_ms: int) -> Sequence[Member
     """Return the replicas that could be elected in place of this primary."""
     if core.sync.stage is SyncStage.ACTIVE:
         return [core.members[node] for node in core.sync.counted if node in core.members]
-    return write_confirmation.list_possible_successors(core, now_ms)
+    return write_confirmation.failover_candidates(core, now_ms)
 
 
 def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: int) -> bool:

@@ -70,7 +70,7 @@ class ImportDurability:
         if self._replication.held_replies.is_synchronous:
             is_fsyncing = any(replica.is_fsyncing and replica.acked_offset >= offset for replica in online)
             return cluster.sync.stage is SyncStage.ACTIVE and not is_fsyncing
-        candidates = write_confirmation.list_possible_successors(cluster, core.io.monotonic_ms())
+        candidates = write_confirmation.list_present_and_future_candidates(cluster, core.io.monotonic_ms())
         behind = {replica.address for replica in online if replica.acked_offset < offset or replica.is_fsyncing}
         is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
         return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
