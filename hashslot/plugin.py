@@ -41,12 +41,12 @@ _EXPLORE_OPTIONS = {
     "faults": "The faults to try instead of the default ones, separated by commas.",
     "also": "Faults to try besides the default ones, such as lost-write.",
     "pairs": "Extend each run that passes by a second fault.",
-    "timeout": "The client's timeout in seconds, if it is not the socket_timeout of redis-py.",
+    "timeout": "The client's timeout, such as 500ms, if it is not the socket_timeout of redis-py.",
     "ignore": "A glob pattern for keys whose requests get no faults. Repeatable.",
     "max_runs": "The limit on a test's runs with faults.  [default: 500]",
     "retry": "Make redis-py and valkey-py clients that never retry repeat a command once after a fault.",
     "strict": "Fail a test that has a warning.",
-    "run_timeout": "The time limit of one run in seconds.  [default: from the run without faults]",
+    "run_timeout": "The time limit of one run, such as 30s.  [default: from the run without faults]",
 }
 """Help text of each option of `--hashslot-explore`. `also` becomes `--hashslot-explore-also` and `hashslot_explore_also`."""
 _EXPLORE_SWITCHES = ("pairs", "retry", "strict")

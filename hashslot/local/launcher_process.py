@@ -36,7 +36,8 @@ class LauncherProcess:
         command, environment = build_python_command(PYTHON_ARGS)
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._process.stdin is not None and self._process.stdout is not None
-        self._requests, self._replies = self._process.stdin, self._process.stdout
+        self._requests = self._process.stdin
+        self._replies = self._process.stdout
 
     def start(self) -> LauncherReply:
         """Start the nodes, wait until they are usable, and return the launcher's description of them.

@@ -34,7 +34,8 @@ class ServerEnvironment:
 
         Raises: pytest.UsageError if an assignment is invalid, or the port is in use.
         """
-        self._templates, self._patch = dict(map(_parse_assignment, assignments)), pytest.MonkeyPatch()
+        self._templates = dict(map(_parse_assignment, assignments))
+        self._patch = pytest.MonkeyPatch()
         self._exported: dict[str, str] = {}
         with socket.socket() as probe:
             if port and probe.connect_ex((_HOST, port)) == 0:

@@ -21,9 +21,14 @@ ClassT = TypeVar("ClassT", bound=type)
 
 def add_released_members(servers_class: ClassT) -> ClassT:
     """Give `ManagedServers` the members of `_ReleasedMembers`. Type checkers and editors do not offer them."""
-    for name, member in vars(_ReleasedMembers).items():
-        if not name.startswith("_"):
-            setattr(servers_class, name, member)
+    aliases = {name: member for name, member in vars(_ReleasedMembers).items() if not name.startswith("_")}
+
+    def list_members(servers: object) -> list[str]:
+        """Return the members of `servers` for `dir`, without the aliases."""
+        return [name for name in object.__dir__(servers) if name not in aliases]
+
+    for name, member in (aliases | {"__dir__": list_members}).items():
+        setattr(servers_class, name, member)
     return servers_class
 
 

@@ -46,7 +46,8 @@ class NodeChanges:
 
     def forget_data(self) -> None:
         """Forget the changes to keys, functions and indexes, because they have become part of the saved data."""
-        self.keys, self.commands = [], [command for command in self.commands if command[0] not in _DATA_COMMANDS]
+        self.keys = []
+        self.commands = [command for command in self.commands if command[0] not in _DATA_COMMANDS]
 
     def list_data_requests(self, keeps_expiry: bool) -> Iterator[Request]:
         """Yield the requests that redo the changes to keys, functions and indexes. Unless `keeps_expiry`, TTLs restart."""

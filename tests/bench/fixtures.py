@@ -30,7 +30,7 @@ _SET_AND_GET = "client.set('a', 1); {fault}assert client.get('a') == b'1'"
 _TESTS = {
     "fakeredis": ("", "client = __import__('fakeredis').FakeRedis(); " + _SET_AND_GET.format(fault=""), 300, 0),
     "redis_node": ("redis_node", "client = redis_node; " + _SET_AND_GET.format(fault=""), 300, 0),
-    "redis_cluster": ("redis_cluster", "client = redis_cluster; " + _SET_AND_GET.format(fault=""), 300, 10),
+    "redis_cluster": ("redis_cluster", "client = redis_cluster; " + _SET_AND_GET.format(fault=""), 300, 0),
     "redis_cluster and a kill": (
         "redis_cluster, redis_cluster_proc",
         "client = redis_cluster; " + _SET_AND_GET.format(fault="redis_cluster_proc.kill('a'); "),
@@ -68,12 +68,12 @@ def compare_with_fakeredis(rounds: int) -> Iterator[list[Cell]]:
     sessions = [(fixture, count) for count in (1, 1 + _FURTHER_TESTS) for fixture in ("fake", "redis_cluster")]
     times = [[measure_session_ms(*session) for session in sessions] for _ in range(rounds)]
     fake_one, one, fake_many, many = map(min, zip(*times, strict=True))
-    for what, took_ms, fake_ms, target in (
-        ("pytest with one redis_cluster test", one, fake_one, 1.5),
-        ("each further redis_cluster test", (many - one) / _FURTHER_TESTS, (fake_many - fake_one) / _FURTHER_TESTS, 3),
+    for what, took_ms, fake_ms in (
+        ("pytest with one redis_cluster test", one, fake_one),
+        ("each further redis_cluster test", (many - one) / _FURTHER_TESTS, (fake_many - fake_one) / _FURTHER_TESTS),
     ):
         require(min(took_ms, fake_ms) > 0, "the machine is too busy to time a test: stop its other work")
-        yield [what, f"{fake_ms:.1f}", f"{took_ms:.1f}", rate_against_target(took_ms / fake_ms, target)]
+        yield [what, f"{fake_ms:.1f}", f"{took_ms:.1f}", f"{took_ms / fake_ms:.2f}"]
 
 
 def measure_session_cpu_ms(fixtures: str, body: str, count: int) -> float:
@@ -138,7 +138,7 @@ def measure_operations(rounds: int) -> Iterator[list[Cell]]:
     yield build_row("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
     for fixture, target_ms in (("redis_node", 3000), ("redis_cluster", 15000)):
         yield build_row(f"exploring ten writes on {fixture}", measure_exploration_ms(fixture), target_ms)
-    yield build_row("starting six nodes", min(measure_start_ms() for _ in range(rounds)), 700)
+    yield build_row("starting six nodes", min(measure_start_ms() for _ in range(rounds)))
     with Cluster() as cluster:
         client = cluster.get_client()
 

@@ -79,7 +79,8 @@ class ServerClock:
 
         `description` names the change in failure reports.
         """
-        before, system_ms = self._read_clock(), self._group.read_system_ms()
+        before = self._read_clock()
+        system_ms = self._group.read_system_ms()
         after = change(before, system_ms)
         if self._read_followed_time() is None:
             self.unmocked_state = after

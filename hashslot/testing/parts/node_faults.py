@@ -8,11 +8,13 @@ A synchronous cluster is stricter: see `cluster_writes.py`.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from hashslot.client.replies import NodeReplyError
+from hashslot.local.faults import InjectedFaults
 from hashslot.local.messages import NodeHandle
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until
@@ -93,10 +95,20 @@ class NodeFaults:
         """Delay all that nodes receive by `seconds`, rounded up to a millisecond."""
         if not 0 <= seconds <= _LATENCY_S_MAX:
             raise ValueError("The latency must be between 0 and one day.")
-        nodes = self._topology.select_running_nodes(which)
-        self._history.record("slow", nodes, note=f"by {seconds} s")
         delay_ms = max(1, math.ceil(round(seconds * 1000, 6))) if seconds else 0
-        self._group.faults.slow([node.id for node in nodes], delay_ms, clients=True)
+        inject = partial(InjectedFaults.slow, delay_ms=delay_ms, clients=True)
+        self.change_conditions("slow", which, inject, note=f"by {seconds} s")
+
+    def change_conditions(
+        self, action: str, which: NodeNames | None, inject: Callable[[InjectedFaults, list[str]], None], note: str = ""
+    ) -> None:
+        """Call `inject`, a method of `InjectedFaults`, with the IDs of the running nodes in `which`, and update them.
+
+        The report shows `action`, the nodes and `note`.
+        """
+        nodes = self._topology.select_running_nodes(which)
+        self._history.record(action, nodes, note=note)
+        inject(self._group.faults, [node.id for node in nodes])
         self._network.apply_conditions()
 
     def lose_writes(self, which: NodeName | None) -> None:

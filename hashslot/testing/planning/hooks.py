@@ -93,7 +93,8 @@ class SuitePlanner:
 
         An xdist worker only passes its recordings to the controller.
         """
-        config, recorder = session.config, self.recorder
+        config = session.config
+        recorder = self.recorder
         if hasattr(config, "workeroutput"):
             config.workeroutput[_OUTPUT_NAME] = recorder.recordings, recorder.is_incomplete
             return

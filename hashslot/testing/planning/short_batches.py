@@ -35,7 +35,9 @@ class ShortBatches:
         name = args[0].upper()
         if name not in _LENGTH_WITH_ONE_KEY or len(args) < _LENGTH_WITH_ONE_KEY[name]:
             return
-        command, key, line = name.decode(), args[1], site.rpartition(LIBRARY_SEPARATOR)[2]
+        command = name.decode()
+        key = args[1]
+        line = site.rpartition(LIBRARY_SEPARATOR)[2]
         if len(args) > _LENGTH_WITH_ONE_KEY[name]:
             self._with_several_keys.add((command, line))
         elif hash_tag(key) == key and not self._accepted.accept(CROSS_SLOT, command, [key]):

@@ -228,3 +228,19 @@ def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, 
     assert redis.Redis(port=kept["port"]).info("replication")["sync_state"] == "active"
     hashslot("down")
     assert "No such cluster" in hashslot("down")
+
+
+def test_durations_take_units(hashslot):
+    up = start(hashslot, "--rehearse", "--standalone")
+    rehearse = connect_control(up)
+    frozen_ms = rehearse("CLOCK FREEZE")
+    assert rehearse("CLOCK ADVANCE 2min") == frozen_ms + 120_000
+    assert rehearse("CLOCK ADVANCE 500ms") == frozen_ms + 120_500
+    for line in ("ANSWER a 1 DELAY 2min", "ANSWER b 1 DELAY 7", "SLOW 5ms", "SLOW 0.0001"):
+        assert rehearse(line) == "OK"
+    report = rehearse("REPORT")
+    assert "DELAY 120000" in report and "DELAY 7" in report and "by 0.005 s" in report and "(slow)" in report
+    assert rehearse("EXPLORE START TIMEOUT 500ms") == "OK"
+    for line in ("SLOW soon", "CLOCK ADVANCE inf", "EXPLORE START TIMEOUT 5kg"):
+        with pytest.raises(redis.ResponseError, match="such as 500ms"):
+            rehearse(line)

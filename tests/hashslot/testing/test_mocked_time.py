@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from hashslot import Cluster, Server
+from hashslot.testing.parts.group import wait_until
 from tests.support.processes.polling import until
 from tests.support.seeds import FUZZ_SEED
 from tests.support.tools import require_library
@@ -155,7 +156,7 @@ def test_keys_expire_in_the_background_again_after_a_reset(follower, freeze_time
 def test_tick_does_not_end_a_blocked_command(follower, freeze_time):
     with follower.get_client(socket_timeout=30) as client, ThreadPoolExecutor(1) as pool, freeze_time(NEW_YEAR) as clock:
         blocked = pool.submit(client.blpop, "queue", 25)
-        follower._wait_until(lambda: client.info("clients")["blocked_clients"] == 1, "not blocked")
+        wait_until(lambda: client.info("clients")["blocked_clients"] == 1, "not blocked")
         clock.tick(60)
         client.rpush("queue", "x")
         assert blocked.result() == (b"queue", b"x")
