@@ -142,8 +142,12 @@ class NodeFaults:
         for node in nodes:
             if node.pid:
                 self._prepare_for_kill(node, save)
+        self.end_processes(nodes)
+
+    def end_processes(self, nodes: list[NodeHandle]) -> None:
+        """Kill `nodes` at once, and forget their faults and connections."""
         for node in nodes:
-            processes.kill(node)
+            self._group.processes.kill(node)
             self._group.faults.heal([node.id])
             self._group.connections.drop([node.address])
 

@@ -1,26 +1,22 @@
-"""Adds shards to a test cluster and removes them, with the steps of `hashslot cluster add-node` and `del-node`."""
+"""Adds shards to a test cluster and removes them, with the steps of `hashslot cluster add-shard` and `del-shard`."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from statistics import mode
-from typing import TYPE_CHECKING
 
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.testing.parts.cluster_topology import ClusterTopology
-from hashslot.testing.parts.group import NodeGroup, wait_until
+from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.history import FaultHistory
 from hashslot.testing.parts.node_faults import NodeFaults
 from hashslot.testing.parts.restorer import NodeRestorer
 from hashslot.testing.parts.slot_moves import SlotMoves
 from hashslot.testing.parts.topology import NodeName
 from hashslot.testing.parts.writes import WriteGuard
-
-if TYPE_CHECKING:
-    from hashslot.admin.remote_cluster import RemoteCluster
 
 _REPLICAS_MAX = 16
 
@@ -39,7 +35,7 @@ class ShardResizer:
 
     def add_shard(self, *, replicas: int | None = None, slots: int | None = None) -> NodeHandle:
         """Start a primary and its replicas, move slots to it, and return it."""
-        from hashslot.admin.planning.moves import plan_reshard
+        from hashslot.admin import resizing
         from hashslot.admin.planning.zones import choose_zones_for_shard
 
         for name, value, limit in (("replicas", replicas, _REPLICAS_MAX), ("slots", slots, SLOT_COUNT)):
@@ -57,31 +53,19 @@ class ShardResizer:
         added = self._group.nodes[-size:]
         self._history.record("add a shard of", added, note=f"with {count} slots")
         with self._moves.administer(shards[0][0]) as remote:
-            self._join_shard(remote, added)
-            if count:
-                sources = [NodeId(shard[0].id) for shard in shards]
-                self._moves.run_moves(remote, plan_reshard(remote.observed.slots, sources, NodeId(added[0].id), count))
+            primary = resizing.add_shard(remote, [HostPort(*node.address) for node in added])
+            self._topology.wait_for_agreement()
+            self._topology.wait_for_replicas()
+            self._topology.wait_for_in_sync_sets()
+            if moves := resizing.plan_share(remote.observed, primary.id, count):
+                self._moves.run_moves(remote, moves)
         self._topology.wait_for_in_sync_sets()
         self._writes.checkpoint()
         return added[0]
 
-    def _join_shard(self, remote: RemoteCluster, nodes: list[NodeHandle]) -> None:
-        """Add the empty `nodes` to the cluster, as a primary and its replicas, and wait until they are in sync."""
-        from hashslot.admin.membership import add_member, require_empty_node
-
-        for node in nodes:
-            member = require_empty_node(remote, HostPort(*node.address))
-            # Gossip would take seconds to introduce it to all members.
-            members = self._group.nodes[: self._group.nodes.index(node)]
-            self._group.execute(members, ["CLUSTER", "MEET", *node.address, member.entry.bus_port])
-            add_member(remote, member, remote.observed.members.get(NodeId(nodes[0].id)))
-        self._topology.wait_for_agreement()
-        self._topology.wait_for_replicas()
-        self._topology.wait_for_in_sync_sets()
-
     def remove_shard(self, which: NodeName) -> None:
         """Move all slots away from the shard of `which`, and remove its nodes."""
-        from hashslot.admin.membership import forget_everywhere
+        from hashslot.admin import resizing
         from hashslot.admin.planning.moves import plan_evacuation
 
         shards = self._list_settled_shards("remove a shard")
@@ -93,24 +77,13 @@ class ShardResizer:
         self._topology.mark_resized()
         with self._moves.administer(next(node for node in self._group.nodes if node not in leaving)) as remote:
             self._moves.run_moves(remote, plan_evacuation(remote.observed.slots, NodeId(leaving[0].id)))
-            wait_until(self._do_only_owners_vote, "the emptied shard still votes")
-            self._node_faults.shut_down(leaving, save=False)
-            for node in leaving:
-                self._group.send_to_launcher(LauncherCommand("remove", node.number))
-            remote.refresh()
-            for node in leaving:
-                forget_everywhere(remote, NodeId(node.id))
+            resizing.remove_nodes(remote, [NodeId(node.id) for node in leaving], checks_copies=False)
+        self._node_faults.end_processes(leaving)
+        for node in leaving:
+            self._group.send_to_launcher(LauncherCommand("remove", node.number))
         self._topology.wait_for_agreement()
         self._topology.wait_for_replicas()
         self._writes.checkpoint()
-
-    def _do_only_owners_vote(self) -> bool:
-        """Return whether every node's `sync_voters` is at most the number of shards with slots.
-
-        This is always true without synchronous replication.
-        """
-        counts = (int(self._group.fetch_info(node, "replication").get("sync_voters", 0)) for node in self._group.nodes)
-        return all(count <= self._topology.shard_count for count in counts)
 
     def _list_settled_shards(self, action: str) -> list[list[NodeHandle]]:
         """Return the nodes of each shard, primary first, after checking that the cluster can be resized now.
