@@ -15,7 +15,6 @@ from hashslot.formats.option_types import COUNTS
 if TYPE_CHECKING:
     from hashslot.simulation.report import Report
 
-_WIDTH = 120
 """The output width when standard output is not a terminal."""
 _MAX_EVENTS = 40
 _MAX_LINE_LENGTH = 500
@@ -191,36 +190,22 @@ def _format_events(report: Report) -> list[str]:
 
 def _print_report(report: Report) -> None:
     """Print a simulation's `report`: its title, fixed parameters, results table, timeline and text results."""
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
+    from hashslot.formats.tables import format_table
     from hashslot.simulation.values import format_name, format_value
 
-    console = Console(highlight=False, width=None if sys.stdout.isatty() else _WIDTH)
-
-    def print_line(text: str) -> None:
-        """Print `text` to the console as it is, without interpreting Rich markup or wrapping lines."""
-        console.print(text, markup=False, soft_wrap=True)
-
-    print_line(report.scenario.question)
+    click.echo(report.scenario.question)
     fixed = [name for name in report.runs[0].parameters if name not in report.swept]
     values = {name: format_value(report.runs[0].parameters[name]) for name in fixed}
     assignments = [f"{format_name(name)}={value}" for name, value in values.items() if value]
-    print_line(" ".join([*assignments, report.seeds]))
+    click.echo(" ".join([*assignments, report.seeds]))
     headings, rows = report.table()
-    table = Table(header_style="bold")
-    for index, heading in enumerate(headings):
-        table.add_column(heading, justify="left" if index == 0 else "right")
-    for row in rows:
-        table.add_row(*map(Text, row))
-    console.print(table)
+    click.echo(format_table(headings, rows, right=headings[1:]))
     for line in _format_events(report):
-        print_line(line)
+        click.echo(line)
     texts = [text for run in report.runs[:_MAX_RUNS_WITH_TEXT] for text in run.figures.values() if isinstance(text, str)]
     for text in dict.fromkeys(texts):
         for line in text.splitlines():
             excess = len(line) - _MAX_LINE_LENGTH
-            print_line(
+            click.echo(
                 line if excess <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {excess:,} more characters (-o FILE.jsonl has all)"
             )

@@ -27,3 +27,7 @@ def test_counts_and_sizes_have_their_units():
 def test_columns_are_aligned_despite_colours_and_wide_characters():
     table = format_table(["name", "n"], [[click.style("a", fg="red"), "100"], ["鍵鍵鍵", "1"]], right=["n"])
     assert click.unstyle(table).splitlines() == ["name   |   n", "-------+----", "a      | 100", "鍵鍵鍵 |   1"]
+
+
+def test_headings_of_a_wide_table_are_wrapped():
+    assert format_table(["a", "two words"], [["x" * 120, "1"]]).splitlines()[1] == f"{'':120} | words"

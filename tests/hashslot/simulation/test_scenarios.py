@@ -349,8 +349,8 @@ def test_repeated_parameters_and_shorthand_toml_are_accepted(tmp_path: Path) -> 
     result = invoke_cli(path, "node-timeout=300ms", "node-timeout=400ms", "-o", tmp_path / "a.svg")
     assert result.exit_code == 0, result.output
     assert (
-        "│ 300 " in result.output
-        and "│ 400 " in result.output
+        "\n300 " in result.output
+        and "\n400 " in result.output
         and "longest write outage" in (tmp_path / "a.svg").read_text()
     )
 
