@@ -25,6 +25,28 @@ def skip_backoff() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def skip_refresh_wait() -> Iterator[None]:
+    """Let each cluster client reload its slot map once without waiting, inside the context.
+
+    redis-py 8.2 reloads it at most once a second, and counts its constructor's request. Each run has a new client, so each
+    crash would cost that wait, and a client with few retries would pass or fail with the speed of the machine.
+    """
+    earlier_refreshes: dict[object, float | None] = {}
+
+    def wrap(owner: type, is_due: Method) -> Method:
+        """Return a replacement for `is_due` that disregards the last refresh before its first call."""
+
+        def is_refresh_due(manager: Any, *args: Any, **kwargs: Any) -> Any:
+            last_refresh = getattr(manager, "_last_refresh_at", None)
+            return earlier_refreshes.setdefault(manager, last_refresh) == last_refresh or is_due(manager, *args, **kwargs)
+
+        return is_refresh_due
+
+    with wrap_methods(list_classes("cluster", "asyncio.cluster"), "_refresh_due", wrap):
+        yield
+
+
 class _Read:
     """A client's read of a reply, with the asyncio task in which it happens, or None."""
 

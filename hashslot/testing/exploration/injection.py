@@ -20,7 +20,7 @@ from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
 from hashslot.testing.exploration.call_sites import CallLog
 from hashslot.testing.exploration.client_retries import force_retries
-from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff
+from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff, skip_refresh_wait
 from hashslot.testing.exploration.ended_tasks import record_ended_tasks
 from hashslot.testing.exploration.faults import (
     DOWNTIME_S_MAX,
@@ -297,6 +297,7 @@ class TracedBlock:
         if not waits_for_primary and (replicas := self._target.find_replicas(node)):
             self._target.execute(replicas, *loads)
             self._repairs.callback(self._servers.heal)
+            self._repairs.enter_context(skip_refresh_wait())
             self._servers.partition(node)
             self._servers.kill(node, failover=False, save=False)
         else:

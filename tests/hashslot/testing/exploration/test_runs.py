@@ -734,3 +734,17 @@ def test_pattern_matches_its_key_and_survives_the_id(key, others):
             "2", (Injection(Fault.LOST_REPLY, Breakpoint("xgroup|create", pattern, 3, RequestOutcome.WROTE_EMPTY)),) * 2
         )
         assert (not key or glob.match(pattern, key)) and RunPlan.parse(str(plan)) == plan
+
+
+def test_client_reloads_its_slot_map_at_once_after_an_injected_crash(cluster):
+    """With this interval and so few retries, a client that waited would never find the new primary."""
+    options = {"topology_refresh_min_interval": 3600, "retry": redis.retry.Retry(redis.backoff.NoBackoff(), 5)}
+    replies = []
+    for run in cluster.explore_runs():
+        with run, cluster.get_client(**options) as client, cluster.explore(faults="crash-before"):
+            replies.append(client.set("a", 1))
+    assert len(replies) >= 2 and all(replies)
+    with cluster.get_client(**options) as client:
+        cluster.kill("a")
+        with pytest.raises(redis.ConnectionError):
+            client.get("a")
