@@ -422,7 +422,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
         tear_down_fixtures(session, None)  # Without their servers they may fail, and pytest would then print no summary.
     if _INTERRUPTED in config.stash and hasattr(config, "workeroutput"):
         config.workeroutput[__name__] = config.stash[_INTERRUPTED]
-    if session.exitstatus == pytest.ExitCode.OK and _has_missed_replay(session.config):
+    if _has_missed_replay(session.config) and session.exitstatus == pytest.ExitCode.OK:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 

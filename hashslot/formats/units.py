@@ -6,6 +6,8 @@ from typing import Any
 
 _UNITS = {"": 1, "ms": 1, "s": 1000, "min": 60_000, "h": 3_600_000, "%": 0.01}
 _NUMBER = re.compile(r"([+-]?(?:\d[\d_]*)?(?:\.\d+)?(?:e[+-]?\d+)?)\s*(ms|s|min|h|%|)", re.IGNORECASE)
+_TRAILING_POINT = re.compile(r"^(\d+)\.(?!\d)")
+"""The point in `5.s`, which `float` allows too."""
 
 
 def parse_value(given: Any) -> int | float | str:
@@ -40,7 +42,10 @@ def parse_duration(text: str, unit: str) -> float:
     try:
         duration = float(text)
     except ValueError:
-        duration_ms = parse_value(text.strip() + "in" * (last == "m"))
+        spelled = _TRAILING_POINT.sub(r"\1", text.strip())
+        if last == "m":
+            spelled += "in"
+        duration_ms = parse_value(spelled)
         duration = -1 if isinstance(duration_ms, str) or not last.isalpha() else duration_ms / _UNITS[unit]
     if not duration >= 0:
         raise ValueError(f"{text!r} is not a duration, such as 500ms, 30s or 2min")

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from urllib.parse import quote, unquote, unquote_to_bytes
 
+from hashslot.formats.units import parse_duration
 from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
 
 RUNS_MAX = 500
@@ -93,11 +94,24 @@ class ExploreOptions:
     knows_errors: bool = True
 
 
+def read_seconds(given: float | str | None, name: str) -> float | None:
+    """Return the duration `given` for the option `name` in seconds. A string may have a unit, as in "500ms".
+
+    Raises: ValueError if a string is not a duration.
+    """
+    if not isinstance(given, str):
+        return given
+    try:
+        return parse_duration(given, "s")
+    except ValueError:
+        raise ValueError(f"{name} is {given!r}, which is not a time above 0 seconds, such as 500ms, 30s or 2min.") from None
+
+
 def build_options(
     faults: str | Iterable[str] | None = None,
     also: str | Iterable[str] = (),
     pairs: bool = False,
-    timeout: float | None = None,
+    timeout: float | str | None = None,
     ignore: str | bytes | Iterable[str | bytes] = (),
     max_runs: int | None = None,
     strict: bool = False,
@@ -111,13 +125,14 @@ def build_options(
     chosen = tuple(fault for fault in Fault if fault in named or (faults is None and fault in DEFAULT_FAULTS))
     if not chosen:
         raise ValueError("No fault is selected. Leave `faults` out for the default ones.")
-    if timeout is not None and not 0 < timeout <= _TIMEOUT_S_MAX:
+    timeout_s = read_seconds(timeout, "timeout")
+    if timeout_s is not None and not 0 < timeout_s <= _TIMEOUT_S_MAX:
         raise ValueError(f"The timeout must be above 0 and at most {_TIMEOUT_S_MAX} seconds.")
     if max_runs is not None and max_runs < 1:
         raise ValueError("The limit on runs must be 1 or more.")
     patterns = [ignore] if isinstance(ignore, str | bytes) else ignore
     ignored = tuple(pattern.encode() if isinstance(pattern, str) else pattern for pattern in patterns)
-    return ExploreOptions(chosen, named, pairs, timeout, ignored, max_runs or RUNS_MAX, strict=strict, retry=retry)
+    return ExploreOptions(chosen, named, pairs, timeout_s, ignored, max_runs or RUNS_MAX, strict=strict, retry=retry)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,20 +6,21 @@ import pkgutil
 import re
 import shlex
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from math import inf
 from typing import Any, NamedTuple
 
 import pytest
 
+from hashslot.formats.units import parse_duration
 from hashslot.testing.exploration.acceptance import AcceptedFile
-from hashslot.testing.exploration.faults import ExploreOptions, RunPlan, build_options
+from hashslot.testing.exploration.faults import ExploreOptions, RunPlan, build_options, read_seconds
 
 MARKER = "hashslot_explore"
 _SUITE_NAMES = ("accept", "budget", "untried", "update")
 """These options are for a whole session, so no marker has them."""
-_DURATION = re.compile(r"(\d+(?:\.\d*)?|\.\d+) *([smh]?)")
-_UNITS_S = {"": 1, "s": 1, "m": 60, "h": 3600}
-_NUMBERS = {"timeout": float, "run_timeout": float, "max_runs": int}
+_DURATION_NAMES = ("timeout", "run_timeout")
 _OMITTED_SWITCH = re.compile(
     r"-[xqv]+|--(exitfirst|quiet|verbose|lf|last-failed|ff|failed-first|nf|new-first|sw|stepwise|pyargs|hashslot-explore)"
     r"|--hashslot-explore-(untried|update)"
@@ -54,11 +55,11 @@ def read_suite_options(config: pytest.Config) -> SuiteOptions:
 
     Raises: pytest.UsageError if an option is invalid.
     """
-    budget_s, accepted, updates = None, None, config.getoption(f"{MARKER}_update")
+    budget_s = None
+    accepted = None
+    updates = config.getoption(f"{MARKER}_update")
     if config.getoption(MARKER) and (text := config.getoption(f"{MARKER}_budget") or config.getini(f"{MARKER}_budget")):
-        found = _DURATION.fullmatch(str(text).strip().lower())
-        if found is None or not (budget_s := float(found[1]) * _UNITS_S[found[2]]):
-            raise pytest.UsageError(f"--hashslot-explore-budget: {text!r} is not a time above 0, such as 60s or 5m.")
+        budget_s = _parse_budget_s(str(text))
     if (lists_untried := config.getoption(f"{MARKER}_untried")) and budget_s is None:
         raise pytest.UsageError("--hashslot-explore-untried lists what a budget leaves out. Add --hashslot-explore-budget.")
     if name := (flag := config.getoption(f"{MARKER}_accept")) or config.getini(f"{MARKER}_accept"):
@@ -70,6 +71,15 @@ def read_suite_options(config: pytest.Config) -> SuiteOptions:
     elif updates:
         raise pytest.UsageError("--hashslot-explore-update needs the file to write. Add --hashslot-explore-accept FILE.")
     return SuiteOptions(budget_s, lists_untried, accepted, updates)
+
+
+def _parse_budget_s(text: str) -> float:
+    """Return the time budget `text` in seconds. Raises: pytest.UsageError unless it is a finite duration above 0."""
+    with suppress(ValueError):
+        budget_s = parse_duration(text, "s")
+        if 0 < budget_s < inf:
+            return budget_s
+    raise pytest.UsageError(f"--hashslot-explore-budget: {text!r} is not a time above 0, such as 60s or 5min.")
 
 
 def read_options(config: pytest.Config, item: pytest.Item | None = None) -> PytestOptions:
@@ -85,7 +95,8 @@ def read_options(config: pytest.Config, item: pytest.Item | None = None) -> Pyte
             if marker.args or not marker.kwargs.keys() <= {*names, "enabled"}:
                 raise ValueError(f"The marker takes only these keyword arguments: enabled, {', '.join(names)}.")
             given |= marker.kwargs
-        run_timeout_s, is_enabled = given.pop("run_timeout", None), given.pop("enabled", True)
+        run_timeout_s = read_seconds(given.pop("run_timeout", None), "run_timeout")
+        is_enabled = given.pop("enabled", True)
         if run_timeout_s is not None and not run_timeout_s > 0:
             raise ValueError("The time limit of a run must be above 0 seconds.")
         allowed = given.pop("allow", ())  # The project's modules may be importable only once a test has been collected.
@@ -97,23 +108,23 @@ def read_options(config: pytest.Config, item: pytest.Item | None = None) -> Pyte
 
 
 def _read_settings(config: pytest.Config, names: Sequence[str]) -> Iterator[tuple[str, Any]]:
-    """Yield the name and the parsed value of each option in `names` that the command line or the ini file sets."""
+    """Yield the name and the value of each option in `names` that the command line or the ini file sets."""
     for name in names:
         value = config.getoption(f"{MARKER}_{name}") or config.getini(f"{MARKER}_{name}")
         if not value:
             continue
-        if value is True:
+        if value is True or name in _DURATION_NAMES:  # A marker can give a duration too, so it is parsed later.
             yield name, value
-        elif name not in _NUMBERS:
-            lines = value if isinstance(value, list) else value.splitlines()
-            parts = lines if name == "ignore" else re.split(r"[,\s]", ",".join(lines))  # A key may contain a comma.
-            yield name, [part.strip() for part in parts if part.strip()]
-        else:
+        elif name == "max_runs":
             try:
-                number = _NUMBERS[name](value)
+                number = int(value)
             except ValueError:
                 raise ValueError(f"{name} is {value!r}, which is not a valid number.") from None
             yield name, number
+        else:
+            lines = value if isinstance(value, list) else value.splitlines()
+            parts = lines if name == "ignore" else re.split(r"[,\s]", ",".join(lines))  # A key may contain a comma.
+            yield name, [part.strip() for part in parts if part.strip()]
 
 
 def _resolve_exceptions(given: object) -> tuple[type[BaseException], ...]:
@@ -138,7 +149,8 @@ def format_replay(item: pytest.Item, plan: RunPlan) -> str:
 
     It repeats this session's options.
     """
-    path, invocation = item.path, item.config.invocation_params
+    path = item.path
+    invocation = item.config.invocation_params
     path = path.relative_to(invocation.dir) if path.is_relative_to(invocation.dir) else path
     test = "".join((str(path), *item.nodeid.partition("::")[1:]))
     options = _list_repeated_options(list(map(str, invocation.args)), item.config.getoption("file_or_dir"))
@@ -148,7 +160,8 @@ def format_replay(item: pytest.Item, plan: RunPlan) -> str:
 
 def _list_repeated_options(arguments: list[str], paths: Sequence[str]) -> list[str]:
     """Return the pytest `arguments` to keep in a command that replays one failed run. The test `paths` are dropped."""
-    kept, remaining = list[str](), iter(arguments)
+    kept = list[str]()
+    remaining = iter(arguments)
     for argument in remaining:
         if _OMITTED_WITH_VALUE.fullmatch(argument):
             next(remaining, None)
