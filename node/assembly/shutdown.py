@@ -114,7 +114,7 @@ class ShutdownController:
         self._cancel()
 
     def tick(self, now_ms: int) -> None:
-        """Follow the failover of a pending shutdown, and finish the shutdown at its timeout. Called ten times per second."""
+        """Follow the failover of a pending shutdown, and finish the shutdown at its timeout. Called periodically."""
         if self._is_failing_over and not self._has_failed_over and not self._core.flags.is_exiting:
             self._follow_failover(now_ms)
         is_awaiting_successor = self._is_failing_over and not self._has_failed_over

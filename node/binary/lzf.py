@@ -84,7 +84,6 @@ else:
 
 compress = prefer_native("lzf_compress", compress)
 _decompress_native = prefer_native("lzf_decompress", _decompress_native)
-AVAILABLE = compress is not _no_compression
 
 
 def encode_as_literals(text: bytes) -> bytes:

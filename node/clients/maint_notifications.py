@@ -114,7 +114,7 @@ class MaintenanceNotifier:
     def poll(self) -> None:
         """Notify subscribed clients of slot moves, failovers and full syncs that have started or ended since the last call.
 
-        Call this at least ten times per second.
+        Called periodically.
         """
         if not self.clients:
             return

@@ -243,7 +243,7 @@ class RdbSaver:
     # Save points --------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Start a background save if a save point has been reached. Called ten times a second."""
+        """Start a background save if a save point has been reached. Called periodically."""
         core = self._core
         if self._save is not None or not self.can_save or not self.has_save_points:
             return

@@ -123,10 +123,12 @@ class Executor:
 
         Raises: Postponed if a request has to wait, as during CLIENT PAUSE. The exception carries that request.
         """
-        node, context, lookup = self._node, self._context, self._spellings.get
-        served, mask, replication, ready = self._served, self._slot_mask, self._replication, node.blocking.ready_keys
-        append, encode, ticks_ns, flags = out.append, client.encode, self._ticks_ns, self._flags
-        batch: list[Args] = []
+        # A call or an attribute lookup per request is measurable, so the usual case is inline and uses locals.
+        context, flags, ticks_ns = self._context, self._flags, self._ticks_ns
+        lookup, served, mask = self._spellings.get, self._served, self._slot_mask
+        replication, ready = self._replication, self._node.blocking.ready_keys
+        append, encode = out.append, client.encode
+        batch: list[Args] = []  # Consecutive requests of the command `last`, timed together from `began_ns`.
         last, began_ns, batch_size = cast(Command, None), 0, self._command_log.timing_batch_size
         for args in requests:
             command, now_ns = lookup(args[0]), ticks_ns()
@@ -161,7 +163,7 @@ class Executor:
                     last = command
                     batch.append(args)
                     continue
-            if batch:
+            if batch:  # From here on, the request needs the full checks of `execute`.
                 self._record_batch(client, last, batch, now_ns - began_ns)
             transaction = client.transaction if client.slow_path_flags & _QUEUEING else None
             try:

@@ -257,7 +257,7 @@ class MemoryLimiter:
         return EvictionPolicy.from_name("noeviction" if config.import_mode else config.maxmemory_policy)
 
     def tick(self) -> None:
-        """Measure memory, release what is unused, and start or stop eviction. Called ten times per second."""
+        """Measure memory, release what is unused, and start or stop eviction. Called periodically."""
         self.working.forget_sent_replies()
         self.measure(with_buffers=self.limit != NO_LIMIT)
         if self.native is not None:

@@ -27,7 +27,7 @@ class MemoryReleaser:
     def tick(self, used: int) -> None:
         """Convert idle JSON documents to text and return free memory to the system, when that is due.
 
-        `used` is `used_memory`. Called ten times per second.
+        `used` is `used_memory`. Called periodically.
         """
         OPEN_DOCUMENTS.begin_round()
         if delay_ms := self._run_slice():

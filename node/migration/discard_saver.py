@@ -85,7 +85,7 @@ class DiscardSaver:
             record.key_count,
             cause,
             " ".join(map(format_range, record.slots[:_RANGES_LOGGED_MAX]))
-            + " ..." * (len(record.slots) > _RANGES_LOGGED_MAX),
+            + (" ..." if len(record.slots) > _RANGES_LOGGED_MAX else ""),
             ", ".join(claimant.display_name for claimant in claimants) or "no other node",
         )
         if len(self.directory.sets) >= SETS_MAX:

@@ -44,13 +44,24 @@ _load_rdb_keys: Callable[[object, bytes, int, int, int | None, bool], tuple[int,
     "load_rdb_keys", None
 )
 
-SLOT_IMPORT, SLOT_INFO, FUNCTION, FUNCTION_PRE_RELEASE, MODULE_AUX = 0xF3, 0xF4, 0xF5, 0xF6, 0xF7
+SLOT_IMPORT = 0xF3
+SLOT_INFO = 0xF4
+FUNCTION = 0xF5
+FUNCTION_PRE_RELEASE = 0xF6
+MODULE_AUX = 0xF7
 KEY_NO_EVICT, HASH_TEMPLATE, KEY_METADATA = 0xF1, 0xF2, 0xF3
 """Opcodes of Redis only.
 
 KEY_METADATA, which holds module data, came with version 13; before that the code was never written.
 """
-IDLE, FREQ, AUX, RESIZE, EXPIRE_MS, EXPIRE_S, SELECT, END = 0xF8, 0xF9, 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
+IDLE = 0xF8
+FREQ = 0xF9
+AUX = 0xFA
+RESIZE = 0xFB
+EXPIRE_MS = 0xFC
+EXPIRE_S = 0xFD
+SELECT = 0xFE
+END = 0xFF
 RAM_LRU = 107
 """An opcode of Redis Enterprise with one number, which librdb ignores too."""
 
@@ -102,6 +113,18 @@ def make_native_key_loader(
         return position, is_incomplete
 
     return load_keys
+
+
+def _read_slot_import(cursor: RdbCursor) -> SlotImport:
+    """Read the name and the slot ranges of an import that was running. Raises: RdbError if they are invalid."""
+    name = cursor.read_string().decode("ascii", "replace")
+    count = cursor.read_length()
+    if len(name) != _JOB_NAME_LENGTH or count > _SLOTS:
+        raise RdbError("a slot import has an invalid name or too many ranges")
+    ranges = [(cursor.read_length(), cursor.read_length()) for _ in range(count)]
+    if not all(first <= last < _SLOTS for first, last in ranges):
+        raise RdbError("a slot import has an invalid slot range")
+    return SlotImport(name, ranges)
 
 
 class RdbReader:
@@ -230,7 +253,7 @@ class RdbReader:
         end = cursor.end
         loaders = self._loaders
         first_opcode = SLOT_IMPORT if self._is_valkey else KEY_NO_EVICT
-        while True:
+        while True:  # Runs once per key, so the steps for a plain key stay inline.
             tag = self._tag
             if tag == _NO_TAG:
                 pos = cursor.pos
@@ -241,10 +264,7 @@ class RdbReader:
                     continue
                 has_key_prefix = self._expire_ms is not None or self._idle_s is not None or self._freq is not None
                 if self.bulk_loader is not None and not has_key_prefix and data[pos] in _NATIVE_KEY_FIRST_BYTES:
-                    pos, is_incomplete = self.bulk_loader(data, pos, end, self._db, self._is_valkey)
-                    cursor.pos = cursor.mark = pos
-                    if pos == end or (is_incomplete and end - pos <= _RETRIED_BYTES_MAX):
-                        raise NeedMoreData(end + 1)
+                    pos = self._load_keys_natively(cursor)
                 tag = data[pos]
                 self._key_offset = self.offset + pos
                 cursor.pos = pos + 1
@@ -276,6 +296,19 @@ class RdbReader:
             cursor.mark = cursor.pos
             self._tag = _NO_TAG
             self._expire_ms = self._idle_s = self._freq = None
+
+    def _load_keys_natively(self, cursor: RdbCursor) -> int:
+        """Let the bulk loader store the keys at `cursor` that it can. Return the position at which Python continues.
+
+        Raises: NeedMoreData if it has used up the input, or should retry a small incomplete key with more.
+        """
+        assert self.bulk_loader is not None
+        end = cursor.end
+        pos, is_incomplete = self.bulk_loader(cursor.data, cursor.pos, end, self._db, self._is_valkey)
+        cursor.pos = cursor.mark = pos
+        if pos == end or (is_incomplete and end - pos <= _RETRIED_BYTES_MAX):
+            raise NeedMoreData(end + 1)
+        return pos
 
     def _make_value_error(self, reason: str) -> RdbError:
         """Return an RdbError which says that the value of the key being parsed cannot be read, because of `reason`."""
@@ -309,10 +342,10 @@ class RdbReader:
         Most opcodes append a record, such as `AuxField` or `SelectDb`, to `records`. An expiry time or LRU/LFU data is
         stored for the next key instead.
         """
-        if code == EXPIRE_MS:
+        if code == EXPIRE_MS:  # First, because every key with a TTL has it.
             self._expire_ms = int.from_bytes(cursor.read_exactly(8), "little", signed=True)
-        elif code == EXPIRE_S:
-            self._expire_ms = int.from_bytes(cursor.read_exactly(4), "little", signed=True) * 1000
+        elif self._read_key_prefix(code, cursor):
+            return False
         elif code == END:
             records.append(EndOfFile(self._verify_checksum(cursor)))
             return True
@@ -323,44 +356,47 @@ class RdbReader:
             records.append(ResizeDb(cursor.read_length(), cursor.read_length()))
         elif code == AUX:
             records.append(AuxField(cursor.read_string(), cursor.read_string()))
+        elif code == FUNCTION:
+            records.append(FunctionRecord(cursor.read_string()))
+        elif code == SLOT_INFO:
+            records.append(SlotInfo(cursor.read_length(), cursor.read_length(), cursor.read_length()))
+        elif code == HASH_TEMPLATE:
+            template_id = cursor.read_length()
+            fields = [cursor.read_string() for _ in range(cursor.read_length())]
+            self._shared.templates[template_id] = validate_template(fields)
+        elif code == SLOT_IMPORT:
+            records.append(_read_slot_import(cursor))
+        elif code == MODULE_AUX:
+            self._begin_module_aux(cursor)
+        else:
+            raise RdbError("unsupported function format from a Redis 7.0 release candidate (opcode 0xf6)")
+        return False
+
+    def _read_key_prefix(self, code: int, cursor: RdbCursor) -> bool:
+        """Read the operands of `code` if it describes the next key, as its LRU or LFU data does. Return whether it does."""
+        if code == EXPIRE_S:
+            self._expire_ms = int.from_bytes(cursor.read_exactly(4), "little", signed=True) * 1000
         elif code == FREQ:
             self._freq = cursor.read_byte()
         elif code == IDLE:
             self._idle_s = cursor.read_length()
         elif code == RAM_LRU:
             cursor.read_length()
-        elif code == FUNCTION:
-            records.append(FunctionRecord(cursor.read_string()))
-        elif code == SLOT_INFO:
-            records.append(SlotInfo(cursor.read_length(), cursor.read_length(), cursor.read_length()))
-        elif code == KEY_NO_EVICT:
-            return False  # Marks the key as not evictable, which is ignored.
-        elif code == HASH_TEMPLATE:
-            template_id = cursor.read_length()
-            self._shared.templates[template_id] = validate_template(
-                [cursor.read_string() for _ in range(cursor.read_length())]
-            )
         elif code == KEY_METADATA and not self._is_valkey and self.version >= _FIRST_WITH_KEY_METADATA:
             skip_key_metadata(cursor)
-        elif code == SLOT_IMPORT:
-            name = cursor.read_string().decode("ascii", "replace")
-            count = cursor.read_length()
-            if len(name) != _JOB_NAME_LENGTH or count > _SLOTS:
-                raise RdbError("a slot import has an invalid name or too many ranges")
-            ranges = [(cursor.read_length(), cursor.read_length()) for _ in range(count)]
-            if not all(first <= last < _SLOTS for first, last in ranges):
-                raise RdbError("a slot import has an invalid slot range")
-            records.append(SlotImport(name, ranges))
-        elif code == MODULE_AUX:
-            type_id = cursor.read_length()
-            if cursor.read_length() != 2:
-                raise RdbError("module aux data has an invalid `when` opcode")
-            cursor.read_length()
-            self._in_module, self._module_type_id = True, type_id
-            self._module_aux = ModuleAux(type_id - _SEARCH_TYPE_IDS.start, []) if type_id in _SEARCH_TYPE_IDS else None
         else:
-            raise RdbError("unsupported function format from a Redis 7.0 release candidate (opcode 0xf6)")
-        return False
+            return code == KEY_NO_EVICT  # Marks the key as not evictable, which is ignored.
+        return True
+
+    def _begin_module_aux(self, cursor: RdbCursor) -> None:
+        """Read the header of a module's auxiliary data, whose items follow. Raises: RdbError if it is invalid."""
+        type_id = cursor.read_length()
+        if cursor.read_length() != 2:
+            raise RdbError("module aux data has an invalid `when` opcode")
+        cursor.read_length()
+        self._in_module = True
+        self._module_type_id = type_id
+        self._module_aux = ModuleAux(type_id - _SEARCH_TYPE_IDS.start, []) if type_id in _SEARCH_TYPE_IDS else None
 
     def _read_module_aux_item(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
         """Read one number or string of a module's auxiliary data. Only index definitions become one of the `records`."""
@@ -370,13 +406,14 @@ class RdbReader:
             self._module_aux.parts.append(read_part(opcode, cursor))
         else:
             records.append(self._module_aux)
-            self._in_module, self._module_aux = False, None
+            self._in_module = False
+            self._module_aux = None
         cursor.commit()
 
     def _verify_checksum(self, cursor: RdbCursor) -> bool:
-        """Read and check the checksum after the end opcode. Return True if it matches, or False if the RDB has none.
+        """Read and check the checksum after the end opcode. Return whether the RDB has one, and it matches.
 
-        Raises: RdbError if it is wrong.
+        Raises: RdbError if it is wrong and `verifies_checksum` is set.
         """
         if self.version < _FIRST_WITH_CHECKSUM:
             return False

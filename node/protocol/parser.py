@@ -91,6 +91,7 @@ def _parse_with_hiredis(data: bytes) -> list[Args] | None:
     ("+x") can be mistaken for an argument. So can an empty simple string after a value that ends with "$1".
     """
     global _feed, _gets
+    # This runs for every read from a socket, so the checks stay inline.
     if (
         _find_huge_array(data)
         # hiredis would return simple strings, verbatim strings and big numbers as bytes, like arguments, and a set as a

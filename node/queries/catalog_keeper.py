@@ -167,7 +167,9 @@ class CatalogKeeper:
         self._is_changed_locally = False
         self._search.install(catalog, skips_scan=skips_scan)
         self._rdb_saver.count_changes(1)
-        command = [b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data, *[b"SKIPINITIALSCAN"] * skips_scan]
+        command = [b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data]
+        if skips_scan:
+            command.append(b"SKIPINITIALSCAN")
         self._propagator.propagate_within_shard(core.databases[0], command)
         core.io.call_later(0, self._replication.flush)
 

@@ -43,7 +43,9 @@ class RecentRequests:
         `redact` removes the passwords from a request. `on_first` is called for the first request after each `restart`,
         before its reply is sent.
         """
-        self._commands, self._redact, self._on_first = commands, redact, on_first
+        self._commands = commands
+        self._redact = redact
+        self._on_first = on_first
         self.is_enabled = False
         self._batches: deque[tuple[int, int, Sequence[Args], bytes]] = deque(maxlen=_BATCHES_MAX)
         """The client's ID, the time, the requests and their replies."""
@@ -87,7 +89,8 @@ class RecentRequests:
                 continue
             position: int | None = 0
             for offset, args in enumerate(requests):
-                reply, is_error = b"...", False
+                reply = b"..."
+                is_error = False
                 if position is not None:
                     reply, is_error, position = summarize_reply(replies, position, shows_elements=self._returns_data(args))
                 names = args[0].lower(), b" ".join(args[:2]).lower()
@@ -142,36 +145,52 @@ def summarize_reply(data: bytes, position: int, *, shows_elements: bool = False)
     Of an aggregate, only the size and the first error are shown, because the elements may be passwords. With
     `shows_elements`, the first elements of the outermost one are shown instead, unless it contains an error.
     """
-    if shows_elements:
-        summary, is_error, after = summarize_reply(data, position)
-        is_aggregate = (
-            not is_error and data[position : position + 1] in b"*~%" and summary.endswith((b"element)", b"elements)"))
-        )
-        return _list_elements(data, position) if is_aggregate else summary, is_error, after
-    summary, is_error, missing = b"", False, 1
+    summary, is_error, after = _summarize_without_elements(data, position)
+    if shows_elements and not is_error:
+        is_aggregate = data[position : position + 1] in b"*~%" and summary.endswith((b"element)", b"elements)"))
+        if is_aggregate:
+            summary = _list_elements(data, position)
+    return summary, is_error, after
+
+
+def _summarize_without_elements(data: bytes, position: int) -> tuple[bytes, bool, int | None]:
+    """Walk the reply at `position` to its end, and describe its first value and first error. See `summarize_reply`."""
+    summary = b""
+    is_error = False
+    missing = 1  # The values that have yet to be read, at any depth.
     while missing:
         end = data.find(b"\r\n", position)
         if end < 0:
-            return summary or (b"..." if position < len(data) or position >= _REPLY_BYTES_MAX else b"(waiting)"), False, None
-        kind, text, position = data[position : position + 1], data[position + 1 : end], end + 2
+            is_truncated = position < len(data) or position >= _REPLY_BYTES_MAX
+            return summary or (b"..." if is_truncated else b"(waiting)"), False, None
+        kind = data[position : position + 1]
+        text = data[position + 1 : end]
+        position = end + 2
         size = int(text) if text.isdigit() else -1
         missing -= 1
-        if kind == b"-":
-            error = quote_bytes(text[:_ERROR_BYTES_MAX])[1:-1]
-            if not summary:
-                summary, is_error = error, True
-            elif b", with " not in summary:
-                summary += b", with " + error
-        elif kind in b"$=" and size >= 0:
-            is_short = size <= _ARGUMENT_BYTES_MAX and position + size <= len(data)
-            summary = summary or (quote_bytes(data[position : position + size]) if is_short else b"(%d bytes)" % size)
+        if not summary:
+            summary = _describe_value(kind, text, data, position)
+            is_error = is_error or kind == b"-"
+        elif kind == b"-" and b", with " not in summary:
+            summary += b", with " + _describe_value(kind, text, data, position)
+        if kind in b"$=" and size >= 0:
             position += size + 2
         elif kind in b"*~>%" and size >= 0:
-            summary = summary or b"(%d element%b)" % (size, b"" if size == 1 else b"s")
             missing += 2 * size if kind == b"%" else size
-        else:
-            summary = summary or (b"(nil)" if kind in b"$*_" else _format_text(text))
     return summary, is_error, position
+
+
+def _describe_value(kind: bytes, text: bytes, data: bytes, body: int) -> bytes:
+    """Describe the RESP value whose first line is `kind` and `text`. The content of a string starts at `data[body]`."""
+    if kind == b"-":
+        return quote_bytes(text[:_ERROR_BYTES_MAX])[1:-1]
+    size = int(text) if text.isdigit() else -1
+    if kind in b"$=" and size >= 0:
+        is_short = size <= _ARGUMENT_BYTES_MAX and body + size <= len(data)
+        return quote_bytes(data[body : body + size]) if is_short else b"(%d bytes)" % size
+    if kind in b"*~>%" and size >= 0:
+        return b"(%d element%b)" % (size, b"" if size == 1 else b"s")
+    return b"(nil)" if kind in b"$*_" else _format_text(text)
 
 
 def _list_elements(data: bytes, start: int) -> bytes:

@@ -242,7 +242,8 @@ class RequestTracer:
             has_effect = may_write and not (request.may_block and is_empty)
         else:
             has_effect = self._count_effects() != effects
-        outcome = None if asks_for_retry(reply.value) else RequestOutcome(("w" if has_effect else "r") + "e" * is_empty)
+        letters = ("w" if has_effect else "r") + ("e" if is_empty else "")
+        outcome = None if asks_for_retry(reply.value) else RequestOutcome(letters)
         now_ms = self._core.context.now_ms
         states = keys.describe(now_ms) if outcome is not None and has_effect else ()
         text = summarize_reply(data, 0)[0].decode()

@@ -76,7 +76,7 @@ class StandaloneFailover:
         self._pause.pause_for_failover(0)
 
     def tick(self, now_ms: int) -> None:
-        """At the timeout, abort a FAILOVER that is waiting, or swap roles if it is forced. Called ten times a second."""
+        """At the timeout, abort a FAILOVER that is waiting, or swap roles if it is forced. Called periodically."""
         if self.state != WAITING or not 0 < self._deadline_ms <= now_ms:
             return
         if self._force and self._target is not None:

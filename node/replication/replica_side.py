@@ -621,7 +621,7 @@ class ReplicaSide(ReplicaSideFields):
     def send_extra_ack(self) -> None:
         """Resend REPLCONF ACK after a full sync, up to ten times, until the primary starts sending commands.
 
-        Called ten times a second. After a diskless sync, the primary sends nothing until it gets an ACK. Redis ignores
+        Called periodically. After a diskless sync, the primary sends nothing until it gets an ACK. Redis ignores
         an ACK that arrives before it has noticed its child's exit, and the next regular one is a second away.
         """
         if self._extra_acks_left and self.is_connected:

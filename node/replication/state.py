@@ -61,7 +61,7 @@ _TICK_MS = 950
 class Replication(ReplicationFields):
     """The role, replication IDs, offset and replicas of a node. Offsets count the bytes of the stream.
 
-    The server calls `flush` after each chunk of requests while `is_feeding`, `tick` ten times a second, and
+    The server calls `flush` after each chunk of requests while `is_feeding`, `tick` periodically, and
     `on_client_closed` when a connection ends.
     """
 
@@ -616,7 +616,7 @@ class Replication(ReplicationFields):
         self._ticked_ms -= _TICK_MS
 
     def tick(self, now_ms: int) -> None:
-        """Flush the stream, advance a FAILOVER and expire a writable replica's keys. Called about ten times a second.
+        """Flush the stream, advance a FAILOVER and expire a writable replica's keys. Called periodically.
 
         Once a second, also send PINGs and ACKs, close links that timed out, and free a backlog unused for
         `repl-backlog-ttl`.

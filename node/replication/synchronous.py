@@ -74,7 +74,7 @@ class SynchronousReplication(SynchronousFields):
     def tick(self) -> None:
         """Drop the replies that wait for a synchronous commit, if none has been released for too long.
 
-        The limit is `HOLD_TIMEOUTS` node timeouts. Called ten times a second.
+        The limit is `HOLD_TIMEOUTS` node timeouts. Called periodically.
         """
         self._held.tick(HOLD_TIMEOUTS * self._cluster.settings.node_timeout_ms // TICK_MS)
 
@@ -168,6 +168,8 @@ class SynchronousReplication(SynchronousFields):
             return {}
         members = in_sync_set.list_in_sync_replicas(cluster, cluster.shard_primary(cluster.myself))
         warnings = ["foreign-voters"] if sync_queries.list_foreign_voters(cluster) else []
+        if members == ():
+            warnings.append("one-copy")
         return {
             "sync_state": sync_waits.get_state_name(cluster),
             "sync_epoch": sync_state.get_epoch_number(cluster.sync.held),
@@ -176,7 +178,7 @@ class SynchronousReplication(SynchronousFields):
             "sync_replica_ids": " ".join(members or ()),
             "sync_voters": len(cluster.voters.current.shards),
             "sync_voter_list": cluster.voters.current.number,
-            "sync_warnings": " ".join(warnings + ["one-copy"] * (members == ())),
+            "sync_warnings": " ".join(warnings),
             "sync_waiting_for": " ".join(member.id for member in sync_waits.list_awaited_nodes(cluster)),
         }
 

@@ -31,20 +31,13 @@ def _nest(head: bytes, lines: list[bytes]) -> list[bytes]:
 
 def _describe(index: SearchIndex, options: QueryOptions, clause: syntax.Clause) -> list[bytes]:
     """Return the lines of FT.EXPLAIN's output for the query `clause`, or [] if it has only stop words."""
-    known, stop_words = index.schema.fields, get_stop_words(index, options)
-    names = [name for name in clause.fields or () if name in known and known[name].kind is FieldKind.TEXT]
-    scope = b"" if clause.fields is None else b"@%b:" % (b"|".join(names) or b"NULL")
+    scope = _format_scope(index, clause)
     if isinstance(clause, syntax.Combination):
-        operands = [lines for operand in clause.operands if (lines := _describe(index, options, operand))]
-        is_unary = clause.operator in ("NOT", "OPTIONAL")
-        lines = [line for lines in operands for line in lines]
-        if is_unary or len(operands) > 1:
-            lines = _nest(scope + clause.operator.encode() + b" " * (not is_unary), lines)
+        lines = _describe_combination(index, options, clause, scope)
     elif isinstance(clause, syntax.Word):
-        word, *others = expand_word(index, options, fold_case(clause.text), clause.fields)
-        lines = [scope + word, *[b"%b%b(expanded)" % (scope, term.translate(_MARKS)) for term in others]]
-        lines = [] if word in stop_words else _nest(scope + b"UNION ", lines) if others else lines
+        lines = _describe_word(index, options, clause, scope)
     elif isinstance(clause, syntax.Phrase):
+        stop_words = get_stop_words(index, options)
         lines = _nest(scope + b"EXACT ", [scope + word for word in clause.words or [b'""'] if word not in stop_words])
     elif isinstance(clause, syntax.Pattern):
         lines = [scope + _PATTERNS[clause.kind] % fold_case(clause.text)]
@@ -55,6 +48,36 @@ def _describe(index: SearchIndex, options: QueryOptions, clause: syntax.Clause) 
     if lines and clause.attributes:
         lines[-1] += b" => { %b }" % b" ".join([b"$%b: %b;" % pair for pair in clause.attributes.items()])
     return lines
+
+
+def _format_scope(index: SearchIndex, clause: syntax.Clause) -> bytes:
+    """Return the prefix that names the TEXT fields to which `clause` is limited, such as `@title|body:`, if it is."""
+    if clause.fields is None:
+        return b""
+    known = index.schema.fields
+    names = [name for name in clause.fields if name in known and known[name].kind is FieldKind.TEXT]
+    return b"@%b:" % (b"|".join(names) or b"NULL")
+
+
+def _describe_combination(
+    index: SearchIndex, options: QueryOptions, clause: syntax.Combination, scope: bytes
+) -> list[bytes]:
+    """Return the lines for an operator and its operands. A union or an intersection of one operand is not shown."""
+    operands = [lines for operand in clause.operands if (lines := _describe(index, options, operand))]
+    lines = [line for lines in operands for line in lines]
+    head = scope + clause.operator.encode()
+    if clause.operator in ("NOT", "OPTIONAL"):
+        return _nest(head, lines)
+    return _nest(head + b" ", lines) if len(operands) > 1 else lines
+
+
+def _describe_word(index: SearchIndex, options: QueryOptions, clause: syntax.Word, scope: bytes) -> list[bytes]:
+    """Return the lines for a word and its stems and synonyms, or [] for a stop word."""
+    word, *others = expand_word(index, options, fold_case(clause.text), clause.fields)
+    if word in get_stop_words(index, options):
+        return []
+    lines = [scope + word, *[b"%b%b(expanded)" % (scope, term.translate(_MARKS)) for term in others]]
+    return _nest(scope + b"UNION ", lines) if others else lines
 
 
 def _describe_filter(clause: syntax.Clause) -> list[bytes]:

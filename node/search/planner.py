@@ -287,7 +287,8 @@ class QueryPlanner:
             )
             return plan.match_circle(index.numbers[clause.field], circle, score)
         if isinstance(clause, syntax.VectorClause) and find_vector_field(index, clause):
-            self.yielded += [clause] * (clause.distance_name is not None)
+            if clause.distance_name is not None:
+                self.yielded.append(clause)
             if id(clause) in self.found_ranges:
                 return self.found_ranges[id(clause)]
             return plan.RadiusOperator(index.vectors[clause.field], clause.vector, clause.radius)

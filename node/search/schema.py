@@ -15,7 +15,11 @@ from hashslot.node.search.text import DEFAULT_STOP_WORDS, fold_case, parse_langu
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.documents.json_path import PathError, parse_path_argument
 
-FIELDS_MAX, TEXT_FIELDS_MAX, DIMENSIONS_MAX, LINKS_MAX, EFFORT_MAX = 1024, 128, 32768, 512, 4096
+FIELDS_MAX = 1024
+TEXT_FIELDS_MAX = 128
+DIMENSIONS_MAX = 32768
+LINKS_MAX = 512
+EFFORT_MAX = 4096
 VECTOR_TYPES = {"FLOAT32": 4, "FLOAT64": 8, "FLOAT16": 2, "BFLOAT16": 2, "INT8": 1, "UINT8": 1}
 """The bytes per component. The kernels number the types in this order, and the metrics in theirs."""
 METRICS = ("L2", "IP", "COSINE")
@@ -117,7 +121,8 @@ def parse_schema(arguments: Sequence[bytes]) -> Schema:
 
     Raises: CommandError if they are invalid.
     """
-    schema, reader = Schema(), ArgumentReader(list(arguments), 0)
+    schema = Schema()
+    reader = ArgumentReader(list(arguments), 0)
     for option in reader:
         if option == b"SCHEMA":
             break
@@ -139,7 +144,8 @@ def parse_schema(arguments: Sequence[bytes]) -> Schema:
         if len(schema.fields) == FIELDS_MAX:
             raise CommandError(f"Schema is limited to {FIELDS_MAX} fields")
         schema.fields[field.name] = field
-    for path in [*schema.special_fields.values(), *[field.path for field in schema.fields.values()]] * schema.on_json:
+    paths = [*schema.special_fields.values(), *[field.path for field in schema.fields.values()]]
+    for path in paths if schema.on_json else ():
         try:
             parse_path_argument(path).compile()
         except PathError:
@@ -203,6 +209,16 @@ def _read_field(reader: ArgumentReader, on_json: bool) -> SchemaField:
     field = SchemaField(name, path, FieldKind[kind], separator=b"" if on_json else b",")
     if field.kind is FieldKind.VECTOR:
         field.vector = _read_vector_layout(reader)
+    _read_field_options(reader, field)
+    if field.is_sortable and (on_json or field.kind is FieldKind.NUMERIC or b"CASESENSITIVE" in field.flags):
+        field.flags |= {b"UNF"}
+    if {b"NOINDEX", b"INDEXMISSING"} <= field.flags:
+        raise CommandError(f"'Field `{show(name)}` cannot be defined with both `NOINDEX` and `INDEXMISSING`")
+    return field
+
+
+def _read_field_options(reader: ArgumentReader, field: SchemaField) -> None:
+    """Read the options of `field`, up to the first argument that is none for its kind, and so names the next field."""
     while option := (reader.peek() or b"").upper():
         if option in _FIELD_FLAGS[field.kind]:
             field.flags |= {next(reader)}
@@ -219,11 +235,6 @@ def _read_field(reader: ArgumentReader, on_json: bool) -> SchemaField:
                 raise CommandError(f"Tag separator must be a single character. Got `{show(field.separator)}`")
         else:
             break
-    if field.is_sortable and (on_json or field.kind is FieldKind.NUMERIC or b"CASESENSITIVE" in field.flags):
-        field.flags |= {b"UNF"}
-    if {b"NOINDEX", b"INDEXMISSING"} <= field.flags:
-        raise CommandError(f"'Field `{show(name)}` cannot be defined with both `NOINDEX` and `INDEXMISSING`")
-    return field
 
 
 def _read_vector_layout(reader: ArgumentReader) -> VectorLayout:
@@ -264,7 +275,8 @@ def _read_vector_layout(reader: ArgumentReader) -> VectorLayout:
             )
         return number
 
-    kind, metric = show(given[b"TYPE"]), show(given[b"DISTANCE_METRIC"])
+    kind = show(given[b"TYPE"])
+    metric = show(given[b"DISTANCE_METRIC"])
     if kind not in VECTOR_TYPES or metric not in METRICS:
         wrong = "metric" if kind in VECTOR_TYPES else "type"
         raise CommandError(f"Bad arguments for vector similarity {algorithm} index {wrong}: Unknown argument")

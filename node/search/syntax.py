@@ -18,8 +18,13 @@ from hashslot.node.search.options import refuse_feature, show
 from hashslot.node.search.text import DEFAULT_STOP_WORDS, fold_case, split_words
 from hashslot.node.text.numbers import parse_double, parse_int
 
-QUERY_BYTES_MAX, NESTING_MAX, OPERANDS_MAX, FUZZY_DISTANCE_MAX = 1 << 17, 64, 2048, 3
-PARAMETER_BYTES_MAX, PARAMETER_ESCAPES_MAX, FIELD_LIST_MAX = 1 << 20, 1 << 16, 128
+QUERY_BYTES_MAX = 1 << 17
+NESTING_MAX = 64
+OPERANDS_MAX = 2048
+FUZZY_DISTANCE_MAX = 3
+PARAMETER_BYTES_MAX = 1 << 20
+PARAMETER_ESCAPES_MAX = 1 << 16
+FIELD_LIST_MAX = 128
 UNITS_M = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 
 
@@ -200,8 +205,14 @@ class _QueryParser:
     def __init__(self, text: bytes, dialect: int, params: Mapping[bytes, bytes], stop_words: frozenset[bytes]) -> None:
         """Create a parser for the search query `text` in the given `dialect`. `params` holds the values of PARAMS."""
         self._tokens = (_DIALECT_1_TOKEN if dialect == 1 else _TOKEN).finditer(text)
-        self._text, self._dialect, self._params, self._stop_words = text, dialect, params, stop_words
-        self._kind, self._token, self._offset, self._near = "", b"", 0, b""
+        self._text = text
+        self._dialect = dialect
+        self._params = params
+        self._stop_words = stop_words
+        self._kind = ""
+        self._token = b""
+        self._offset = 0
+        self._near = b""
         self._depth = self._operand_count = self._resolved_bytes = self._resolved_escapes = 0
         self._advance()
 
@@ -209,9 +220,12 @@ class _QueryParser:
         """Consume the next token and return it. Punctuation without a meaning only separates tokens."""
         token = self._token
         if (match := next(self._tokens, None)) is None:
-            self._kind, self._token = "", b""
+            self._kind = ""
+            self._token = b""
         else:
-            self._kind, self._token, self._offset = match.lastgroup or "", match[0], match.start()
+            self._kind = match.lastgroup or ""
+            self._token = match[0]
+            self._offset = match.start()
             if self._kind in ("word", "field"):
                 self._near = self._token
         return token
@@ -304,41 +318,50 @@ class _QueryParser:
         self._depth += 1
         if self._depth > NESTING_MAX:
             raise CommandError(f"ERR The query is nested more than {NESTING_MAX} levels deep")
-        kind, token = self._kind, self._token
-        clause: Clause
+        clause = self._parse_term(fields) or self._parse_operator(fields)
+        self._depth -= 1
+        return self._read_attributes(clause) if self._kind == "attributes" else clause
+
+    def _parse_term(self, fields: tuple[bytes, ...] | None) -> Clause | None:
+        """Parse an operand that starts with a field, a word or a phrase. Return None if it starts with another token."""
+        kind = self._kind
         if kind == "field":
-            clause = self._parse_field_clause(fields)
-        elif kind == "word" and self._dialect == 1 and self._is_plain_word_next():
-            clause = self._parse_run(fields)
-        elif kind == "empty" or (kind == "phrase" and token.strip(b"*") == token):
-            clause = self._parse_phrase(fields)
-        elif kind in ("word", "wildcard", "phrase"):
+            return self._parse_field_clause(fields)
+        if kind == "word" and self._dialect == 1 and self._is_plain_word_next():
+            return self._parse_run(fields)
+        if kind == "empty" or (kind == "phrase" and self._token.strip(b"*") == self._token):
+            return self._parse_phrase(fields)
+        if kind in ("word", "wildcard", "phrase"):
             clause = self._parse_word()
             clause.fields = fields
-        elif kind == "comparison" and fields is None:
-            clause = self._parse_comparison()
-        elif kind == "missing":
-            clause = MissingClause(self._take_field_name()[0])
-        elif token == b"%":
-            clause = self._parse_fuzzy(fields)
-        elif self._accept(b"("):
+            return clause
+        if kind == "comparison" and fields is None:
+            return self._parse_comparison()
+        if kind == "missing":
+            return MissingClause(self._take_field_name()[0])
+        return None
+
+    def _parse_operator(self, fields: tuple[bytes, ...] | None) -> Clause:
+        """Parse an operand that starts with `%`, `(`, `-`, `~` or `*`. Raises: CommandError at any other token."""
+        token = self._token
+        if token == b"%":
+            return self._parse_fuzzy(fields)
+        if self._accept(b"("):
             clause = self._parse_group(fields)
             self._expect(b")")
             if type(clause) is Everything and self._token not in _OPERAND_ENDS:
-                clause = Combination("INTERSECT", [clause])
-        elif token in (b"-", b"~"):
+                return Combination("INTERSECT", [clause])
+            return clause
+        if token in (b"-", b"~"):
             self._advance()
             if self._dialect == 1:
                 operand = self._parse_intersection(fields, _DIALECT_1_SCOPE_ENDS[token])
             else:
                 operand = self._parse_operand(fields)
-            clause = Combination("NOT" if token == b"-" else "OPTIONAL", [operand], fields=fields)
-        elif fields is None and (self._dialect > 1 or self._depth == 1) and self._accept(b"*"):
-            clause = Everything()
-        else:
-            raise self._fail()
-        self._depth -= 1
-        return self._read_attributes(clause) if self._kind == "attributes" else clause
+            return Combination("NOT" if token == b"-" else "OPTIONAL", [operand], fields=fields)
+        if fields is None and (self._dialect > 1 or self._depth == 1) and self._accept(b"*"):
+            return Everything()
+        raise self._fail()
 
     def _is_plain_word_next(self) -> bool:
         """Return whether the next token is a word, but neither a pattern nor a stop word."""
@@ -370,7 +393,8 @@ class _QueryParser:
         token = self._advance()
         if kind == "wildcard":
             return Pattern("WILDCARD", self._get_parameter(token[2:-1]) if token.startswith(b"w'$") else token[2:-1])
-        is_suffix, stem = token.startswith(b"*"), token.removeprefix(b"*")
+        is_suffix = token.startswith(b"*")
+        stem = token.removeprefix(b"*")
         is_prefix = stem.endswith(b"*") and (len(stem) - len(stem[:-1].rstrip(b"\\"))) % 2 == 1
         stem = stem[:-1] if is_prefix else stem
         text = self._resolve(stem) if kind == "word" else unescape(stem[1:-1])
@@ -424,7 +448,8 @@ class _QueryParser:
         """Parse a numeric comparison such as `@field >= 1`, and return it as a range clause, which is negated for `!=`."""
         field, rest = self._take_field_name()
         item = rest.lstrip(b"<>=!")
-        operator, value = rest.removesuffix(item), self._resolve_bound(item)
+        operator = rest.removesuffix(item)
+        value = self._resolve_bound(item)
         bound = value if operator.endswith(b"=") else b"(" + value
         clause = parse_range(field, b"-inf" if b"<" in operator else bound, b"inf" if b">" in operator else bound)
         return Combination("NOT", [clause]) if operator == b"!=" else clause
@@ -466,7 +491,11 @@ class _QueryParser:
             item = item[: -len(digits)] + self._get_parameter(digits)
             digits = item.lstrip(_BOUND_PREFIXES)
         head = item.removesuffix(digits)
-        return b"(" * (b"(" in head) + b"-" * (head.count(b"-") % 2) + digits if head else item
+        if not head:
+            return item
+        exclusion = b"(" if b"(" in head else b""
+        sign = b"-" if head.count(b"-") % 2 else b""
+        return exclusion + sign + digits
 
     def _parse_brackets(self, field: bytes) -> Clause:
         """Parse the `[...]` after `@field:`, and return its clause: a numeric range, a geo radius or a VECTOR_RANGE."""

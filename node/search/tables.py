@@ -300,7 +300,8 @@ class TermTable:
         for field, weight, terms in parts:
             for term in terms:
                 is_word = not _is_alternative(term)
-                length += weight * is_word
+                if is_word:
+                    length += weight
                 frequencies[term, field] = min(frequencies.get((term, field), 0) + (weight if is_word else 1), FREQUENCY_MAX)
         frequency_max = 0
         for (term, field), frequency in frequencies.items():
@@ -346,7 +347,8 @@ class TermTable:
         positions: list[int] = []
         position, last_field, wanted = 0, -1, set(terms)
         for field, _, own in self._parts.get(number, ()):
-            position += (VALUE_GAP - 1) * (field == last_field)
+            if field == last_field:
+                position += VALUE_GAP - 1
             last_field = field
             for term in own:
                 position += not _is_alternative(term)

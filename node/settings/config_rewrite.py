@@ -36,13 +36,7 @@ def rewrite_config_text(
     overriding = {*list_argument_settings(config), *config.included_settings}
     if config.included_users and user_lines is not None:
         overriding.add("user")
-    last_directive = max([-1, *(index for name in _SOURCES for index in positions.get(name, ()))])
-    # An earlier `dir` line must stay as it is, because the relative path of an `include` starts there.
-    positions["dir"] = [index for index in positions.get("dir", ()) if index > last_directive]
-    for name in overriding:
-        own = positions.setdefault(name, [])
-        while own and own[0] < last_directive:
-            lines[own.pop(0)] = ""
+    _release_overridden_lines(lines, positions, overriding)
     entries = [(setting.name, _format_setting(setting, config)) for setting in _list_written(config, positions)]
     if user_lines is not None:
         entries.append(("user", [(body, True) for body in _format_users(user_lines, config)]))
@@ -60,6 +54,17 @@ def rewrite_config_text(
         for index in unused_positions:
             lines[index] = ""
     return _join_lines(lines)
+
+
+def _release_overridden_lines(lines: list[str], positions: dict[str, list[int]], overriding: set[str]) -> None:
+    """Blank the `lines` of `overriding` settings above the last `include` or `loadmodule`, and drop their `positions`."""
+    last_directive = max([-1, *(index for name in _SOURCES for index in positions.get(name, ()))])
+    # An earlier `dir` line must stay as it is, because the relative path of an `include` starts there.
+    positions["dir"] = [index for index in positions.get("dir", ()) if index > last_directive]
+    for name in overriding:
+        own = positions.setdefault(name, [])
+        while own and own[0] < last_directive:
+            lines[own.pop(0)] = ""
 
 
 def _list_written(config: Config, in_file: Collection[str]) -> list[AnySetting]:

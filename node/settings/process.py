@@ -29,4 +29,3 @@ class DebugSwitches(Struct):
     disable_deny_scripts: bool = False
     pause_cron: bool = False
     skip_checksum_validation: bool = False
-    quicklist_packed_threshold: int = 1 << 30

@@ -93,12 +93,49 @@ def _read_cpu_times() -> tuple[float, float]:
     return times.user, times.system
 
 
+def _list_reported_costs(session: _HotKeysSession) -> list[tuple[bytes, _Cost]]:
+    """Return the costs that HOTKEYS GET shows, with their names. Those of the selected slots need a slot filter."""
+    costs = []
+    if session.options.slots:
+        if session.options.sample > 1:
+            costs.append((b"sampled-commands-selected-slots", session.sampled))
+        costs.append((b"all-commands-selected-slots", session.selected_slots))
+    costs.append((b"all-commands-all-slots", session.all_slots))
+    return costs
+
+
+def _build_totals(session: _HotKeysSession) -> dict[bytes, object]:
+    """Return the fields of HOTKEYS GET with the total of each tracked metric."""
+    totals: dict[bytes, object] = {}
+    if "cpu" in session.options.metrics:
+        ended = session.ended_times if session.ended_ms else _read_cpu_times()
+        user_ms, system_ms = (int((end - begin) * 1000) for begin, end in zip(session.began_times, ended, strict=True))
+        totals[b"total-cpu-time-user-ms"] = user_ms
+        totals[b"total-cpu-time-sys-ms"] = system_ms
+    if "net" in session.options.metrics:
+        totals[b"total-net-bytes"] = session.sampled.size
+    return totals
+
+
+def _build_rankings(session: _HotKeysSession) -> dict[bytes, object]:
+    """Return the fields of HOTKEYS GET with the top keys by each tracked metric."""
+    count = session.options.count
+    rankings: dict[bytes, object] = {}
+    if "cpu" in session.options.metrics:
+        rankings[b"by-cpu-time-us"] = [part for key, ns in session.ns.get_top(count) for part in (key, ns // _NS_PER_USEC)]
+    if "net" in session.options.metrics:
+        rankings[b"by-net-bytes"] = [part for pair in session.sizes.get_top(count) for part in pair]
+    return rankings
+
+
 class HotKeys:
     """Collects and reports a node's HOTKEYS statistics."""
 
     def __init__(self, context: Context, meters: RequestMeters, random: RandomSource) -> None:
         """Create the HOTKEYS tracker. It measures nothing until `start` is called."""
-        self._context, self._meters, self._random = context, meters, random
+        self._context = context
+        self._meters = meters
+        self._random = random
         self._session: _HotKeysSession | None = None
 
     @property
@@ -116,7 +153,8 @@ class HotKeys:
         session = self._session
         if session is None or not self.is_active:
             return False
-        session.ended_ms, session.ended_times = self._context.now_ms, _read_cpu_times()
+        session.ended_ms = self._context.now_ms
+        session.ended_times = _read_cpu_times()
         self._meters.set_metering(self, False)
         return True
 
@@ -125,7 +163,7 @@ class HotKeys:
         self._session = None
 
     def tick(self) -> None:
-        """Stop tracking once the DURATION given to HOTKEYS START has elapsed. Called ten times per second."""
+        """Stop tracking once the DURATION given to HOTKEYS START has elapsed. Called periodically."""
         session = self._session
         if session is None or not session.options.duration_ms or not self.is_active:
             return
@@ -140,7 +178,8 @@ class HotKeys:
         """
         session = self._session
         assert session is not None
-        options, size = session.options, compute_request_size(args) + bytes_out
+        options = session.options
+        size = compute_request_size(args) + bytes_out
         session.all_slots.add(ns, size)
         if options.slots and slot not in options.slots:
             return
@@ -158,39 +197,21 @@ class HotKeys:
         session = self._session
         if session is None:
             return None
-        options, has_slot_filter = session.options, bool(session.options.slots)
-        ranges = slots_to_ranges(options.slots) if has_slot_filter else [(0, SLOT_COUNT - 1)]
-        costs = (
-            (b"sampled-commands-selected-slots", session.sampled, has_slot_filter and options.sample > 1),
-            (b"all-commands-selected-slots", session.selected_slots, has_slot_filter),
-            (b"all-commands-all-slots", session.all_slots, True),
-        )
-        reported = [(name, cost) for name, cost, applies in costs if applies]
-        ended_ms, ended = (
-            session.ended_ms or self._context.now_ms,
-            session.ended_times if session.ended_ms else _read_cpu_times(),
-        )
-        user_ms, system_ms = (int((end - begin) * 1000) for begin, end in zip(session.began_times, ended, strict=True))
-        reply: dict[bytes, object] = {
+        options = session.options
+        ranges = slots_to_ranges(options.slots) if options.slots else [(0, SLOT_COUNT - 1)]
+        costs = _list_reported_costs(session)
+        ended_ms = session.ended_ms or self._context.now_ms
+        return {
             b"tracking-active": int(self.is_active),
             b"sample-ratio": options.sample,
             b"selected-slots": [[first] if first == last else [first, last] for first, last in ranges],
-            **{name + b"-us": cost.ns // _NS_PER_USEC for name, cost in reported},
-            **{b"net-bytes-" + name: cost.size for name, cost in reported},
+            **{name + b"-us": cost.ns // _NS_PER_USEC for name, cost in costs},
+            **{b"net-bytes-" + name: cost.size for name, cost in costs},
             b"collection-start-time-unix-ms": session.began_ms,
             b"collection-duration-ms": ended_ms - session.began_ms,
+            **_build_totals(session),
+            **_build_rankings(session),
         }
-        by_time = [part for key, ns in session.ns.get_top(options.count) for part in (key, ns // _NS_PER_USEC)]
-        by_size = [part for pair in session.sizes.get_top(options.count) for part in pair]
-        if "cpu" in options.metrics:
-            reply |= {b"total-cpu-time-user-ms": user_ms, b"total-cpu-time-sys-ms": system_ms}
-        if "net" in options.metrics:
-            reply[b"total-net-bytes"] = session.sampled.size
-        if "cpu" in options.metrics:
-            reply[b"by-cpu-time-us"] = by_time
-        if "net" in options.metrics:
-            reply[b"by-net-bytes"] = by_size
-        return reply
 
     def build_info_fields(self) -> dict[str, object]:
         """Return the fields of INFO hotkeys; empty if there are no results."""

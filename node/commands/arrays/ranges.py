@@ -266,7 +266,7 @@ def _format_17g(number: LongDouble | None) -> bytes:
     else:
         integer_part, fraction = text[: scientific + 1].ljust(scientific + 1, "0"), text[scientific + 1 :]
         body = integer_part + ("." + fraction if fraction else "")
-    return ("-" * sign + body).encode()
+    return ("-" + body if sign else body).encode()
 
 
 def _add_long_doubles(left: LongDouble | None, right: LongDouble) -> LongDouble | None:

@@ -30,6 +30,7 @@ group = cluster_commands.group
 
 _ID_LENGTH = 40
 _ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+_ESTABLISH_FIELDS = (b"source", b"name")
 _SYNCSLOTS_VERBS = {word.encode(): word for word in SyncSlotsMessage}
 
 
@@ -279,6 +280,23 @@ def migration(ctx: Context, args: Args) -> Reply:
 
 def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
     """Handle CLUSTER MIGRATION IMPORT: validate the slot ranges, create the import task and return its ID."""
+    ranges = _parse_import_ranges(args)
+    if cluster.myself.is_replica:
+        raise CommandError("ERR slot migration not allowed on replica.")
+    if cluster.slotmap.importing or cluster.slotmap.migrating:
+        raise CommandError("ERR all slot states must be STABLE to start a slot migration task.")
+    migrations = ctx.node.migrations
+    for first, last in ranges:
+        if migrations.find_migrating_slot(ImportJob, range(first, last + 1)) is not None:
+            raise CommandError(f"ERR overlapping import exists for slot range: {first}-{last}")
+    source = _find_import_source(cluster, _expand_ranges(ranges))
+    if migrations.tasks.has_unstarted_task or any(job.stage not in FINAL_STAGES for job in migrations.jobs):
+        raise CommandError("ERR another ASM task is already in progress")
+    return migrations.tasks.create(source, ranges).encode()
+
+
+def _parse_import_ranges(args: Args) -> list[SlotRange]:
+    """Parse the slot ranges of CLUSTER MIGRATION IMPORT. Raises: CommandError if one is invalid, or if they overlap."""
     if len(args) % 2 == 0:
         raise arity_error("cluster|migration")
     ranges = [(_parse_slot_argument(args[index]), _parse_slot_argument(args[index + 1])) for index in range(3, len(args), 2)]
@@ -289,14 +307,11 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
     if len(set(slots)) != len(slots):
         duplicate = next(slot for slot in slots if slots.count(slot) > 1)
         raise CommandError(f"ERR Slot {duplicate} specified multiple times")
-    if cluster.myself.is_replica:
-        raise CommandError("ERR slot migration not allowed on replica.")
-    if cluster.slotmap.importing or cluster.slotmap.migrating:
-        raise CommandError("ERR all slot states must be STABLE to start a slot migration task.")
-    migrations = ctx.node.migrations
-    for slot_range in ranges:
-        if migrations.find_migrating_slot(ImportJob, range(slot_range[0], slot_range[1] + 1)) is not None:
-            raise CommandError(f"ERR overlapping import exists for slot range: {slot_range[0]}-{slot_range[1]}")
+    return ranges
+
+
+def _find_import_source(cluster: ClusterMachine, slots: list[int]) -> NodeId:
+    """Return the owner of `slots`. Raises: CommandError unless one other node owns them all."""
     source: NodeId | None = None
     for slot in slots:
         owner = cluster.slotmap.owner_of(slot)
@@ -307,9 +322,7 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
         source = owner
     if source is None or source == cluster.myself.id:
         raise CommandError("ERR this node is already the owner of the slot range")
-    if migrations.tasks.has_unstarted_task or any(job.stage not in FINAL_STAGES for job in migrations.jobs):
-        raise CommandError("ERR another ASM task is already in progress")
-    return migrations.tasks.create(source, ranges).encode()
+    return source
 
 
 # The protocol between source and target -------------------------------------------------------------------------------
@@ -346,7 +359,7 @@ def syncslots(ctx: Context, args: Args) -> Reply:
     if job is None and ctx.client.is_primary:
         return NO_REPLY  # Replicated from our primary, which handles it.
     if action == b"capa":
-        supported = [CHUNKS_CAPABILITY] * migrations.accepts_chunks() + [UNINDEXED_CAPABILITY]
+        supported = [CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY] if migrations.accepts_chunks() else [UNINDEXED_CAPABILITY]
         accepted = [each for each in supported if each in args[3:]]
         return [b"CLUSTER", b"SYNCSLOTS", b"CAPA", *accepted] if accepted else NO_REPLY
     verb = _SYNCSLOTS_VERBS.get(action.upper())
@@ -368,7 +381,9 @@ def _syncslots_unindexed(ctx: Context, args: Args) -> Reply:
     """
     if len(args) < 6 or len(args) % 2:
         raise CommandError(SYNTAX)
-    node, client, database = ctx.node, ctx.client, ctx.node.databases[0]
+    node = ctx.node
+    client = ctx.client
+    database = ctx.node.databases[0]
     is_importing = node.cluster is not None and database.get_slot(args[3]) in node.cluster.slotmap.importing
     if not client.is_primary and not (is_importing and node.catalog_keeper.can_write):
         raise CommandError("ERR CLUSTER SYNCSLOTS UNINDEXED should only be used by slot migration clients")
@@ -402,46 +417,70 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     The command is propagated. A replica that receives it skips the checks that its primary has already made, and sends
     no reply.
     """
-    from_primary = ctx.client.is_primary
-    if not from_primary:
-        _check_migration_allowed(cluster)
-        if not cluster.is_confirmed:
-            raise CommandError("ERR Target node has just restarted and may be replaced: retry once its cluster state is ok")
-        if ctx.node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
-            raise CommandError("NOREPLICAS Target node has too few replicas to accept writes: retry once they are in sync")
-    lowered = [arg.lower() for arg in args]
-    begin = lowered.index(b"slotsrange") if b"slotsrange" in lowered else len(args)
-    fields = _parse_named_fields(args[3:begin], (b"source", b"name"))
-    if begin == len(args):
-        raise CommandError(SYNTAX)
-    source = source_id = None
-    if b"source" in fields:
-        source_id = NodeId(fields[b"source"].decode("utf-8", "surrogateescape"))
-        source = cluster.members.get(source_id)  # A replica may not know it yet, and must save the import all the same.
-        if source is None and not from_primary:
-            raise CommandError("ERR Target node does not know the source node")
-        if source is cluster.myself and not from_primary:  # An emptied source becomes a replica of its target.
-            raise CommandError("ERR Source node is target node itself")
-    # A replica's slot map may be older than the command. When an AOF is loaded, the command is the older of the two.
-    checks_owner = not from_primary or bool(ctx.node.flags.mask & SlowPathFlags.LOADING)
-    ranges, owner, end = _parse_slot_ranges(cluster, args, begin + 1, checks_owner=checks_owner)
-    fields |= _parse_named_fields(args[end:], (b"source", b"name"))
-    migrations = ctx.node.migrations
-    if not from_primary and migrations.find_migrating_slot(ImportJob, _expand_ranges(ranges)) is not None:
-        raise CommandError("ERR Slot is already being imported on the target by a different migration")
-    if b"name" not in fields or (source is None and not from_primary):
-        raise CommandError(SYNTAX)
-    if source is not None and source.id != owner and not from_primary:
-        raise CommandError("ERR Target node does not agree about current slot ownership")
-    if not from_primary:
-        migrations.cleaner.discard_slots(_expand_ranges(ranges), DiscardCause.STRAY)
-        postpone_while_discarding(ctx, args, _expand_ranges(ranges))
-    migrations.start_import(ctx.client, fields[b"name"].decode(), source_id, ranges)
-    if not from_primary:
-        ctx.client.send(b"+OK\r\n")
+    if ctx.client.is_primary:
+        _follow_import(ctx, cluster, args)
+    else:
+        _accept_import(ctx, cluster, args)
     ctx.propagate(*args)
     ctx.dirty += 1
     return NO_REPLY
+
+
+def _accept_import(ctx: Context, cluster: ClusterMachine, args: Args) -> None:
+    """Check a source's ESTABLISH, start its import and send it OK. Raises: CommandError if the import is refused."""
+    _check_migration_allowed(cluster)
+    if not cluster.is_confirmed:
+        raise CommandError("ERR Target node has just restarted and may be replaced: retry once its cluster state is ok")
+    if ctx.node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
+        raise CommandError("NOREPLICAS Target node has too few replicas to accept writes: retry once they are in sync")
+    fields, source, first_range = _parse_establish_head(args)
+    if source is not None and source not in cluster.members:
+        raise CommandError("ERR Target node does not know the source node")
+    if source == cluster.myself.id:
+        raise CommandError("ERR Source node is target node itself")
+    ranges, owner, end = _parse_slot_ranges(cluster, args, first_range)
+    fields |= _parse_named_fields(args[end:], _ESTABLISH_FIELDS)
+    migrations = ctx.node.migrations
+    slots = _expand_ranges(ranges)
+    if migrations.find_migrating_slot(ImportJob, slots) is not None:
+        raise CommandError("ERR Slot is already being imported on the target by a different migration")
+    if b"name" not in fields or source is None:
+        raise CommandError(SYNTAX)
+    if source != owner:
+        raise CommandError("ERR Target node does not agree about current slot ownership")
+    migrations.cleaner.discard_slots(slots, DiscardCause.STRAY)
+    postpone_while_discarding(ctx, args, slots)
+    migrations.start_import(ctx.client, fields[b"name"].decode(), source, ranges)
+    ctx.client.send(b"+OK\r\n")
+
+
+def _follow_import(ctx: Context, cluster: ClusterMachine, args: Args) -> None:
+    """Start the import of an ESTABLISH from this node's primary or AOF. Raises: CommandError if it is malformed.
+
+    The source is not checked. A replica may not know it yet, or be that node: an emptied source replicates its target.
+    """
+    fields, source, first_range = _parse_establish_head(args)
+    # A replica's slot map may be older than the command. When an AOF is loaded, the command is the older of the two.
+    is_loading = bool(ctx.node.flags.mask & SlowPathFlags.LOADING)
+    ranges, _, end = _parse_slot_ranges(cluster, args, first_range, checks_owner=is_loading)
+    fields |= _parse_named_fields(args[end:], _ESTABLISH_FIELDS)
+    if b"name" not in fields:
+        raise CommandError(SYNTAX)
+    ctx.node.migrations.start_import(ctx.client, fields[b"name"].decode(), source, ranges)
+
+
+def _parse_establish_head(args: Args) -> tuple[dict[bytes, bytes], NodeId | None, int]:
+    """Return the fields before SLOTSRANGE in an ESTABLISH, the source among them, and the index of the first range.
+
+    Raises: CommandError if a field is invalid, or SLOTSRANGE is missing.
+    """
+    lowered = [arg.lower() for arg in args]
+    end = lowered.index(b"slotsrange") if b"slotsrange" in lowered else len(args)
+    fields = _parse_named_fields(args[3:end], _ESTABLISH_FIELDS)
+    if end == len(args):
+        raise CommandError(SYNTAX)
+    source = NodeId(fields[b"source"].decode("utf-8", "surrogateescape")) if b"source" in fields else None
+    return fields, source, end + 1
 
 
 def _syncslots_finish(ctx: Context, args: Args) -> Reply:

@@ -41,14 +41,14 @@ _AGE_FILTERS = frozenset((b"maxage", b"idle"))
 
 def format_client_flags(client: Client) -> str:
     """Return the `flags` field of CLIENT LIST for `client`: one letter per flag, or "N" if none is set."""
-    tracking, transaction = client.tracking, client.transaction
+    transaction = client.transaction
     letters = (
         f"{'O' if client.is_monitor else 'S' if client.is_replica else ''}"
         f"{client.migration_flag or ('M' if client.is_primary else '')}"
         f"{'P' if client.slow_path_flags & _SUBSCRIBED else ''}"
         f"{'x' if transaction is not None and transaction.requests is not None else ''}"
         f"{'b' if client.blocked_on is not None or client.postponed else ''}"
-        f"{'' if tracking is None else 't' + 'R' * tracking.redirect_broken + 'B' * (tracking.prefixes is not None)}"
+        f"{_format_tracking_flags(client)}"
         f"{'c' if client.closing else ''}"
         f"{'r' if client.slow_path_flags & _READONLY else ''}"
         f"{'U' if client.unix else ''}"
@@ -57,6 +57,14 @@ def format_client_flags(client: Client) -> str:
         f"{'I' if client.is_import_source else ''}"
     )
     return letters or "N"
+
+
+def _format_tracking_flags(client: Client) -> str:
+    """Return the flags of CLIENT LIST that describe the CLIENT TRACKING of `client`."""
+    tracking = client.tracking
+    if tracking is None:
+        return ""
+    return f"t{'R' if tracking.redirect_broken else ''}{'B' if tracking.prefixes is not None else ''}"
 
 
 def get_client_type(client: Client) -> str:

@@ -30,7 +30,8 @@ group = CommandGroup("geo")
 
 _NO_SUCH_MEMBER = "ERR could not decode requested zset member"
 _SEARCH_COMPLEXITY = "O(N+log(M)) for N members in the grid cells that cover the shape, M of them inside it."
-_INT_MIN, _INT_MAX = -(1 << 31), (1 << 31) - 1
+_INT_MIN = -(1 << 31)
+_INT_MAX = (1 << 31) - 1
 _UPPERCASE_UNITS_HISTORY = ("7.0.0", "Accepts units in upper case.")
 _RADIUS_COMPLEXITY = "O(N+log(M)) for N members in the circle's bounding box and M in the whole sorted set."
 _ANY_HISTORY = ("6.2.0", "`COUNT` accepts `ANY`.")
@@ -143,6 +144,11 @@ class _GeoSearch(Struct):
             return 2 + 2 * len(self.polygon.vertices)
         if self.polygon is not None:
             return 0
+        return self._parse_center_option(option, args, index, zset) or self._parse_size_option(option, args, index)
+
+    def _parse_center_option(self, option: bytes, args: Args, index: int, zset: ZSet | None) -> int:
+        """Record FROMMEMBER or FROMLONLAT at `args[index]`. Return the number of arguments consumed, which may be 0."""
+        remaining = len(args) - index - 1
         if option == b"FROMMEMBER" and remaining >= 1 and not self.from_coordinates:
             self.from_member = True
             if zset is not None:
@@ -152,6 +158,11 @@ class _GeoSearch(Struct):
             self.from_coordinates = True
             self.center = parse_coordinates(args[index + 1], args[index + 2])
             return 3
+        return 0
+
+    def _parse_size_option(self, option: bytes, args: Args, index: int) -> int:
+        """Record BYRADIUS or BYBOX at `args[index]`. Return the number of arguments consumed, which may be 0."""
+        remaining = len(args) - index - 1
         if option == b"BYRADIUS" and remaining >= 2 and len(self.size) != 2:
             radius, self.unit_m = _parse_radius(args[index + 1], args[index + 2])
             self.size = (radius,)

@@ -349,14 +349,13 @@ def _debug_stringmatch_len(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_quicklist_packed_threshold(ctx: Context, args: Args) -> Reply:
-    """Handle DEBUG QUICKLIST-PACKED-THRESHOLD: validate and store the given size, and reply OK.
+    """Handle DEBUG QUICKLIST-PACKED-THRESHOLD: validate the given size, and reply OK.
 
     The size has no effect, because hashslot has no quicklists.
     """
     size = parse_memory(args[2])
     if size is None or size > _PACKED_MAX:
         raise CommandError("ERR argument must be a memory value bigger than 1 and smaller than 4gb")
-    ctx.node.debug.quicklist_packed_threshold = size or 1 << 30
     return OK
 
 

@@ -21,7 +21,7 @@ from hashslot.node.replication.compatibility import (
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
-from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
+from hashslot.node.replication.connected_replica import ReplicaCapabilities, ReplicaPhase, supports_replicated_setslot
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
@@ -182,7 +182,8 @@ def replconf(ctx: Context, args: Args) -> Reply:
     if len(args) % 2 == 0:
         raise CommandError(SYNTAX)
     for index in range(1, len(args), 2):
-        option, value = args[index].lower(), args[index + 1]
+        option = args[index].lower()
+        value = args[index + 1]
         if option == b"ack":
             if ctx.client.is_replica and (offset := parse_int(value)) is not None:
                 extras = {
@@ -226,16 +227,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
             raise CommandError(f"ERR REPLCONF ip-address provided by replica instance is too long: {len(value)} bytes")
         announced.ip = value.decode("utf-8", "replace")
     elif option == b"capa":
-        announced.eof = announced.eof or value.lower() == b"eof"
-        announced.psync2 = announced.psync2 or value.lower() == b"psync2"
-        announced.setslot = announced.setslot or value.lower() == b"setslot"
-        announced.rdb_channel = announced.rdb_channel or value.lower() == b"rdb-channel-repl"
-        announced.is_hashslot = announced.is_hashslot or value.lower() == HASHSLOT_CAPABILITY
-        announced.value_chunks = announced.value_chunks or value.lower() == CHUNKS_CAPABILITY
-        if value.startswith(SHARD_CAPABILITY_PREFIX):
-            announced.shard_id = value.removeprefix(SHARD_CAPABILITY_PREFIX).decode("latin-1")
-        elif match := _OPEN_SLOTS.fullmatch(value):
-            announced.open_slots = int(match[1], 16)
+        _record_capability(announced, value)
     elif option == b"version":
         announced.version = value.decode("utf-8", "replace")
         announced.setslot = announced.setslot or supports_replicated_setslot(announced.version)
@@ -251,6 +243,27 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
     else:
         name = option.decode("utf-8", "surrogateescape")
         raise CommandError(f"ERR Unrecognized REPLCONF option: {name}")
+
+
+def _record_capability(announced: ReplicaCapabilities, value: bytes) -> None:
+    """Add the `value` of one REPLCONF CAPA to `announced`, unless it is unknown."""
+    name = value.lower()
+    if name == b"eof":
+        announced.eof = True
+    elif name == b"psync2":
+        announced.psync2 = True
+    elif name == b"setslot":
+        announced.setslot = True
+    elif name == b"rdb-channel-repl":
+        announced.rdb_channel = True
+    elif name == HASHSLOT_CAPABILITY:
+        announced.is_hashslot = True
+    elif name == CHUNKS_CAPABILITY:
+        announced.value_chunks = True
+    elif value.startswith(SHARD_CAPABILITY_PREFIX):
+        announced.shard_id = value.removeprefix(SHARD_CAPABILITY_PREFIX).decode("latin-1")
+    elif match := _OPEN_SLOTS.fullmatch(value):
+        announced.open_slots = int(match[1], 16)
 
 
 # Coordinated failover -------------------------------------------------------------------------------------------------
@@ -298,7 +311,9 @@ def failover_command(ctx: Context, args: Args) -> Reply:
 def _parse_failover_options(args: Args) -> tuple[tuple[str, int] | None, int, bool]:
     """Parse FAILOVER's options into the target address, the timeout in milliseconds (0 for none) and the FORCE flag."""
     target: tuple[str, int] | None = None
-    timeout_ms, force, index = 0, False, 1
+    timeout_ms = 0
+    force = False
+    index = 1
     while index < len(args):
         option = args[index].lower()
         if option == b"timeout" and index + 1 < len(args) and not timeout_ms:
@@ -372,8 +387,11 @@ def waitaof(ctx: Context, args: Args) -> Reply:
     client waits for the local AOF, it is fsynced at once instead of at the next `everysec` sync.
     """
     node = ctx.node
-    replication, gate, tail = node.replication, node.reply_gate, node.aof.writer
-    local, required = parse_integer(args[1]), parse_int(args[2])
+    replication = node.replication
+    gate = node.reply_gate
+    tail = node.aof.writer
+    local = parse_integer(args[1])
+    required = parse_int(args[2])
     if not 0 <= local <= 1:
         raise CommandError("ERR value is out of range, value must between 0 and 1")
     if required is None or required < 0:

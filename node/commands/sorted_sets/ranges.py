@@ -43,6 +43,7 @@ class _RangeOptions(NamedTuple):
     limit: int
 
 
+_ORDERS = {b"BYLEX": b"LEX", b"BYSCORE": b"SCORE"}
 _DEFAULT_OPTIONS = _RangeOptions(b"RANK", False, False, 0, -1)
 
 
@@ -68,10 +69,8 @@ def _parse_range_options(args: Args, index: int, by: bytes | None, reverse: bool
             index += 2
         elif option == b"REV" and reverse is None:
             reverse = True
-        elif option == b"BYLEX" and by is None:
-            by = b"LEX"
-        elif option == b"BYSCORE" and by is None:
-            by = b"SCORE"
+        elif option in _ORDERS and by is None:
+            by = _ORDERS[option]
         else:
             raise CommandError(SYNTAX)
     by = by or b"RANK"

@@ -154,7 +154,8 @@ def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimO
     Raises: CommandError if an option is invalid or conflicts with another.
     """
     options = _AddTrimOptions()
-    index, last = 2, len(args) - 1
+    index = 2
+    last = len(args) - 1
     while index <= last:
         option = args[index].upper()
         if adding and option == b"*":
@@ -163,9 +164,7 @@ def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimO
             index = _parse_trim_strategy(options, args, index, option)
         elif option == b"LIMIT" and index < last:
             index += 1
-            options.limit = parse_integer(args[index])
-            if options.limit < 0:
-                raise CommandError("ERR The LIMIT argument must be >= 0.")
+            options.limit = _parse_trim_limit(args[index])
         elif adding and option == b"NOMKSTREAM":
             options.create_stream = False
         elif option in REFERENCE_POLICIES and not options.policy:
@@ -173,25 +172,42 @@ def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimO
         elif adding and ((option == b"IDMP" and last - index >= 2) or (option == b"IDMPAUTO" and last > index)):
             index = _parse_producer_option(options, args, index, option)
         elif adding:
-            text = args[index]
-            options.auto_sequence = text.endswith(b"-*")
-            options.entry_id = parse_stream_id(text[:-2] if options.auto_sequence else text)
-            if options.auto_sequence and parse_id(text[:-1] + b"0") is None:
-                raise CommandError(INVALID_ID)
+            _parse_entry_id(options, args[index])
             break
         else:
             raise CommandError(SYNTAX)
         index += 1
     options.id_index = index
-    if options.producer and options.entry_id is not None and not ctx.client.is_primary:
+    _check_add_trim_options(options, adding, ctx.client.is_primary)
+    return options
+
+
+def _parse_trim_limit(text: bytes) -> int:
+    """Parse the value of LIMIT. Raises: CommandError unless it is a non-negative integer."""
+    limit = parse_integer(text)
+    if limit < 0:
+        raise CommandError("ERR The LIMIT argument must be >= 0.")
+    return limit
+
+
+def _parse_entry_id(options: _AddTrimOptions, text: bytes) -> None:
+    """Parse an explicit ID of XADD, such as `5-1` or `5-*`, into `options`. Raises: CommandError if it is invalid."""
+    options.auto_sequence = text.endswith(b"-*")
+    options.entry_id = parse_stream_id(text[:-2] if options.auto_sequence else text)
+    if options.auto_sequence and parse_id(text[:-1] + b"0") is None:
+        raise CommandError(INVALID_ID)
+
+
+def _check_add_trim_options(options: _AddTrimOptions, adding: bool, from_primary: bool) -> None:
+    """Raise CommandError if `options` conflict. A primary's commands have exact IDs and trims, which is allowed."""
+    if options.producer and options.entry_id is not None and not from_primary:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
     if options.limit and not options.strategy:
         raise CommandError("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
     if not adding and not options.strategy:
         raise CommandError("ERR syntax error, XTRIM must be called with a trimming strategy")
-    if options.limit is not None and not options.approximate and not ctx.client.is_primary:
+    if options.limit is not None and not options.approximate and not from_primary:
         raise CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
-    return options
 
 
 def _parse_producer_option(options: _AddTrimOptions, args: Args, index: int, option: bytes) -> int:
@@ -265,7 +281,8 @@ def xadd(ctx: Context, args: Args) -> Reply:
     With IDMP or IDMPAUTO (deduplication), a repeated message adds nothing and gets the ID of the original entry. The
     command is propagated with the actual ID and an exact trim threshold.
     """
-    key, options = args[1], _parse_add_trim_options(ctx, args, True)
+    key = args[1]
+    options = _parse_add_trim_options(ctx, args, True)
     fields, values = _parse_entry(args, options)
     stream = existing = ctx.write_as(key, Stream)
     if stream is None:
@@ -294,7 +311,8 @@ def _parse_entry(args: Args, options: _AddTrimOptions) -> tuple[list[bytes], lis
 
     Raises: CommandError if there are none, a value is missing, or the ID in `options` is 0-0.
     """
-    fields, values = args[options.id_index + 1 :: 2], args[options.id_index + 2 :: 2]
+    fields = args[options.id_index + 1 :: 2]
+    values = args[options.id_index + 2 :: 2]
     if not fields or len(fields) != len(values):
         raise arity_error("xadd")
     if options.entry_id == 0 and not options.auto_sequence:
@@ -304,7 +322,8 @@ def _parse_entry(args: Args, options: _AddTrimOptions) -> tuple[list[bytes], lis
 
 def _finish_xadd(ctx: Context, args: Args, stream: Stream, options: _AddTrimOptions, id_text: bytes) -> None:
     """Trim `stream` if the XADD request `args` asks for it, notify observers, and propagate the entry as `id_text`."""
-    node, key = ctx.node, args[1]
+    node = ctx.node
+    key = args[1]
     ctx.dirty += 1
     if ctx.observers:
         node.observers.notify(ctx.database, "xadd", key)

@@ -31,6 +31,8 @@ from hashslot.node.types.streams.stream import Stream
 
 group = CommandGroup("stream")
 
+_GROUP_OPTION_VALUES = {b"GROUP": 2, b"CLAIM": 1, b"NOACK": 0}
+"""The options that only XREADGROUP has, with the number of values that each takes."""
 _ONLY_GROUP = "ERR The {} option is only supported by XREADGROUP. You called XREAD instead."
 _MEANINGLESS_ID = (
     "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by"
@@ -117,30 +119,42 @@ def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_grou
                 raise CommandError(f"ERR {option.decode()} must be a positive integer")
         elif option == b"STREAMS" and remaining:
             if remaining & 1:
-                name, sign = ("xreadgroup", ">") if is_group_read else ("xread", "$")
-                raise CommandError(
-                    f"ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
-                )
+                raise _build_unbalanced_error(is_group_read)
             if limits:
-                if limits.get(b"MAXCOUNT", request.count) < request.count:
-                    raise CommandError("ERR MAXCOUNT must be greater than or equal to COUNT")
-                request.limit = ReplyLimit(limits.get(b"MAXCOUNT", 0), limits.get(b"MAXSIZE", 0))
+                request.limit = _build_reply_limit(limits, request.count)
             return len(args) - remaining
-        elif option == b"GROUP" and remaining >= 2:
-            if not is_group_read:
-                raise CommandError(_ONLY_GROUP.format("GROUP"))
-            request.group, request.consumer = options.next_value(), options.next_value()
-        elif option == b"CLAIM" and remaining:
-            if not is_group_read:
-                raise CommandError(_ONLY_GROUP.format("CLAIM"))
-            request.claim_idle_ms = _parse_min_idle_ms(options.next_value())
-        elif option == b"NOACK":
-            if not is_group_read:
-                raise CommandError(_ONLY_GROUP.format("NOACK"))
-            request.no_ack = True
         else:
-            raise CommandError(SYNTAX)
+            _parse_group_option(request, option, options, is_group_read)
     return 0
+
+
+def _parse_group_option(request: StreamReadRequest, option: bytes, options: OptionReader, is_group_read: bool) -> None:
+    """Parse GROUP, CLAIM or NOACK into `request`. Raises: CommandError for another `option`, or unless `is_group_read`."""
+    value_count = _GROUP_OPTION_VALUES.get(option)
+    if value_count is None or options.count_remaining() < value_count:
+        raise CommandError(SYNTAX)
+    if not is_group_read:
+        raise CommandError(_ONLY_GROUP.format(option.decode()))
+    if option == b"GROUP":
+        request.group = options.next_value()
+        request.consumer = options.next_value()
+    elif option == b"CLAIM":
+        request.claim_idle_ms = _parse_min_idle_ms(options.next_value())
+    else:
+        request.no_ack = True
+
+
+def _build_unbalanced_error(is_group_read: bool) -> CommandError:
+    """Return the error for an odd number of arguments after STREAMS."""
+    name, sign = ("xreadgroup", ">") if is_group_read else ("xread", "$")
+    return CommandError(f"ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified.")
+
+
+def _build_reply_limit(limits: dict[bytes, int], count: int) -> ReplyLimit:
+    """Return the limit that MAXCOUNT and MAXSIZE in `limits` set. Raises: CommandError if MAXCOUNT is below `count`."""
+    if limits.get(b"MAXCOUNT", count) < count:
+        raise CommandError("ERR MAXCOUNT must be greater than or equal to COUNT")
+    return ReplyLimit(limits.get(b"MAXCOUNT", 0), limits.get(b"MAXSIZE", 0))
 
 
 def _lookup_stream(ctx: Context, key: bytes, is_group_read: bool) -> Stream | None:
@@ -271,7 +285,8 @@ def _claim_and_read(
         delivery = group.assign(entry_id, consumer, ctx.now_ms, delivery.deliveries + 1)
         propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
         results.append(_encode_entry_with_delivery(stream, entry_id, *idle_and_count))
-    low, remaining = group.last_id + 1, request.count - len(results)
+    low = group.last_id + 1
+    remaining = request.count - len(results)
     has_room = (remaining > 0 or not request.count) and not (request.limit is not None and request.limit.is_reached)
     if stream.length and stream.last_valid_id() >= low and has_room:
         entry_ids = stream.list_ids(low, ID_MAX, _limit_count(request, stream, low, max(0, remaining)))

@@ -38,10 +38,15 @@ from hashslot.node.search.values import format_number
 from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import format_double_17g
 
-RESULTS_MAX, RETURNED_FIELDS_MAX, IN_KEYS_MAX = 1_000_000, 1024, 10_000
+RESULTS_MAX = 1_000_000
+RETURNED_FIELDS_MAX = 1024
+IN_KEYS_MAX = 10_000
 REPLY_BYTES_MAX = 1 << 29
 _LOADED_PER_STEP = 32
 _RANK, _SCORE = attrgetter("rank"), attrgetter("score")
+
+_Columns = dict[bytes, list[bytes | None]]
+"""For each field of the reply, its value in each document of a batch, or None where the document has none."""
 
 
 class SearchRequest(Struct, omit_defaults=True):
@@ -67,44 +72,71 @@ class SearchRequest(Struct, omit_defaults=True):
 
 def parse_search_request(config: Config, args: Args) -> tuple[QueryOptions, SearchRequest]:
     """Return the query and the other options of FT.SEARCH. Raises: CommandError if an option is invalid."""
-    options, request, reader = create_query_options(config, args), SearchRequest(), ArgumentReader(args, 3)
+    options = create_query_options(config, args)
+    request = SearchRequest()
+    reader = ArgumentReader(args, 3)
     limit = config.search_max_search_results if 0 <= config.search_max_search_results < RESULTS_MAX else RESULTS_MAX
     for option in reader:
         if option == b"LIMIT":
-            error = "LIMIT needs two numeric arguments"
-            request.offset, request.count = reader.take_integer(error), reader.take_integer(error)
-            if request.count > limit or request.offset > limit:
-                raise CommandError(f"{'LIMIT' if request.count > limit else 'OFFSET'} exceeds maximum of {limit}")
-        elif option == b"RETURN":
-            request.returned = _parse_returned([*(request.returned or ())], reader.take_list())
-        elif option == b"SORTBY":
-            request.sort_by = reader.take("Bad SORTBY arguments").removeprefix(b"@")
-            request.is_descending = not reader.accept(b"ASC") and reader.accept(b"DESC")
-        elif option == b"NOCONTENT":
-            request.has_content = False
-        elif option == b"WITHSCORES":
-            request.with_scores = True
-        elif option == b"WITHSORTKEYS":
-            request.with_sort_keys = True
-        elif option == b"WITHPAYLOADS":
-            request.with_payloads = True
-        elif option == b"HIGHLIGHT":
-            request.highlighted = reader.take_list() if reader.accept(b"FIELDS") else []
-            if reader.accept(b"TAGS"):
-                request.tags = reader.take(), reader.take()
+            request.offset, request.count = _read_limit(reader, limit)
         elif option in (b"FILTER", b"GEOFILTER"):
-            name, *items = [reader.take() for _ in range(3 if option == b"FILTER" else 5)]
-            options.filters = options.filters or []
-            options.filters.append((name, items))
+            _read_filter(option, reader, options)
         elif option in (b"SUMMARIZE", b"EXPLAINSCORE", b"PAYLOAD"):
             raise refuse_feature(option.decode())
-        elif option not in (b"WITHCOUNT", b"WITHOUTCOUNT") and not read_query_option(option, reader, options):
+        elif not _read_reply_option(option, reader, request) and not read_query_option(option, reader, options):
             raise reader.make_unknown_error()
     if len(options.in_keys or ()) > IN_KEYS_MAX or len(options.filters or ()) > syntax.OPERANDS_MAX:
         raise CommandError(f"ERR A query takes at most {IN_KEYS_MAX} INKEYS and {syntax.OPERANDS_MAX} filters")
-    request.has_content &= request.returned != []
+    if request.returned == []:  # RETURN 0 means NOCONTENT.
+        request.has_content = False
     request.count = min(request.count, limit - request.offset)
     return options, request
+
+
+def _read_limit(reader: ArgumentReader, maximum: int) -> tuple[int, int]:
+    """Read the offset and the count of LIMIT. Raises: CommandError if one is invalid or above `maximum`."""
+    error = "LIMIT needs two numeric arguments"
+    offset = reader.take_integer(error)
+    count = reader.take_integer(error)
+    if count > maximum or offset > maximum:
+        raise CommandError(f"{'LIMIT' if count > maximum else 'OFFSET'} exceeds maximum of {maximum}")
+    return offset, count
+
+
+def _read_filter(option: bytes, reader: ArgumentReader, options: QueryOptions) -> None:
+    """Read the field and the operands of FILTER or GEOFILTER into `options`."""
+    name, *items = [reader.take() for _ in range(3 if option == b"FILTER" else 5)]
+    options.filters = options.filters or []
+    options.filters.append((name, items))
+
+
+def _read_reply_option(option: bytes, reader: ArgumentReader, request: SearchRequest) -> bool:
+    """Read `option` into `request` if it decides the order or the content of the reply. Return whether it does."""
+    if option == b"RETURN":
+        request.returned = _parse_returned([*(request.returned or ())], reader.take_list())
+    elif option == b"SORTBY":
+        request.sort_by = reader.take("Bad SORTBY arguments").removeprefix(b"@")
+        request.is_descending = not reader.accept(b"ASC") and reader.accept(b"DESC")
+    elif option == b"NOCONTENT":
+        request.has_content = False
+    elif option == b"WITHSCORES":
+        request.with_scores = True
+    elif option == b"WITHSORTKEYS":
+        request.with_sort_keys = True
+    elif option == b"WITHPAYLOADS":
+        request.with_payloads = True
+    elif option == b"HIGHLIGHT":
+        request.highlighted = reader.take_list() if reader.accept(b"FIELDS") else []
+        if reader.accept(b"TAGS"):
+            request.tags = reader.take(), reader.take()
+    else:
+        return option in (b"WITHCOUNT", b"WITHOUTCOUNT")  # Accepted, and without effect.
+    return True
+
+
+def _format_distances(distances: list[float | None]) -> list[bytes | None]:
+    """Return vector `distances` as the reply shows them. None stands for a document without one."""
+    return [None if distance is None else format_number(distance) for distance in distances]
 
 
 def _parse_returned(earlier: list[tuple[bytes, bytes]], items: Args) -> list[tuple[bytes, bytes]]:
@@ -114,7 +146,8 @@ def _parse_returned(earlier: list[tuple[bytes, bytes]], items: Args) -> list[tup
     """
     if len(earlier) + len(items) > 3 * RETURNED_FIELDS_MAX:
         raise CommandError(f"ERR RETURN takes at most {RETURNED_FIELDS_MAX} fields")
-    sources, reader = {name: source for source, name in earlier}, ArgumentReader(items, 0)
+    sources = {name: source for source, name in earlier}
+    reader = ArgumentReader(items, 0)
     while reader.peek() is not None:
         source = reader.take()
         name = reader.take("RETURN path AS name - must be accompanied with NAME") if reader.accept(b"AS") else source
@@ -155,7 +188,8 @@ class SearchTask(Struct):
 
         Only documents that may appear in the final reply are returned.
         """
-        prepared, request = self.prepared, self.request
+        prepared = self.prepared
+        request = self.request
         selection = yield from Selection.start(shard, prepared, scope, is_scored=prepared.needs_scores)
         loader = _HitLoader(selection, request)
         if prepared.nearest_count is not None:
@@ -186,7 +220,8 @@ class SearchTask(Struct):
 
         If there are many, fields are loaded only for those that can fall within the reply's LIMIT, where that is known.
         """
-        request, count = self.request, self.prepared.nearest_count or 0
+        request = self.request
+        count = self.prepared.nearest_count or 0
         is_by_distance = request.sort_by == self.prepared.distance_names[0] and not request.is_descending
         is_page_known = not has_peers or is_by_distance or not request.count
         if count <= max(request.count, _LOADED_PER_STEP) or not is_page_known:
@@ -210,8 +245,11 @@ class SearchTask(Struct):
 
         Each of those is a sortable tuple that ends with the document's key.
         """
-        index, request, by_key = selection.index, self.request, self.prepared.ties_by_key
-        count, field = request.offset + request.count, index.schema.fields.get(request.sort_by or b"")
+        index = selection.index
+        request = self.request
+        by_key = self.prepared.ties_by_key
+        count = request.offset + request.count
+        field = index.schema.fields.get(request.sort_by or b"")
         is_numeric = request.sort_by is not None and field is not None and field.kind is FieldKind.NUMERIC
         is_preselected = request.sort_by is None or is_numeric
         best = BestRows(count, request.is_descending)
@@ -267,7 +305,9 @@ class _HitLoader(RowHolder):
 
     def __init__(self, selection: Selection, request: SearchRequest) -> None:
         """Create the loader of the fields, scores and sort values that the FT.SEARCH `request` returns for each match."""
-        self._selection, self._request, self._size = selection, request, 0
+        self._selection = selection
+        self._request = request
+        self._size = 0
         self._batch_bytes = 0
         self.hits: dict[bytes, SearchHit] = {}
         self.batch_size = (
@@ -289,10 +329,13 @@ class _HitLoader(RowHolder):
 
         Raises: CommandError if the reply would be too large.
         """
-        request, prepared, nothing = self._request, self._selection.prepared, [None] * len(batch)
+        request = self._request
+        prepared = self._selection.prepared
+        nothing = [None] * len(batch)
         self._batch_bytes = 0
         distances = batch.distances if prepared.distance_names else {}
-        sort_by, payload_path = request.sort_by, batch.schema.special_fields.get(b"PAYLOAD_FIELD")
+        sort_by = request.sort_by
+        payload_path = batch.schema.special_fields.get(b"PAYLOAD_FIELD")
         values = nothing if sort_by is None else distances.get(sort_by) or _list_sort_values(batch, sort_by)
         nearness = nothing if prepared.nearest_count is None else distances[prepared.distance_names[0]]
         fields = self._load_fields(batch, distances, values) if request.has_content else [[]] * len(batch)
@@ -310,55 +353,67 @@ class _HitLoader(RowHolder):
 
         Vector distances and the SORTBY value come first.
         """
-        request, columns = self._request, {}
-        if (
-            not (distances or request.sort_by or request.returned or batch.schema.special_fields)
-            and request.highlighted is None
-        ):
+        request = self._request
+        is_plain = not (distances or request.sort_by or request.returned or batch.schema.special_fields)
+        if is_plain and request.highlighted is None:
             return batch.load_all()
-        returned = None if request.returned is None else {name: source for source, name in request.returned}
-        for name, column in distances.items():
-            if returned is None or name in returned:
-                columns[name] = [None if distance is None else format_number(distance) for distance in column]
-        if (sort_by := request.sort_by) is not None and sort_by not in columns:
-            if returned is None:
-                columns[sort_by] = [format_number(value) if type(value) is float else value for value in sort_values]
-            elif sort_by in returned:
-                columns[sort_by] = batch.load(returned[sort_by])
-        for name, source in (returned or {}).items():
-            if name not in columns:
-                is_distance = source in distances
-                columns[name] = (
-                    [None if each is None else format_number(each) for each in distances[source]]
-                    if is_distance
-                    else batch.load(source)
-                )
-                self._add_size(columns[name])
-        documents = batch.load_all() if returned is None else [[] for _ in range(len(batch))]
-        payload_path = batch.schema.special_fields.get(b"PAYLOAD_FIELD") if returned is None else None
+        if request.returned is None:
+            columns = self._build_computed_columns(distances, sort_values)
+            documents = batch.load_all()
+            payload_path = batch.schema.special_fields.get(b"PAYLOAD_FIELD")
+        else:
+            columns = self._load_returned_columns(batch, distances, request.returned)
+            documents = [[] for _ in range(len(batch))]
+            payload_path = None
         if columns or payload_path or request.highlighted is not None:
-            for position, stored in enumerate(documents):
-                computed = [
-                    item
-                    for name, column in columns.items()
-                    if (value := column[position]) is not None
-                    for item in (name, value)
-                ]
-                if not payload_path and request.highlighted is None and columns.keys().isdisjoint(stored[::2]):
-                    documents[position] = computed + stored
-                    continue
-                items = iter(computed + stored)
-                fields = dict(zip(items, items, strict=True))
-                if payload_path:
-                    fields.pop(payload_path, None)
-                if request.highlighted is not None:
-                    self._highlight(fields)
-                documents[position] = list(chain.from_iterable(fields.items()))
+            self._merge_columns(documents, columns, payload_path)
         return documents
+
+    def _build_computed_columns(self, distances: dict[bytes, list[float | None]], sort_values: list[Any]) -> _Columns:
+        """Return the fields that a search without RETURN adds to the stored ones: the distances and the SORTBY value."""
+        columns = {name: _format_distances(column) for name, column in distances.items()}
+        sort_by = self._request.sort_by
+        if sort_by is not None and sort_by not in columns:
+            columns[sort_by] = [format_number(value) if type(value) is float else value for value in sort_values]
+        return columns
+
+    def _load_returned_columns(
+        self, batch: MatchBatch, distances: dict[bytes, list[float | None]], returned: list[tuple[bytes, bytes]]
+    ) -> _Columns:
+        """Return the fields of `batch` that RETURN names, starting with the distances and the SORTBY value among them."""
+        sources = {name: source for source, name in returned}
+        columns = {name: _format_distances(column) for name, column in distances.items() if name in sources}
+        sort_by = self._request.sort_by
+        if sort_by is not None and sort_by in sources and sort_by not in columns:
+            columns[sort_by] = batch.load(sources[sort_by])
+        for name, source in sources.items():
+            if name not in columns:
+                columns[name] = _format_distances(distances[source]) if source in distances else batch.load(source)
+                self._add_size(columns[name])
+        return columns
+
+    def _merge_columns(self, documents: list[list[bytes]], columns: _Columns, payload_path: bytes | None) -> None:
+        """Put the values of `columns` before the fields of each of `documents`, hide its payload, and highlight matches."""
+        highlights = self._request.highlighted is not None
+        for position, stored in enumerate(documents):
+            computed = [
+                item for name, column in columns.items() if (value := column[position]) is not None for item in (name, value)
+            ]
+            if not payload_path and not highlights and columns.keys().isdisjoint(stored[::2]):
+                documents[position] = computed + stored
+                continue
+            items = iter(computed + stored)
+            fields = dict(zip(items, items, strict=True))  # A stored value replaces a computed one of the same name.
+            if payload_path:
+                fields.pop(payload_path, None)
+            if highlights:
+                self._highlight(fields)
+            documents[position] = list(chain.from_iterable(fields.items()))
 
     def _highlight(self, fields: dict[bytes, bytes]) -> None:
         """Put the tags around each word of the TEXT `fields` that the query has matched."""
-        index, (opening, closing) = self._selection.index, self._request.tags
+        index = self._selection.index
+        (opening, closing) = self._request.tags
         analyzer = index.get_analyzer(self._selection.prepared.options.language or index.schema.language)
         for name in fields.keys() & (self._request.highlighted or fields):
             field = index.schema.fields.get(name)
@@ -369,7 +424,9 @@ class _HitLoader(RowHolder):
                 for each in self._selection.planner.terms
                 if each.field is None and (not each.fields or field.number in each.fields)
             }
-            text, parts, done = fields[name], [], 0
+            text = fields[name]
+            parts = []
+            done = 0
             for start, end, word in find_words(text):
                 if not terms.isdisjoint(analyzer[word]):
                     parts += [text[done:start], opening, text[start:end], closing]
@@ -429,7 +486,8 @@ def _load_page(
             current = loaded.get(hit.key)
             if current is None or (current.sort_value, current.nearness) != (hit.sort_value, hit.nearness):
                 return False
-            hit.fields, hit.payload = current.fields, current.payload
+            hit.fields = current.fields
+            hit.payload = current.payload
         yield None
     return True
 
@@ -440,7 +498,8 @@ def _find_page(
     """Run FT.SEARCH on all shards, and return the total number of matches and the documents that LIMIT selects."""
     skipped = 0 if shard.core.clustered or prepared.nearest_count is not None else request.offset
     shards = yield from gather_from_index(shard, index, SearchTask(prepared, request, skipped))
-    total, hits = sum([answer.total for answer in shards]), shards[0].hits if len(shards) == 1 else []
+    total = sum([answer.total for answer in shards])
+    hits = shards[0].hits if len(shards) == 1 else []
     if len(shards) > 1 or prepared.nearest_count is not None:
         hits = [hit for answer in shards for hit in answer.hits]
         if prepared.nearest_count is not None and len(hits) > prepared.nearest_count:
@@ -501,7 +560,8 @@ def _format_reply(total: int, hits: list[SearchHit], request: SearchRequest, res
         if resp == 2:
             return [total, *results]
     else:
-        encode, count = encode3 if resp == 3 else encode2, int(resp == 2)
+        encode = encode3 if resp == 3 else encode2
+        count = int(resp == 2)
         parts = [b"", encode(total) * count]
         for start in range(0, len(hits), _LOADED_PER_STEP):
             items = _format_hits(hits[start : start + _LOADED_PER_STEP], request, resp)

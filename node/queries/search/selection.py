@@ -232,7 +232,8 @@ class Selection:
         self, tree = Selection(shard, index, prepared, scope, is_scored, accepts), prepared.get_tree(index)
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
             self._nearest = tree if find_vector_field(index, tree) else None
-            self.planner.yielded += [tree] * (self._nearest is not None)
+            if self._nearest is not None:
+                self.planner.yielded.append(tree)
             tree = tree.filter if self._nearest else syntax.Combination("UNION", [])
         self._root = yield from self.planner.plan_query(tree, is_knn_filter=self._nearest is not None)
         if uses_graph and index.vectors and prepared.options.params and prepared.options.in_keys is None:

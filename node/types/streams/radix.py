@@ -93,7 +93,8 @@ class RadixNodeCounter:
         parent = depth - 1, prefix >> 8
         self._count += sign * (1 - self._child_branches.get(branch, 0))
         if depth:
-            self._count += sign * (parent not in self._branches)
+            if parent not in self._branches:
+                self._count += sign
             self._child_branches[parent] = self._child_branches.get(parent, 0) + sign
             if not self._child_branches[parent]:
                 del self._child_branches[parent]

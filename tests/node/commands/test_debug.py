@@ -89,7 +89,6 @@ def test_tuning_subcommands_are_accepted(redis: Harness) -> None:
         assert not getattr(switches, switch)
     switches = redis.node.debug
     assert (switches.drop_packet_filter, switches.close_link_on_drop) == (3, True)
-    assert switches.quicklist_packed_threshold == 1024
     before = redis.node.replication.id
     redis.run("DEBUG", "CHANGE-REPL-ID")
     assert redis.node.replication.id != before

@@ -80,7 +80,8 @@ def test_lzf_decoders_agree(text: bytes) -> None:
 
 
 def test_lzf_decoders_agree_on_damaged_bytes() -> None:
-    if not lzf.AVAILABLE and not os.environ.get("CI"):
+    has_library = lzf.compress is not lzf._no_compression
+    if not has_library and not os.environ.get("CI"):
         pytest.skip("pip install python-neo-lzf to compare the two decoders")
     rng = random.Random(7)
     packed = lzf.compress(b"the quick brown fox, the quick brown dog, the lazy fox" * 3, 200)
@@ -96,7 +97,7 @@ def test_lzf_decoders_agree_on_damaged_bytes() -> None:
                 results.append(decoder(bytes(damaged), length))
             except RdbError:
                 results.append(None)
-        if lzf.AVAILABLE:
+        if has_library:
             assert results[0] == results[1]
         agreed += results[0] is not None
     assert agreed > 10

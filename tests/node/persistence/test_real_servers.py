@@ -105,7 +105,7 @@ def test_lzf_output_matches_real_servers(real: ServerProcess) -> None:
 
     The two differ only in when they give up, for about one in fifty strings that barely compress.
     """
-    if not lzf.AVAILABLE:
+    if lzf.compress is lzf._no_compression:
         pytest.skip("pip install python-neo-lzf to run this test")
     client = real.client
     client.flushall()
