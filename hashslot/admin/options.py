@@ -16,7 +16,7 @@ from hashslot.client.defaults import AUTH_VARIABLES, get_default_port
 from hashslot.formats.option_types import ADDRESS, TIMEOUT, TextFromUrl
 
 if TYPE_CHECKING:
-    from hashslot.client.options import ConnectOptions
+    from hashslot.client.options import ConnectOptions, TlsOptions
     from hashslot.formats.addresses import ServerAddress
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
@@ -144,19 +144,13 @@ def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddres
     Raises: click.UsageError if a TLS option is given without TLS, or the addresses have different logins.
     """
     from hashslot.admin.connection import apply_url_options
-    from hashslot.client.options import TLS_FILE_OPTIONS, ConnectOptions, TlsOptions
-    from hashslot.formats.addresses import TLS_SCHEMES
+    from hashslot.client.options import ConnectOptions
 
     if len({(address.user, address.password) for address in addresses} - {("", "")}) > 1:
         raise click.UsageError("The URLs have different logins, but all nodes must accept the same one. Give it once.")
-    sources = params.get("sources", ())  # Files or addresses.
-    has_tls_source = any(source.partition("://")[0] in TLS_SCHEMES for source in sources)
-    tls, insecure = params.pop("tls") or any(address.tls for address in addresses), params.pop("insecure")
-    files = {name: path for name in TLS_FILE_OPTIONS if (path := params.pop(name))}
-    if (files or insecure) and not (tls or has_tls_source):
-        raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure require --tls or a rediss:// URL")
-    tls_options = TlsOptions(files, "nothing" if insecure else "host") if tls or files or insecure else None
-    password, askpass = params.pop("password"), params.pop("askpass")
+    tls_options = _pop_tls_options(params, addresses)
+    password = params.pop("password")
+    askpass = params.pop("askpass")
     if askpass:
         password = click.prompt("Password", hide_input=True, err=True)
     options = ConnectOptions(params.pop("user"), password or "", params.pop("timeout"), tls_options)
@@ -165,6 +159,24 @@ def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddres
     if options.tls is not None and (problem := options.tls.explain_unused_file()):
         raise click.UsageError(problem)
     return options
+
+
+def _pop_tls_options(params: dict[str, Any], addresses: list[ServerAddress]) -> TlsOptions | None:
+    """Remove the TLS options from click's `params` and return them, or None if neither they nor `addresses` ask for TLS.
+
+    Raises: click.UsageError if a TLS option is given without TLS.
+    """
+    from hashslot.client.options import TLS_FILE_OPTIONS, TlsOptions
+    from hashslot.formats.addresses import TLS_SCHEMES
+
+    sources = params.get("sources", ())  # Files or addresses.
+    has_tls_source = any(source.partition("://")[0] in TLS_SCHEMES for source in sources)
+    tls = params.pop("tls") or any(address.tls for address in addresses)
+    insecure = params.pop("insecure")
+    files = {name: path for name in TLS_FILE_OPTIONS if (path := params.pop(name))}
+    if (files or insecure) and not (tls or has_tls_source):
+        raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure require --tls or a rediss:// URL")
+    return TlsOptions(files, "nothing" if insecure else "host") if tls or files or insecure else None
 
 
 def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:

@@ -127,7 +127,8 @@ class ClusterSample(Struct, frozen=True, dict=True):
     @cached_property
     def ranges(self) -> list[tuple[int, int, str]]:
         """The first slot, last slot and owner of each run of slots with the same owner, covering all slots in order."""
-        ranges, start = [], 0
+        ranges = []
+        start = 0
         for owner, run in groupby(self.owners):
             end = start + sum(1 for _ in run)
             ranges.append((start, end - 1, owner))
@@ -177,31 +178,27 @@ def build_sample(
         )
     if any(len(view.nodes) > 1 for view, _ in replies):
         replies = [item for item in replies if len(item[0].nodes) > 1]  # A removed node knows only itself.
-    cluster_infos: dict[str, ClusterInfoSample] = {view.myself: cluster_info for view, cluster_info in replies}
-    failed_ids = {
-        entry.id for view, _ in replies for entry in view.nodes.values() if "fail" in entry.flags and entry.id != view.myself
+    views = [view for view, _ in replies]
+    nodes = _build_node_samples(views, {view.myself: cluster_info for view, cluster_info in replies})
+    moving = _find_open_slots(views)
+    sample = ClusterSample(at_s, nodes, moving)
+    if "" in sample.owners and sample.owners != previous.owners:
+        sample = ClusterSample(at_s, nodes, moving, _find_handed_over(previous, sample, views))
+    active = {
+        slot: (source, target)
+        for slot, (source, target) in (migrations or {}).items()
+        if sample.owners[slot] == source and nodes[source].is_responding
     }
-    entries: dict[str, NodeEntry] = {}
-    flags: dict[str, set[str]] = {}
-    suspected_by: dict[str, str] = {}
-    moving: dict[int, tuple[str, str]] = {}
-    for view, _ in replies:
-        for entry in view.nodes.values():
-            if not entry.is_member or "noaddr" in entry.flags:
-                continue
-            if entry.id == view.myself:
-                entries[entry.id] = entry
-                continue
-            if view.myself not in failed_ids:  # A partitioned node suspects all the others.
-                flags.setdefault(entry.id, set()).update(entry.flags & {"fail", "fail?"})
-                if "fail?" in entry.flags:
-                    suspected_by.setdefault(entry.id, view.myself)
-            known = entries.get(entry.id)
-            if entry.id not in cluster_infos and (known is None or entry.config_epoch > known.config_epoch):
-                entries[entry.id] = entry
-        moving |= {slot: (view.myself, to) for slot, to in view.migrating.items()}
-        moving |= {slot: (source, view.myself) for slot, source in view.importing.items() if slot not in moving}
-    nodes = {
+    return replace(sample, moving={**active, **moving}) if active else sample
+
+
+def _build_node_samples(
+    views: Sequence[NodesReply], cluster_infos: Mapping[str, ClusterInfoSample]
+) -> dict[str, NodeSample]:
+    """Return each member that `views` list, in the order of addresses. `cluster_infos` has those that responded."""
+    entries = _choose_entries(views)
+    flags, suspected_by = _collect_failure_flags(views)
+    return {
         node: NodeSample(
             entry,
             node in cluster_infos,
@@ -211,15 +208,52 @@ def build_sample(
         )
         for node, entry in sorted(entries.items(), key=lambda item: (item[1].host, item[1].port))
     }
-    sample = ClusterSample(at_s, nodes, moving)
-    if "" in sample.owners and sample.owners != previous.owners:
-        sample = ClusterSample(at_s, nodes, moving, _find_handed_over(previous, sample, [view for view, _ in replies]))
-    active = {
-        slot: route
-        for slot, route in (migrations or {}).items()
-        if sample.owners[slot] == route[0] and nodes[route[0]].is_responding
+
+
+def _list_addressable_members(view: NodesReply) -> list[NodeEntry]:
+    """Return the entries of `view` for members whose address is known."""
+    return [entry for entry in view.nodes.values() if entry.is_member and "noaddr" not in entry.flags]
+
+
+def _choose_entries(views: Sequence[NodesReply]) -> dict[str, NodeEntry]:
+    """Return one entry for each member: its own if it responded, and otherwise the one with the highest config epoch."""
+    responding = {view.myself for view in views}
+    entries: dict[str, NodeEntry] = {}
+    for view in views:
+        for entry in _list_addressable_members(view):
+            known = entries.get(entry.id)
+            is_newer = known is None or entry.config_epoch > known.config_epoch
+            if entry.id == view.myself or (entry.id not in responding and is_newer):
+                entries[entry.id] = entry
+    return entries
+
+
+def _collect_failure_flags(views: Sequence[NodesReply]) -> tuple[dict[str, set[str]], dict[str, str]]:
+    """Return the failure flags that other nodes give each member, and the first node that suspects it."""
+    failed_ids = {
+        entry.id for view in views for entry in view.nodes.values() if "fail" in entry.flags and entry.id != view.myself
     }
-    return replace(sample, moving={**active, **moving}) if active else sample
+    flags: dict[str, set[str]] = {}
+    suspected_by: dict[str, str] = {}
+    for view in views:
+        if view.myself in failed_ids:  # A partitioned node suspects all the others.
+            continue
+        for entry in _list_addressable_members(view):
+            if entry.id == view.myself:
+                continue
+            flags.setdefault(entry.id, set()).update(entry.flags & {"fail", "fail?"})
+            if "fail?" in entry.flags:
+                suspected_by.setdefault(entry.id, view.myself)
+    return flags, suspected_by
+
+
+def _find_open_slots(views: Sequence[NodesReply]) -> dict[int, tuple[str, str]]:
+    """Return the (source ID, target ID) of each slot that is marked as migrating or importing. The source's mark wins."""
+    moving: dict[int, tuple[str, str]] = {}
+    for view in views:
+        moving |= {slot: (view.myself, to) for slot, to in view.migrating.items()}
+        moving |= {slot: (source, view.myself) for slot, source in view.importing.items() if slot not in moving}
+    return moving
 
 
 def _find_handed_over(previous: ClusterSample, sample: ClusterSample, views: Sequence[NodesReply]) -> dict[int, str]:

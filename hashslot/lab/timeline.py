@@ -80,6 +80,12 @@ def _describe_node_changes(
         if before.nodes:
             yield "joined", f"{current.name} has joined the cluster"
         return
+    yield from _describe_health_changes(after, previous, current)
+    yield from _describe_failover_steps(after, previous, current)
+
+
+def _describe_health_changes(after: ClusterSample, previous: NodeSample, current: NodeSample) -> Iterator[tuple[str, str]]:
+    """Yield an event for each change in whether a node responds, is suspected or is marked as failed."""
     if previous.is_responding and not current.is_responding:
         yield "silent", f"{current.name} is not responding"
     if current.is_responding and not previous.is_responding:
@@ -93,6 +99,10 @@ def _describe_node_changes(
         yield "failed", f"{current.name} is marked as failed (FAIL) by a majority"
     if previous.flags and not current.flags:
         yield "back", f"{current.name} is no longer flagged as failing"
+
+
+def _describe_failover_steps(after: ClusterSample, previous: NodeSample, current: NodeSample) -> Iterator[tuple[str, str]]:
+    """Yield an event if a node has requested or granted votes, has been promoted, or follows another primary."""
     if previous.is_responding and current.cluster_info.vote_requests > previous.cluster_info.vote_requests:
         yield "election", f"{current.name} requests failover votes"
     if previous.is_responding and current.cluster_info.votes > previous.cluster_info.votes:
@@ -192,7 +202,8 @@ class OutageTracker:
 
         Returns a timeline event, with the outage's duration, for each group of slots that is served again.
         """
-        previous_s, self._last_sample_s = self._last_sample_s or sample.at_s, sample.at_s
+        previous_s = self._last_sample_s or sample.at_s
+        self._last_sample_s = sample.at_s
         down = sample.unserved_ranges
         if not down and not self._since:
             return []
@@ -205,7 +216,8 @@ class OutageTracker:
         for since_s, slots in sorted(recovered.items(), reverse=True):
             duration_s = sample.at_s - since_s
             self.last_s = max(self.last_s, duration_s) if since_s < self._last_end_s else duration_s
-            self.longest_s, self._last_end_s = max(self.longest_s, duration_s), sample.at_s
+            self.longest_s = max(self.longest_s, duration_s)
+            self._last_end_s = sample.at_s
             events.append(
                 LabEvent(round(sample.at_s, 2), "outage", f"{_format_slots(slots)} unavailable for {duration_s:.2f} s")
             )
@@ -226,7 +238,8 @@ class WaitTracker:
         Otherwise the list is empty. The event gives the reason and the remedy.
         """
         explanation = explain_wait(stats.sync_state, [_format_node(sample, other) for other in stats.sync_waiting_for])
-        previous, self._explanations[node] = self._explanations.get(node), explanation
+        previous = self._explanations.get(node)
+        self._explanations[node] = explanation
         if explanation is None or explanation == previous:
             return []
         return [LabEvent(round(at_s, 2), "failed", f"{_format_node(sample, node)} {explanation[0]}: {explanation[1]}")]

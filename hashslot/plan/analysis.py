@@ -83,23 +83,18 @@ def build_report(
 
     Raises: PlanError if the workload has neither requests nor keys.
     """
-    table, tags = workload.keys, workload.tags
+    table = workload.keys
+    tags = workload.tags
     named = table.sum_slots()
     totals = workload.add_unnamed(named)
-    metric = next((metric for metric in _PREFERRED_METRICS if any(totals[metric])), "requests" if workload.requests else "")
-    if not metric:
-        names = ", ".join(source.name for source in sources)
-        raise PlanError(f"{names}: there are no requests and no keys. Record while the application is busy.")
+    metric = _choose_metric(workload, totals, sources)
     representatives = table.draw_representatives(named)
     layouts = list(map(divide_evenly, shards))
     groups = workload.groups.finish()
     effects = TagEffects(workload, groups, representatives, layouts, metric)
-    problems = [_describe_group(group) for group in groups if group.kind in KINDS]
-    blocking = [problem for problem in problems if not KINDS[problem.kind].is_warning]
-    warnings = [problem for problem in problems if KINDS[problem.kind].is_warning]
+    blocking, warnings = _list_problems(groups)
     doubts = [*doubts, *list_doubts(workload.coverage, sources, warnings)]
     by_tag = _sum_by_tag((table.usage if table.is_exact else representatives).items(), tags)
-    is_sampled = not table.is_exact or (any(workload.unnamed["keys"]) and bool(table.usage))
     return PlanReport(
         sources=sources,
         requests=workload.requests,
@@ -107,7 +102,7 @@ def build_report(
         duration_s=round(workload.duration_s, 3),
         distinct_keys=round(sum(totals["keys"])),
         memory=round(sum(totals["memory"])),
-        estimated=list(_ESTIMATED_FIELDS[: 1 if table.is_exact else None]) if is_sampled else [],
+        estimated=_list_estimated_fields(workload),
         runs_on_cluster=not blocking,
         problems=blocking,
         warnings=warnings,
@@ -133,6 +128,33 @@ def build_report(
         tag_matches=effects.place_keys(tags.rules)[1] if tags.rules else [],
         accepted=[AcceptedCount(*entry) for entry in workload.accepted.get_counts().items()],
     )
+
+
+def _choose_metric(workload: WorkloadTotals, totals: SlotTotals, sources: Sequence[SourceSummary]) -> str:
+    """Return the metric by which the layouts are compared. Raises: PlanError if there are neither requests nor keys."""
+    for metric in _PREFERRED_METRICS:
+        if any(totals[metric]):
+            return metric
+    if workload.requests:
+        return "requests"
+    names = ", ".join(source.name for source in sources)
+    raise PlanError(f"{names}: there are no requests and no keys. Record while the application is busy.")
+
+
+def _list_problems(groups: Iterable[OperationGroup]) -> tuple[list[ClusterProblem], list[ClusterProblem]]:
+    """Return the problems of `groups` that keep the application from running on a cluster, and the mere warnings."""
+    problems = [_describe_group(group) for group in groups if group.kind in KINDS]
+    blocking = [problem for problem in problems if not KINDS[problem.kind].is_warning]
+    warnings = [problem for problem in problems if KINDS[problem.kind].is_warning]
+    return blocking, warnings
+
+
+def _list_estimated_fields(workload: WorkloadTotals) -> list[str]:
+    """Return the fields of the report that come from a sample of the keys."""
+    if not workload.keys.is_exact:
+        return list(_ESTIMATED_FIELDS)
+    names_only_some_keys = any(workload.unnamed["keys"]) and bool(workload.keys.usage)
+    return [_ESTIMATED_FIELDS[0]] if names_only_some_keys else []
 
 
 def _describe_group(group: OperationGroup) -> ClusterProblem:

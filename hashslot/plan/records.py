@@ -22,7 +22,7 @@ class LoggedRequest(Struct, gc=False):
     Attributes:
         line: Its line in a MONITOR log, or its number among the commands of an AOF, from 1.
         time_s: Its Unix time, or None if the source has no times.
-        client: The client's address, or `SCRIPT_CLIENT`.
+        client: The client's address, or `SCRIPT_CLIENT` if the last request that a client sent is a script that ran it.
     """
 
     line: int
@@ -30,11 +30,6 @@ class LoggedRequest(Struct, gc=False):
     database: int
     client: bytes
     args: list[bytes]
-
-    @property
-    def is_from_script(self) -> bool:
-        """Whether a script ran the command. That script is the last request before it that a client sent."""
-        return self.client == SCRIPT_CLIENT
 
 
 class KeyCount(Struct, gc=False):

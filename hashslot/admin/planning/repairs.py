@@ -150,29 +150,41 @@ class _RepairPlanner:
         owner = self._observed.owners[slot]
         holders = [node for node in self._views if self._keys.get(node, {}).get(slot)]
         open_on = tuple(node for node, view in self._views.items() if slot in view.migrating or slot in view.importing)
-        claims = [node for node in self._observed.claims[slot] if node in self._views]
-        if owner is not None and owner not in self._views and not self._can_reassign_from(owner):
-            self._skipped[owner].append(slot)
-            return
-        ownerless = owner is None or owner not in self._views
-        if owner is None or ownerless:
-            if not self._views:
-                self._skipped[None].append(slot)
-                return
-            chosen = self._choose_owner_for_ownerless(slot, holders, open_on)
-            if chosen is None:
-                self._unplaced[owner].append(slot)
-                return
-            new_owner, reason, contested = chosen, _ownerless_reason(owner), True
-            self._slot_counts[new_owner] += 1
+        if owner is not None and owner in self._views:
+            self._plan_owned_slot(slot, owner, holders, open_on)
         else:
-            new_owner, reason, contested = self._choose_owner_for_owned(slot, owner, claims)
-        key_sources = tuple(sorted((node for node in holders if node != new_owner), key=lambda node: (node != owner, node)))
+            self._plan_ownerless_slot(slot, owner, holders, open_on)
+
+    def _plan_owned_slot(self, slot: int, owner: NodeId, holders: list[NodeId], open_on: tuple[NodeId, ...]) -> None:
+        """Record a repair for `slot`, whose `owner` is reachable, unless it is healthy."""
+        claims = [node for node in self._observed.claims[slot] if node in self._views]
+        new_owner, reason, contested = self._choose_owner_for_owned(slot, owner, claims)
+        key_sources = _order_key_sources(holders, owner, new_owner)
         if new_owner == owner and not open_on and not key_sources and slot not in self._disputed and not contested:
             return
         if not reason:
             reason = "open" if open_on else "stray keys" if key_sources else "nodes disagree"
-        self._groups[SlotRepair((), new_owner, key_sources, owner, open_on, contested, reason, ownerless)].append(slot)
+        self._groups[SlotRepair((), new_owner, key_sources, owner, open_on, contested, reason)].append(slot)
+
+    def _plan_ownerless_slot(
+        self, slot: int, owner: NodeId | None, holders: list[NodeId], open_on: tuple[NodeId, ...]
+    ) -> None:
+        """Record a new owner for `slot`, whose `owner` is None or unreachable, or record why it gets none here."""
+        if owner is not None and not self._can_reassign_from(owner):
+            self._skipped[owner].append(slot)
+            return
+        if not self._views:
+            self._skipped[None].append(slot)
+            return
+        new_owner = self._choose_owner_for_ownerless(slot, holders, open_on)
+        if new_owner is None:
+            self._unplaced[owner].append(slot)
+            return
+        self._slot_counts[new_owner] += 1
+        key_sources = _order_key_sources(holders, owner, new_owner)
+        reason = _ownerless_reason(owner)
+        repair = SlotRepair((), new_owner, key_sources, owner, open_on, contested=True, reason=reason, ownerless=True)
+        self._groups[repair].append(slot)
 
     def _can_reassign_from(self, owner: NodeId) -> bool:
         """Return whether the slots of the unreachable `owner` may be given to other nodes.
@@ -266,6 +278,11 @@ def describe_surviving_replica(observed: ObservedCluster, primary: NodeId) -> st
                 "and no failover follows, send CLUSTER FAILOVER TAKEOVER to its most up-to-date replica"
             )
     return ""
+
+
+def _order_key_sources(holders: list[NodeId], owner: NodeId | None, new_owner: NodeId) -> tuple[NodeId, ...]:
+    """Return those `holders` of a slot's keys that must send them to `new_owner`, starting with its current `owner`."""
+    return tuple(sorted((node for node in holders if node != new_owner), key=lambda node: (node != owner, node)))
 
 
 def _ownerless_reason(owner: NodeId | None) -> str:

@@ -23,7 +23,7 @@ from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
-from hashslot.formats.addresses import parse_address
+from hashslot.formats.addresses import ServerAddress, parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.standard_streams import get_standard_input
@@ -48,37 +48,16 @@ def run_cluster_command(options: ConsoleOptions) -> int:
 
     Raises: ConsoleError if it is unsupported, or its arguments are invalid.
     """
-    name, arguments = options.cluster, options.command
+    name = options.cluster
     if name == "help":
-        print_line("create HOST:PORT... [--cluster-replicas COUNT] [--cluster-yes]")
-        print_line("check HOST:PORT [--cluster-search-multiple-owners]\ninfo HOST:PORT")
-        print_line("fix HOST:PORT [--cluster-search-multiple-owners] [--cluster-fix-with-unreachable-masters]")
-        print_line("call HOST:PORT COMMAND [ARGUMENT]... [--cluster-only-masters | --cluster-only-replicas]")
-        print_line("\nFor the others, use:")
-        print_line("\n".join(f"hashslot cluster {usage}" for usage in _EQUIVALENTS.values()))
+        _print_cluster_help()
         return 0
     if name not in SUPPORTED_CLUSTER_COMMANDS:
         advice = f"Use `hashslot cluster {_EQUIVALENTS[name]}`" if name in _EQUIVALENTS else "See `hashslot cluster --help`"
         raise ConsoleError(f"hashslot's client does not support --cluster {name}. {advice}.")
-    if name == "call":
-        arguments = arguments[:1] if len(arguments) > 1 else []
-    elif name != "create" and len(arguments) == 2:
-        arguments = [":".join(arguments)]
-    if not arguments or (name != "create" and len(arguments) > 1):
-        raise ConsoleError("[ERR] Wrong number of arguments for specified --cluster sub command")
-    try:
-        # CLUSTER NODES adds the bus port after an @.
-        addresses = [parse_address(text if "://" in text else text.partition("@")[0]) for text in arguments]
-    except ValueError as error:
-        raise ConsoleError(f"Invalid address format: {error}") from None
+    addresses = _parse_node_arguments(name, options.command)
     nodes = [HostPort(address.host, address.port) for address in addresses]
-    for address in addresses:
-        options.user = address.user or options.user
-        options.password = address.password or options.password
-        options.adopt_url_tls(address)
-    tls = build_tls_options(options) if options.tls else None
-    timeout_s = options.timeout_s or options.connect_timeout_s or ConnectOptions().timeout_s
-    connect_options = ConnectOptions(options.user, options.password or "", timeout_s, tls)
+    connect_options = _build_connect_options(options, addresses)
     try:
         if name == "create":
             return _create(nodes, options, connect_options)
@@ -90,9 +69,49 @@ def run_cluster_command(options: ConsoleOptions) -> int:
         return 1
 
 
+def _print_cluster_help() -> None:
+    """Print the supported subcommands of --cluster, and what replaces the others."""
+    print_line("create HOST:PORT... [--cluster-replicas COUNT] [--cluster-yes]")
+    print_line("check HOST:PORT [--cluster-search-multiple-owners]\ninfo HOST:PORT")
+    print_line("fix HOST:PORT [--cluster-search-multiple-owners] [--cluster-fix-with-unreachable-masters]")
+    print_line("call HOST:PORT COMMAND [ARGUMENT]... [--cluster-only-masters | --cluster-only-replicas]")
+    print_line("\nFor the others, use:")
+    print_line("\n".join(f"hashslot cluster {usage}" for usage in _EQUIVALENTS.values()))
+
+
+def _parse_node_arguments(name: str, arguments: list[str]) -> list[ServerAddress]:
+    """Return the nodes that the `arguments` of the subcommand `name` give: any number for create, and otherwise one.
+
+    Raises: ConsoleError if an address is invalid, or the number of arguments is wrong.
+    """
+    if name == "call":
+        arguments = arguments[:1] if len(arguments) > 1 else []  # The command to call must follow.
+    elif name != "create" and len(arguments) == 2:
+        arguments = [":".join(arguments)]  # HOST PORT
+    if not arguments or (name != "create" and len(arguments) > 1):
+        raise ConsoleError("[ERR] Wrong number of arguments for specified --cluster sub command")
+    try:
+        # CLUSTER NODES adds the bus port after an @.
+        return [parse_address(text if "://" in text else text.partition("@")[0]) for text in arguments]
+    except ValueError as error:
+        raise ConsoleError(f"Invalid address format: {error}") from None
+
+
+def _build_connect_options(options: ConsoleOptions, addresses: Sequence[ServerAddress]) -> ConnectOptions:
+    """Copy the login and TLS settings of the URLs among `addresses` into `options`, and return how to connect."""
+    for address in addresses:
+        options.user = address.user or options.user
+        options.password = address.password or options.password
+        options.adopt_url_tls(address)
+    tls = build_tls_options(options) if options.tls else None
+    timeout_s = options.timeout_s or options.connect_timeout_s or ConnectOptions().timeout_s
+    return ConnectOptions(options.user, options.password or "", timeout_s, tls)
+
+
 def _create(nodes: Sequence[HostPort], options: ConsoleOptions, connect_options: ConnectOptions) -> int:
     """Create a cluster of `nodes` if the user confirms, and return the exit status. Raises: AdminError if a step fails."""
-    ids, replicas = {}, options.cluster_replicas
+    ids = {}
+    replicas = options.cluster_replicas
     deadline_s = time.monotonic() + (options.timeout_s or options.connect_timeout_s or _START_TIMEOUT_S)
     for node in nodes:
         member = _query_starting_node(node, connect_options, deadline_s)
@@ -220,7 +239,8 @@ def _inspect(entry: HostPort, options: ConsoleOptions, connect_options: ConnectO
         observed = remote.observed
         primaries = [member for member in observed.reachable_nodes if member.is_primary]
         for member in primaries:
-            slots, replicas = len(list(expand_ranges(member.entry.slots))), _count_replicas(observed, member)
+            slots = len(list(expand_ranges(member.entry.slots)))
+            replicas = _count_replicas(observed, member)
             print_line(f"{member.host} ({member.id[:8]}...) -> {member.keys or 0} keys | {slots} slots | {replicas} slaves.")
         keys = sum(member.keys or 0 for member in primaries)
         print_line(f"[OK] {keys} keys in {len(primaries)} masters.\n{keys / SLOT_COUNT:.2f} keys per slot on average.")

@@ -46,7 +46,8 @@ _PASSWORD_WARNING = "Warning: Using a password with '-a' or '-u' option on the c
 _OUT_OF_MEMORY = (
     "The client is out of memory, and its last command may have run. Raise its memory limit, or transfer the value in parts."
 )
-_INTERRUPTED_STATUS, _BROKEN_PIPE_STATUS = 130, 141
+_INTERRUPTED_STATUS = 130
+_BROKEN_PIPE_STATUS = 141
 
 
 def run_console(arguments: Sequence[str], *, is_redis_cli: bool = False) -> int:
@@ -93,28 +94,40 @@ def _run(options: ConsoleOptions) -> int:
 
         return run_cluster_command(options)
     with closing(ConsoleSession(options, _choose_endpoints(options))) as session:
-        if options.scan or options.pipe or options.rdb:
-            from hashslot.cli.console import bulk
+        return _run_session(session, options)
 
-            return (bulk.scan_keys if options.scan else bulk.pipe_input if options.pipe else bulk.save_rdb)(session)
-        if options.bigkeys:
-            from hashslot.cli.console.big_keys import report_big_keys
 
-            return report_big_keys(session)
-        if options.latency or options.latency_history:
-            from hashslot.cli.console.latency import report_latency
+def _run_session(session: ConsoleSession, options: ConsoleOptions) -> int:
+    """Run the mode that `options` select on one `session`, and return the exit status. Modes are imported on use."""
+    if options.scan or options.pipe or options.rdb:
+        from hashslot.cli.console import bulk
 
-            return report_latency(session)
-        if options.command and options.command[0].lower() == "help" and not options.script:
-            print_help(session, encode_arguments(options.command[1:]))
-        elif options.command or options.script:
-            run_command(session, _build_command(options), options.repeat)
-        elif is_terminal(sys.stdin) and (options.is_at_terminal or is_terminal(sys.stderr)):
-            from hashslot.cli.console.prompt import run_prompt
+        if options.scan:
+            return bulk.scan_keys(session)
+        return bulk.pipe_input(session) if options.pipe else bulk.save_rdb(session)
+    if options.bigkeys:
+        from hashslot.cli.console.big_keys import report_big_keys
 
-            run_prompt(session)
-        else:
-            return run_input_lines(session)
+        return report_big_keys(session)
+    if options.latency or options.latency_history:
+        from hashslot.cli.console.latency import report_latency
+
+        return report_latency(session)
+    return _run_commands(session, options)
+
+
+def _run_commands(session: ConsoleSession, options: ConsoleOptions) -> int:
+    """Run the command in `options`, or else those from the prompt or standard input. Return the exit status."""
+    if options.command and options.command[0].lower() == "help" and not options.script:
+        print_help(session, encode_arguments(options.command[1:]))
+    elif options.command or options.script:
+        run_command(session, _build_command(options), options.repeat)
+    elif is_terminal(sys.stdin) and (options.is_at_terminal or is_terminal(sys.stderr)):
+        from hashslot.cli.console.prompt import run_prompt
+
+        run_prompt(session)
+    else:
+        return run_input_lines(session)
     return 0
 
 

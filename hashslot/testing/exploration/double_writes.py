@@ -8,10 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from math import isclose
+from typing import NamedTuple
 
 from hashslot.node.rehearse.trace import Breakpoint, Change
 from hashslot.testing.exploration.points import KeyGeneralizer
 from hashslot.testing.exploration.recording import Request
+
+
+class _SimilarWrites(NamedTuple):
+    """A kind of write. `extra` is how many more of them this run has than the run without faults."""
+
+    includes: Callable[[Request], bool]
+    extra: int
 
 
 def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usual: Sequence[Request]) -> Request | None:
@@ -22,12 +30,9 @@ def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usu
     """
     if not first.has_effect or first.digests is None:
         return None
-    kinships: tuple[Callable[[Request], bool], ...] = (
-        lambda other: other.has_effect and other.arrived.command == at.command and other.place == first.place,
-        lambda other: other.has_effect and at.matches(other.arrived),
-    )
-    extra_writes = [sum(map(is_related, requests)) - sum(map(is_related, usual)) for is_related in kinships]
+    groups = _group_similar_writes(first, at, requests, usual)
     names = KeyGeneralizer(state.key for request in usual for state in request.keys)
+    # A client drops the connection on which a reply is missing, so a repeat arrives on another.
     following = [
         later
         for later in requests[first.index + 1 :]
@@ -35,15 +40,48 @@ def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usu
     ]
     for later in following:
         if later.digests is not None and later.digests.request == first.digests.request:
-            is_retry = max(extra_writes) > 0 or (first.call is not None and later.call is first.call)
+            is_retry = any(group.extra > 0 for group in groups) or (first.call is not None and later.call is first.call)
             has_changed_more = later.digests.after not in (later.digests.before, first.digests.after)
             return later if is_retry and (has_changed_more or _duplicates_effect(first, later, requests, names)) else None
+    return _find_rebuilt_repeat(first, following, groups, requests, names)
+
+
+def _group_similar_writes(
+    first: Request, at: Breakpoint, requests: Sequence[Request], usual: Sequence[Request]
+) -> list[_SimilarWrites]:
+    """Return two kinds of writes that resemble `first`: the same command from the same line, and those that match `at`."""
+
+    def is_from_same_line(other: Request) -> bool:
+        """Return whether `other` is a write with the command of `first`, from the same place in the code."""
+        return other.has_effect and other.arrived.command == at.command and other.place == first.place
+
+    def matches_breakpoint(other: Request) -> bool:
+        """Return whether `other` is a write that the breakpoint of `first` describes."""
+        return other.has_effect and at.matches(other.arrived)
+
+    return [
+        _SimilarWrites(includes, sum(map(includes, requests)) - sum(map(includes, usual)))
+        for includes in (is_from_same_line, matches_breakpoint)
+    ]
+
+
+def _find_rebuilt_repeat(
+    first: Request,
+    following: Sequence[Request],
+    groups: Sequence[_SimilarWrites],
+    requests: Sequence[Request],
+    names: KeyGeneralizer,
+) -> Request | None:
+    """Return the request among `following` that differs from the write `first` but duplicates its effect, or None."""
     written = {earlier.arrived.key for earlier in requests[: first.index + 1] if earlier.has_effect}
-    for is_related, extra in zip(kinships, extra_writes, strict=True):
-        related = list(filter(is_related, following)) if extra > 0 else []
-        repeats = [later for later in related if _duplicates_effect(first, later, requests, names)]
-        overwrites = [later for later in related if later.arrived.key in written and later not in repeats]
-        if repeats and extra > len(overwrites):
+    for group in groups:
+        if group.extra <= 0:
+            continue
+        similar = list(filter(group.includes, following))
+        repeats = [later for later in similar if _duplicates_effect(first, later, requests, names)]
+        # Writing an earlier key again is harmless, and may account for all the extra writes.
+        overwrites = [later for later in similar if later.arrived.key in written and later not in repeats]
+        if repeats and group.extra > len(overwrites):
             return repeats[0]
     return None
 

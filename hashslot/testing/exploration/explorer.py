@@ -133,7 +133,8 @@ class Explorer:
 
         With `replayed`, only the faults of that run are injected. `known` has the findings already accepted or reproduced.
         """
-        self.findings, self._known = Findings(), known or KnownFindings()
+        self.findings = Findings()
+        self._known = known or KnownFindings()
         self._runs = self._explore() if replayed is None else self._replay(replayed)
         self.plan: RunPlan | None = next(self._runs)
         """The plan of the next run, or None at the end."""
@@ -295,16 +296,22 @@ class BlockExplorer:
 
         `first` and `second` are the block's recorded requests from two test runs without faults.
         """
-        self._findings, self._name, self._options, self._impossible = findings, name, second.options, second.impossible
-        self._first, self._second = self._get_remainder(first), self._get_remainder(second)
+        self._findings = findings
+        self._name = name
+        self._options = second.options
+        self._impossible = second.impossible
+        self._first = self._get_remainder(first)
+        self._second = self._get_remainder(second)
         self._patterns = KeyGeneralizer(self._first.keys)
-        self._baseline, self._thread_id = Baseline(second), second.thread_id
+        self._baseline = Baseline(second)
+        self._thread_id = second.thread_id
         self._runs_left = self._options.max_runs
         """Negative by the number of runs that the limit has prevented."""
         self._block_s = second.duration_s
         self._tries_unknown_timeouts = True
         self._hangs = 0
-        self._known, self._requests_tried = known, set[Request]()
+        self._known = known
+        self._requests_tried = set[Request]()
         self._limit_gap = ""
         self.pending: deque[Trial] = deque()
         """The faults to try. With `pairs`, each run that passes adds more."""
@@ -365,12 +372,14 @@ class BlockExplorer:
 
         Nothing is run if a limit, such as `max_runs`, prevents it.
         """
-        request, fault, options = trial.request, trial.fault, self._options
+        request = trial.request
+        fault = trial.fault
         if fault is Fault.LATE_REPLY and not self._tries_unknown_timeouts and self.get_timeout(request) is None:
             return
-        cost = int(fault is not Fault.DOWNTIME or fault in options.named)
+        is_free = fault is Fault.DOWNTIME and fault not in self._options.named
+        cost = 0 if is_free else 1
         if self._runs_left < cost:
-            self._runs_left -= cost
+            self._runs_left -= cost  # Below zero, it counts the runs that were left out.
             self._report_limit()
             return
         result, is_poll = yield from self._run_fault(trial.sequence, trial.earlier, request, fault)
@@ -385,7 +394,14 @@ class BlockExplorer:
                 f"{result.recording.waited_s:g} s. If it has a timeout, pass that as `timeout`."
             )
             return
-        self._hangs += has_hung(result)
+        yield from self._judge_run(trial, result, is_poll)
+
+    def _judge_run(self, trial: Trial, result: RunResult, is_poll: bool) -> Runs:
+        """Add the `result` of `trial` to the findings, and plan second faults if it has passed. Yields confirming runs."""
+        request = trial.request
+        options = self._options
+        if has_hung(result):
+            self._hangs += 1
         if options.counts_errors and not options.strict and has_asserted_repeated_delete(result):
             self._note(
                 "Runs were not counted in which the test asserts the reply of a repeated DEL or UNLINK, which finds "
@@ -395,9 +411,9 @@ class BlockExplorer:
         counts = yield from self._classify_findings(result)
         has_passed = counts and _count_outcome(self._findings, result, trial.place, is_poll=is_poll or trial.follows_poll)
         never_retries = not options.retry and request.call and request.call.retries == 0
-        if fault in REPLY_FAULTS and request.has_effect and never_retries:
+        if trial.fault in REPLY_FAULTS and request.has_effect and never_retries:
             self._note(_NO_RETRIES)
-        if has_passed and options.pairs and not trial.earlier and fault not in LASTING_FAULTS:
+        if has_passed and options.pairs and not trial.earlier and trial.fault not in LASTING_FAULTS:
             self._add_trials(self._get_remainder(result.recording), result.plan.injections, trial.place, is_poll)
 
     def _report_limit(self) -> None:
@@ -416,38 +432,53 @@ class BlockExplorer:
         Yields the plans of the runs that are needed to reproduce them. Returns whether the caller should still count the
         run: True if it has not failed, or if its failure has been reproduced and is not accepted.
         """
-        findings, known = self._findings, self._known
+        findings = self._findings
+        known = self._known
         effects = [(known.sources.identify_effect(effect), effect) for effect in _list_effects(self._baseline, result)]
-        warnings, failure = {identity for identity, _ in effects}, known.sources.identify_failure(result)
+        warnings = {identity for identity, _ in effects}
+        failure = known.sources.identify_failure(result)
+        everything = warnings if failure is None else warnings | {failure}
+        # A wrong result that follows from a warning, such as a double write, is the same finding as that warning.
         is_explained = bool(warnings) and has_wrong_result(result)
         is_accepted = failure in known.accepted or (is_explained and warnings <= known.accepted)
-        failures = set() if failure is None else {failure}
-        if doubtful := {each for each in (warnings if is_accepted else warnings | failures) if not known.has(each)}:
+        if doubtful := {each for each in (warnings if is_accepted else everything) if not known.has(each)}:
             known.confirmed |= yield from self._confirm(result, doubtful)
-        for identity, effect in effects:
-            if not known.has(identity):
-                findings.add_unstable(None, [effect])
-            elif identity not in known.accepted:
-                _add_warnings(findings, [effect])
-        shown = warnings if is_explained and all(map(known.has, warnings)) else warnings | failures
+        self._record_effects(effects)
+        shown = warnings if is_explained and all(map(known.has, warnings)) else everything
         findings.identities.update(each for each in shown if known.has(each) or known.accepts_all)
         if not _has_failed(result):
             return True
         if is_accepted:
             findings.accepted += 1
             return False
+        return (yield from self._classify_failure(result, failure))
+
+    def _record_effects(self, effects: Iterable[tuple[FindingId, SideEffect]]) -> None:
+        """Record each of `effects` as unstable if it has not been reproduced, or else as a warning unless it is accepted."""
+        for identity, effect in effects:
+            if not self._known.has(identity):
+                self._findings.add_unstable(None, [effect])
+            elif identity not in self._known.accepted:
+                _add_warnings(self._findings, [effect])
+
+    def _classify_failure(self, result: RunResult, failure: FindingId | None) -> Generator[RunPlan, RunResult, bool]:
+        """Return whether the `failure` of the run `result` has been reproduced. Otherwise record the run as unstable."""
+        findings = self._findings
         if failure is None:  # The test has failed before its fault, perhaps on state that an earlier run has left.
             yield from run_without_faults(findings)
-        if not known.has(failure) and (failure is not None or None not in findings.failures):
+        is_reproduced = self._known.has(failure)
+        if not is_reproduced and (failure is not None or None not in findings.failures):
             findings.add_unstable(result)
-        return known.has(failure)
+        return is_reproduced
 
     def _confirm(self, result: RunResult, doubtful: set[FindingId]) -> Generator[RunPlan, RunResult, set[FindingId]]:
         """Repeat the run `result`, and return the findings among `doubtful` that appear in every repeat.
 
         Yields the plans to run. A run without faults precedes each repeat. If such a run fails, no finding is confirmed.
         """
-        findings, sources, runs = self._findings, self._known.sources, [result]
+        findings = self._findings
+        sources = self._known.sources
+        runs = [result]
         while doubtful and len(runs) <= _count_required_repeats(runs, is_unstable=findings.unstable is not None):
             usual = yield from run_without_faults(findings)
             if usual.error is not None:

@@ -35,7 +35,8 @@ class ExploredTest(RepeatedTest):
 
         `timeout` has the settings of pytest-timeout, or is None.
         """
-        self._format_replay, self._budget = partial(format_replay, item), suite.budget if suite else None
+        self._format_replay = partial(format_replay, item)
+        self._budget = suite.budget if suite else None
         self._replay = item.config.getoption("hashslot_replay", None)
         self._known = replace(suite.known, confirmed=set()) if suite else KnownFindings()
         self._explorer = Explorer(RunPlan.parse(self._replay) if self._replay else None, self._known)
@@ -50,7 +51,9 @@ class ExploredTest(RepeatedTest):
 
         Returns the outcome for the terminal's summary, or None if there is nothing to add.
         """
-        self.is_finishing, self.servers, self.usual_s = True, session, call.duration
+        self.is_finishing = True
+        self.servers = session
+        self.usual_s = call.duration
         report = self.item.ihook.pytest_runtest_makereport(item=self.item, call=call)  # Fixtures may read it.
         blocks = self.run.result.blocks.values()
         if self._replay and not self.item.config.getoption("usepdb", False):  # A debugger needs the state of this run.
@@ -58,20 +61,28 @@ class ExploredTest(RepeatedTest):
         has_failed = call.excinfo is not None or self.run.result.error is not None or is_failed_by_plugin(report, call)
         if has_failed and not self.run.result.has_raised_injected_error:
             return None
-        if not (self.run.has_own_blocks or self._replay):
-            if any(block.has_own_faults for block in blocks):
-                return build_unexplored_outcome("Not explored, because the test injects faults or resets the servers.")
-            if not any(block.requests for block in blocks):
-                return None
-        is_whole_body = not (self.run.has_own_blocks or self._replay)
+        if self.run.has_own_blocks or self._replay:
+            return self._explore_now(call, session, is_whole_body=False)
+        if any(block.has_own_faults for block in blocks):
+            return build_unexplored_outcome("Not explored, because the test injects faults or resets the servers.")
+        if not any(block.requests for block in blocks):
+            return None
         # A strict xfail has not passed: its result must include its runs, so it cannot wait for the budget.
-        if self._budget is not None and is_whole_body and report.passed and session is not None and session.isolates:
+        if self._budget is not None and report.passed and session is not None and session.isolates:
             if hasattr(report, "wasxfail"):
                 return build_unexplored_outcome("Not explored with a budget, because the test is marked xfail.")
             self._budget.add(self)
             return None
+        return self._explore_now(call, session, is_whole_body=True)
+
+    def _explore_now(
+        self, call: pytest.CallInfo[None], session: SessionServers | None, *, is_whole_body: bool
+    ) -> ExplorationOutcome | None:
+        """Do all runs with faults, and add their failure and duration to `call`. Return the outcome, as `finish` does."""
         ending = pytest.CallInfo.from_call(partial(self._explore, session), "call", INTERRUPTS)
-        call.excinfo, call.stop, call.duration = ending.excinfo or call.excinfo, ending.stop, call.duration + ending.duration
+        call.excinfo = ending.excinfo or call.excinfo
+        call.stop = ending.stop
+        call.duration += ending.duration
         if ending.excinfo is not None and ending.excinfo.errisinstance(ExplorationError):
             return build_unexplored_outcome(str(ending.excinfo.value).partition("\n")[0])
         if ending.excinfo is not None and not ending.excinfo.errisinstance((pytest.fail.Exception, pytest.skip.Exception)):

@@ -48,8 +48,10 @@ class Entry(NamedTuple):
 
 def summarize(findings: Findings) -> str:
     """Return one line with the number of runs and their results."""
-    warnings = f" {format_count(len(findings.warnings), 'warning')}{', and `strict` is set' * findings.is_strict}."
-    return _summarize_runs(findings) + (warnings if findings.warnings else "")
+    if not findings.warnings:
+        return _summarize_runs(findings)
+    strictness = ", and `strict` is set" if findings.is_strict else ""
+    return f"{_summarize_runs(findings)} {format_count(len(findings.warnings), 'warning')}{strictness}."
 
 
 def _summarize_runs(findings: Findings) -> str:

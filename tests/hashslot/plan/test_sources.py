@@ -19,7 +19,7 @@ from hashslot.node.text.quoting import quote_bytes
 from hashslot.plan.files import split_lines
 from hashslot.plan.monitor_log import split_quoted
 from hashslot.plan.operations import group_operations
-from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey
 from hashslot.plan.sources import WorkloadSource
 from tests.hashslot.plan.logs import format_log
 
@@ -40,7 +40,7 @@ def test_log_gives_time_database_client_and_arguments(read: Read) -> None:
     requests = read(LOG)
     assert requests[0] == LoggedRequest(1, 1_700_000_000, 0, b"127.0.0.1:5000", [b"SET", "café".encode(), b'a "b" c'])
     assert (requests[1].database, requests[1].client, requests[1].args) == (2, b"[::1]:5000", [b"GET", b" "])
-    assert [request.is_from_script for request in requests] == [False, False, True, False]
+    assert [request.client == SCRIPT_CLIENT for request in requests] == [False, False, True, False]
 
 
 @settings(max_examples=300, deadline=None)
