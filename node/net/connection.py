@@ -401,17 +401,7 @@ class Connection(asyncio.Protocol):
             should_yield = False  # Whatever postponed the client will resume it. Retrying earlier would spin the loop.
         if should_yield:
             self._yield_to_other_clients()
-        self._note_progress(requests, first, out)
-        self._send_replies(requests[first:] if first else requests, out)
-        if client.closing:
-            self._close_after_replies()
-
-    def _note_progress(self, requests: list[Args], first: int, out: list[bytes]) -> None:
-        """Update the client's statistics and its state under faults, after `_serve` has run `requests`.
-
-        `out` has the replies to the requests from index `first` on.
-        """
-        client = self.client
+        # This runs for every read from a socket, where a further call is measurable, so the bookkeeping stays inline.
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
@@ -424,6 +414,9 @@ class Connection(asyncio.Protocol):
             self._was_interrupted = False
         if self._partition is not None and client.is_controller:  # It has just logged in.
             self._reconnect_if_healed()
+        self._send_replies(requests[first:] if first else requests, out)
+        if client.closing:
+            self._close_after_replies()
 
     def _record_requests(self, requests: list[Args], replies: list[bytes]) -> None:
         """Add `requests` and their encoded `replies` to a test server's recent requests."""
