@@ -221,10 +221,27 @@ class AofDirectory:
     def is_newer_than(self, snapshot: Path) -> bool:
         """Return whether there is an AOF that was written after the RDB file `snapshot`, which may be missing."""
         try:
-            written_ns = [path.stat().st_mtime_ns for path in self.path.iterdir() if path.name.startswith(self._base_name)]
+            written_ns = self._list_write_times_ns()
             return bool(written_ns) and (not snapshot.exists() or max(written_ns) >= snapshot.stat().st_mtime_ns)
         except OSError:
             return False
+
+    def mark_as_covered_by(self, snapshot: Path) -> None:
+        """Make `is_newer_than` false for the RDB file `snapshot`, which has all data of the AOF. Errors leave it true.
+
+        File times are coarse, and the last write of a shutdown can follow its snapshot.
+        """
+        with suppress(OSError):
+            status = snapshot.stat()
+            later_ns = max(self._list_write_times_ns(), default=0) + 1000
+            if later_ns > status.st_mtime_ns:
+                os.utime(snapshot, ns=(status.st_atime_ns, later_ns))
+
+    def _list_write_times_ns(self) -> list[int]:
+        """Return when each file of the AOF was last written, except its length records. Raises: OSError."""
+        paths = [path for path in self.path.iterdir() if path.name.startswith(self._base_name)]
+        records = set(map(length_record.get_record_path, paths))
+        return [path.stat().st_mtime_ns for path in paths if path not in records]
 
     def has_shortened_file(self) -> bool:
         """Return whether a listed data file is known to have been longer, as after a repair."""

@@ -240,10 +240,12 @@ class ShutdownController:
         saver = self._rdb_saver
         is_loading = bool(core.flags.mask & SlowPathFlags.LOADING)
         storage = [FSYNCED_AOF] if self._aof.is_enabled and saver.can_save else []
+        has_saved = False
         if saver.can_save and not is_loading and ("save" in flags or (saver.has_save_points and "nosave" not in flags)):
             log.warning("Saving the final RDB snapshot before exiting.")
             try:
                 saver.save_blocking()
+                has_saved = True
                 storage.append(get_rdb_storage(self._replication.offset))
             except (OSError, TypeError) as error:
                 log.warning("Error trying to save the DB, can't exit: %s", error)
@@ -254,6 +256,8 @@ class ShutdownController:
             saver.abort_background_save()
         is_flushed = self._flush_aof()
         self._core.flags.set_exiting()
+        if has_saved and self._aof.is_enabled:  # The next start may then do without the AOF.
+            self._aof.directory.mark_as_covered_by(saver.path)
         if storage and is_flushed and not is_loading and self._replication.synchronous is not None:
             self._replication.synchronous.set_storage(" ".join(storage))
         core.pause.pause_for_shutdown(True)
