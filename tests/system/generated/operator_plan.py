@@ -14,14 +14,18 @@ LOSSES = {"wipe_directory": 4, "repair_aof": 4, "lose_node": 2, "lose_shards": 1
 STARTS = {"start_all_nodes": 1, "start_all_but_one_node": 2}
 CHANGES = {
     "add_primary": 1, "add_replica": 1, "replace_primaries": 1, "remove_shard": 1, "turn_mode_off": 2, "turn_mode_on": 2,
-    "raise_and_lower_timeouts": 2, "forget_absent_nodes": 2, "wait_for_failover": 3,
+    "raise_and_lower_timeouts": 2, "forget_absent_nodes": 2, "wait_for_failover": 3, "add_whole_shard": 1,
+    "remove_whole_shard": 1,
 }  # fmt: skip
 _RESTARTS = {"kill_all_nodes": 1, "shut_down_all_nodes": 1}
 ROUNDS: dict[str, tuple[str | dict[str, int], ...]] = {
     "anything": (OUTAGES, CHANGES, LOSSES, STARTS, CHANGES, OUTAGES),
     "damage": (OUTAGES, LOSSES, STARTS),
     "disaster": (OUTAGES, "lose_shards", STARTS),
-    "growth": ({"add_primary": 3, "add_replica": 1, "remove_shard": 1}, OUTAGES),
+    "growth": (
+        {"add_primary": 3, "add_replica": 1, "remove_shard": 1, "add_whole_shard": 1, "remove_whole_shard": 1},
+        OUTAGES,
+    ),
     "asynchronous period": ("turn_mode_off", _RESTARTS, "follow_advice", "replace_primaries", "turn_mode_on"),
     "missed change": ({"kill_replica": 3, "kill_primary": 1}, "switch_mode", _RESTARTS),
     "maintenance": ("require_failover", "raise_and_lower_timeouts", "require_failover"),

@@ -249,6 +249,35 @@ class OperatorSteps:
         self._record_shards()
         return True
 
+    def add_whole_shard(self) -> bool:
+        """Add a primary and a replica with `add-shard`, and give them a few slots."""
+        entries = self._deployment.list_reachable()
+        if not entries or self._world.hidden_from_tool:
+            return False
+        hosts = [self._deployment.start_new_host({}) for _ in range(2)]
+        result = self._operator.try_tool("add-shard", self._random.choice(entries), *hosts, "--slots", 10)
+        for host in hosts:
+            host.is_member = any(host.node_id in self._get_view(entry).members for entry in entries)
+            if not host.is_member:
+                self._deployment.retire(host)
+        if result.exit_code and not self._taken:
+            raise Finding("add-shard failed", result.output)
+        self._record_shards()
+        return not result.exit_code
+
+    def remove_whole_shard(self) -> bool:
+        """Remove a primary and its replicas with `del-shard`."""
+        self._record_shards()
+        if len(self._shards) < 2:
+            return False
+        shard = self._random.choice(self._shards)
+        if not self._try_tool("del-shard", *shard):
+            return False
+        for host in shard:
+            self._deployment.retire(host)
+        self._record_shards()
+        return True
+
     def _remove(self, host: Host, *options: str) -> bool:
         if not self._try_tool("del-node", host, *options):
             return False
