@@ -54,6 +54,7 @@ nav:
           - security.md
           - verify.md
       - Operate:
+          - changing.md
           - admin.md
           - balancing.md
           - monitoring.md

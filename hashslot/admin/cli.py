@@ -15,6 +15,7 @@ from hashslot.admin.backup.commands import backup_commands
 from hashslot.admin.discarded_commands import discarded_commands
 from hashslot.admin.options import (
     CLUSTER_ARGUMENT,
+    METHOD_OPTION,
     OPTIONAL_CLUSTER_ARGUMENT,
     PLAN_OPTIONS,
     admin_command,
@@ -142,14 +143,7 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
 
 _CONFLICT_CHOICES = ("stop", "source", "target")
 _MOVE_OPTIONS = combine_options(
-    click.option(
-        "--method",
-        type=click.Choice(("auto", "atomic", "classic")),
-        default="auto",
-        show_default=True,
-        help="atomic: CLUSTER MIGRATESLOTS. classic: SETSLOT and MIGRATE, key by key. "
-        "auto: atomic where supported, and always in synchronous mode.",
-    ),
+    METHOD_OPTION,
     click.option(
         "--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command (classic only)."
     ),

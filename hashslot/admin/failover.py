@@ -39,31 +39,40 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
             return
         old_primary = _require_synced_primary(cluster.observed, member)
         cluster.check_replica(member.host, old_primary)
-        siblings = {replica.id for replica in cluster.observed.replicas_of(old_primary.id)} - {member.id}
         display.print_line(
             f"{member.name} replaces {old_primary.name} as the primary of "
             f"{format_slots(cluster.observed.slots.get(old_primary.id, []))}."
         )
         if not confirm_plan(yes, dry_run):
             return
-        for _ in range(_ATTEMPTS):
-            try:
-                cluster.execute(member.id, "CLUSTER", "FAILOVER")
-            except ErrorReply:
-                # The node refuses if it has been promoted since it was last queried.
-                if not query_node(cluster.connection_to(member.id)).is_primary:
-                    raise
-            if _wait_for_promotion(cluster, member.id):
-                break
-        else:
-            raise AdminError(f"{member.name} was not elected after {_ATTEMPTS} attempts: see its log")
-        others = {old_primary.id, *siblings}
-        cluster.wait_until(
-            lambda observed: _is_failover_complete(observed, member.id, others),
-            f"the rest of the shard to replicate {member.name}",
-        )
-        require_working(cluster.observed, [old_primary.id], f"has been replaced by {member.name}")
+        promote_replica(cluster, member)
         display.print_line(f"Done: {member.name} is the primary, and {old_primary.name} its replica.")
+
+
+def promote_replica(cluster: RemoteCluster, member: ObservedNode) -> None:
+    """Promote the replica `member` with CLUSTER FAILOVER, and wait until the rest of its shard replicates it.
+
+    Raises: AdminError if it is not in sync or is not elected, or if it or its old primary fails meanwhile.
+    """
+    old_primary = _require_synced_primary(cluster.observed, member)
+    siblings = {replica.id for replica in cluster.observed.replicas_of(old_primary.id)} - {member.id}
+    for _ in range(_ATTEMPTS):
+        try:
+            cluster.execute(member.id, "CLUSTER", "FAILOVER")
+        except ErrorReply:
+            # The node refuses if it has been promoted since it was last queried.
+            if not query_node(cluster.connection_to(member.id)).is_primary:
+                raise
+        if _wait_for_promotion(cluster, member.id):
+            break
+    else:
+        raise AdminError(f"{member.name} was not elected after {_ATTEMPTS} attempts: see its log")
+    others = {old_primary.id, *siblings}
+    cluster.wait_until(
+        lambda observed: _is_failover_complete(observed, member.id, others),
+        f"the rest of the shard to replicate {member.name}",
+    )
+    require_working(cluster.observed, [old_primary.id], f"has been replaced by {member.name}")
 
 
 def _require_synced_primary(observed: ObservedCluster, replica: ObservedNode) -> ObservedNode:

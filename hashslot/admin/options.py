@@ -222,6 +222,14 @@ def combine_options(*options: Callable[[CommandT], CommandT]) -> Callable[[Comma
 
 
 LOGIN_OPTIONS = combine_options(*_LOGIN_OPTIONS)
+METHOD_OPTION = click.option(
+    "--method",
+    type=click.Choice(("auto", "atomic", "classic")),
+    default="auto",
+    show_default=True,
+    help="atomic: CLUSTER MIGRATESLOTS. classic: SETSLOT and MIGRATE, key by key. "
+    "auto: atomic where supported, and always in synchronous mode.",
+)
 PLAN_OPTIONS = combine_options(
     click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation."),
     click.option("--dry-run", "-n", is_flag=True, help="Print the plan without changing anything."),

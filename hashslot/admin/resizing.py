@@ -6,6 +6,7 @@ processes is up to the caller. Each step skips what has been done already, so re
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 
@@ -14,12 +15,14 @@ from hashslot.admin.connection import AdminError
 from hashslot.admin.planning.moves import Move, plan_reshard
 from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
+from hashslot.admin.slot_mover import has_running_migration
 from hashslot.admin.synchronous import wait_until_in_sync
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 
 _REPLICA_MIGRATION = "cluster-allow-replica-migration"
+_POLL_S = 0.1
 
 
 def find_joined_node(cluster: RemoteCluster, address: HostPort) -> ObservedNode | None:
@@ -77,6 +80,17 @@ def plan_share(observed: ObservedCluster, primary: NodeId, count: int | None = N
         count = SLOT_COUNT // (len(sources) + 1)
     missing = count - len(observed.slots[primary])
     return plan_reshard(observed.slots, sources, primary, missing) if missing > 0 else []
+
+
+def wait_for_migrations(cluster: RemoteCluster) -> None:
+    """Wait for the atomic migrations that are running, such as those that outlive a killed command.
+
+    The nodes end a migration that stalls. Raises: NodeUnreachable if a primary does not answer.
+    """
+    for primary in cluster.observed.primaries:
+        while primary.is_reachable and has_running_migration(cluster, primary.id):
+            time.sleep(_POLL_S)
+    cluster.refresh()
 
 
 @contextmanager

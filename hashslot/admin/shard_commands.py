@@ -32,6 +32,7 @@ def run_add_shard(
     Raises: AdminError if a node is in use or lacks a needed setting, the cluster is not healthy, or a step fails.
     """
     with RemoteCluster(seed, connect_options) as cluster:
+        resizing.wait_for_migrations(cluster)
         resharding.require_healthy(cluster)
         nodes, notes = _check_new_nodes(cluster, addresses)
         first, *replicas = nodes
@@ -86,6 +87,7 @@ def run_del_shard(
     Raises: AdminError if a replica of theirs is not named, the cluster is not healthy, or a step fails.
     """
     with RemoteCluster(seed, connect_options) as cluster:
+        resizing.wait_for_migrations(cluster)
         resharding.require_healthy(cluster)
         leaving = {member.id: member for name in names if (member := _find_leaving_node(cluster, name))}
         for member in leaving.values():

@@ -68,6 +68,14 @@ def find_atomic_protocol(cluster: RemoteCluster, move: Move) -> str | None:
     return None
 
 
+def has_running_migration(cluster: RemoteCluster, node: NodeId) -> bool:
+    """Return whether CLUSTER GETSLOTMIGRATIONS lists an unfinished migration on `node`. False if it refuses the command."""
+    (jobs,) = cluster.connection_to(node).execute_many([("CLUSTER", "GETSLOTMIGRATIONS")])
+    if isinstance(jobs, ErrorReply):
+        return False
+    return any(reply_to_dict(job).get("state") not in ("success", *_FAILED_STATES) for job in jobs)
+
+
 def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
     """Return the protocol with which to migrate the slots of `move`: BY_SOURCE, BY_TARGET or CLASSIC.
 

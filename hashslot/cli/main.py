@@ -26,13 +26,15 @@ _LAZY_COMMANDS = {
     "logs": "hashslot.cli.running",
     "plan": "hashslot.plan.cli",
     "rdb": "hashslot.cli.rdb",
+    "restart": "hashslot.cli.changes",
+    "scale": "hashslot.cli.changes",
     "simulate": "hashslot.simulation.cli",
     "status": "hashslot.cli.running",
     "verify": "hashslot.verify.cli",
 }
 """Subcommands that are imported on first use, each with the module that defines it under the same name."""
 _COMMANDS_BY_TASK = {
-    "Run a cluster or a server": ("up", "cli", "status", "logs", "down", "node"),
+    "Run a cluster or a server": ("up", "cli", "status", "logs", "scale", "restart", "down", "node"),
     "Plan and experiment": ("plan", "lab", "simulate", "verify"),
     "Administer clusters and their files": ("cluster", "rdb", "aof"),
 }
@@ -46,7 +48,8 @@ _COMMAND_HINTS = {
     "run": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
     "server": "Use `hashslot node` to start one node, or `hashslot up` to start a cluster",
     "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `hashslot down` after `hashslot up --detach`",
-    "restart": "Use `hashslot up --dir DIR` to start the nodes of a cluster that are not running",
+    **dict.fromkeys(("resize", "grow", "shrink"), "Use `hashslot scale` to change the size of a running cluster"),
+    **dict.fromkeys(("reload", "upgrade"), "Use `hashslot restart` to restart a running cluster node by node"),
     **dict.fromkeys(("ps", "ls", "list"), "Use `hashslot status` to list the running clusters and servers"),
     "info": "Use `hashslot status` to list what is running, or `hashslot cluster info` to show a cluster's nodes",
     "test": _FIXTURES_HELP.removesuffix("."),
@@ -166,7 +169,8 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
 
     Without --dir, all data is deleted on exit. With --dir, the next start needs only --dir and restores the data, topology
     and options. Passing a larger --shards or --nodes then adds nodes and rebalances the slots. If the cluster in --dir is
-    running, the command starts the nodes that are missing, replaces those whose files are lost, and returns.
+    running, the command starts the nodes that are missing, replaces those whose files are lost, and returns. To change a
+    running cluster, use `hashslot scale` or `hashslot restart`.
 
     Any redis.conf setting can be given as an option, and applies to all nodes:
 

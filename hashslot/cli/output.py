@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
 from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
-from hashslot.local.node_options import list_option_names
-from hashslot.local.run_directory import format_url, resolve_log_path
 from hashslot.local.tls_setup import get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 
@@ -33,41 +30,6 @@ def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, dict[st
         primary = "" if role == "primary" else f"{status['master_host']}:{status['master_port']}"
         rows.append((child.name, role, status.get("slots", ""), primary, str(child.pid), child.id[:8]))
     click.echo(format_table(_COLUMNS, rows))
-
-
-def describe_cluster(setup: ClusterSetup, statuses: dict[str, dict[str, str]], control: Address | None) -> dict[str, Any]:
-    """Return what `hashslot up --json` prints. `control` is the address of the control port, if there is one."""
-    first, tls_files = setup.children[0], get_client_files(setup.settings)
-    nodes = [
-        {
-            "host": child.address.ip, "port": child.address.port, "id": child.id, "pid": child.pid,
-            "role": "primary" if statuses[child.name]["role"] == "master" else "replica",
-        }
-        for child in setup.children
-    ]  # fmt: skip
-    return {
-        "url": format_url(first.address.ip, first.address.port, bool(tls_files)),
-        "host": first.address.ip,
-        "port": first.address.port,
-        "nodes": nodes,
-        "control": None if control is None else {"host": control.ip, "port": control.port},
-        "tls": tls_files or None,
-        "directory": str(setup.directory),
-        "pid": os.getpid(),
-    }
-
-
-def build_cluster_record(setup: ClusterSetup, description: dict[str, Any]) -> dict[str, Any]:
-    """Return the record under which the cluster is listed as running: `description` plus its kind and log paths.
-
-    `description` is a result of `describe_cluster`.
-    """
-    has_logfile = "logfile" in list_option_names(setup.manifest.options)
-    nodes = [
-        node | {"log": resolve_log_path(child.directory, setup.settings.logfile) if has_logfile else child.log_path}
-        for node, child in zip(description["nodes"], setup.children, strict=True)
-    ]
-    return description | {"kind": "cluster" if setup.is_clustered else "server", "command": "up", "nodes": nodes}
 
 
 def print_connect_hints(setup: ClusterSetup, control: Address | None, health: str, reason: str) -> None:

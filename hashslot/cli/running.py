@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from hashslot.local.summary import HealthSummary
 
 _FOLLOW_INTERVAL_S = 0.2
-_SELECTION = combine_options(
+SELECTION = combine_options(
     click.argument("address", type=ADDRESS, required=False),
     click.option("--port", type=int, help="Choose the one that has a node on this port."),
     click.option("--dir", "directory", type=click.Path(path_type=Path), help="Choose the one that has this directory."),
@@ -42,7 +42,7 @@ def _report_errors(command: str) -> Iterator[None]:
         sys.exit(2)
 
 
-def _select_servers(address: ServerAddress | None, port: int | None, directory: Path | None) -> list[RunningServer]:
+def select_servers(address: ServerAddress | None, port: int | None, directory: Path | None) -> list[RunningServer]:
     """Return the running clusters and servers that match all the arguments that are given."""
     from hashslot.local.running import find_running
 
@@ -50,13 +50,13 @@ def _select_servers(address: ServerAddress | None, port: int | None, directory: 
     return [server for server in servers if address is None or server.has_node(address.host, address.port)]
 
 
-def _explain_several(servers: Sequence[RunningServer]) -> str:
+def explain_several(servers: Sequence[RunningServer]) -> str:
     """Return a message, without a full stop, that lists the running `servers` and asks the user to choose one."""
     return f"Several are running: {', '.join(server.url for server in servers)}. Choose one with --port or by its URL"
 
 
 @click.command()
-@_SELECTION
+@SELECTION
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @LOGIN_OPTIONS
 def status(as_json: bool, user: str, password: str | None, **selection: Any) -> None:
@@ -72,7 +72,7 @@ def status(as_json: bool, user: str, password: str | None, **selection: Any) -> 
     from hashslot.client.options import ConnectOptions
 
     with _report_errors("status"):
-        servers = _select_servers(**selection)
+        servers = select_servers(**selection)
     if address := selection["address"]:
         user, password = address.user or user, address.password or password
     login = ConnectOptions(user, password or "").credentials
@@ -123,7 +123,7 @@ def _print_statuses(checked: Sequence[tuple[RunningServer, HealthSummary]]) -> N
 
 
 @click.command()
-@_SELECTION
+@SELECTION
 @click.option("--node", type=ADDRESS, help="Show only the log of the node with this port or address.")
 @click.option("--tail", "-n", type=click.IntRange(0), default=20, metavar="N", show_default=True, help="Lines of each log.")
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new lines, until Ctrl-C or until it stops.")
@@ -135,11 +135,11 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
     from hashslot.local.log_files import LogReader, merge_new_lines
 
     with _report_errors("logs"), suppress(KeyboardInterrupt):
-        servers = [each for each in _select_servers(**selection) if node is None or each.has_node(node.host, node.port)]
+        servers = [each for each in select_servers(**selection) if node is None or each.has_node(node.host, node.port)]
         if not servers:
             raise LocalServerError("No such cluster or server is running. `hashslot status` lists those that are.")
         if len(servers) > 1:
-            raise LocalServerError(f"{_explain_several(servers)}.")
+            raise LocalServerError(f"{explain_several(servers)}.")
         (server,) = servers
         paths = {"up": server.log} | {str(each.port): each.log for each in server.nodes}
         readers = [
@@ -148,7 +148,7 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
         if not readers:
             raise LocalServerError(f"{server.url} has no log file. See its output, or start it with --logfile FILE.")
         while True:
-            is_last = not follow or server not in _select_servers(**selection)
+            is_last = not follow or server not in select_servers(**selection)
             for line in merge_new_lines(readers):
                 click.echo(line)
             if is_last:
@@ -157,7 +157,7 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
 
 
 @click.command()
-@_SELECTION
+@SELECTION
 @click.option("--all", "stop_all", is_flag=True, help="Stop all of this user's background clusters.")
 def down(stop_all: bool, **selection: Any) -> None:
     """Stop a cluster that `up --detach` started.
@@ -169,11 +169,11 @@ def down(stop_all: bool, **selection: Any) -> None:
 
     has_failed = False
     with _report_errors("down"):
-        servers = _select_servers(**selection)
+        servers = select_servers(**selection)
         clusters = {description["pid"]: cluster for cluster, description in find_detached().items()}
         detached = [server for server in servers if server.pid in clusters]
         if len(detached) > 1 and not stop_all:
-            raise LocalServerError(f"{_explain_several(detached)}, or use --all.")
+            raise LocalServerError(f"{explain_several(detached)}, or use --all.")
         for server in detached:
             if failure := clusters[server.pid].stop():
                 has_failed = True

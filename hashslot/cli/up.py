@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from hashslot.local.errors import LauncherExited, LaunchError, StartInterrupted
-from hashslot.local.run_directory import LocalServerError, has_launcher, read_records, record_running
+from hashslot.local.errors import LauncherExited, LaunchError, PortUnavailable, StartInterrupted
+from hashslot.local.run_directory import LocalServerError, find_cluster_record, has_launcher, record_running
 from hashslot.node.base.installation import pin_installation
 from hashslot.node.base.standard_streams import reserve_standard_descriptors
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 _NOT_HEALTHY_STATUS = 1
 """The exit status if the nodes have been started and keep running, but the cluster is not healthy."""
+_TEMPORARY_FAILURE_STATUS = 75
+"""EX_TEMPFAIL of sysexits.h."""
 
 
 def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], *, detach: bool, as_json: bool) -> None:
@@ -53,9 +55,10 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
 
 
 def _fail(error: Exception) -> NoReturn:
-    """Print `error`, and exit with status 2."""
+    """Print `error`, and exit with status 2, or with a status after which systemd tries again if that may help."""
     click.echo(f"hashslot up: {error}", err=True)
-    sys.exit(2)
+    is_retried = isinstance(error, PortUnavailable) and os.environ.get("NOTIFY_SOCKET")
+    sys.exit(_TEMPORARY_FAILURE_STATUS if is_retried else 2)
 
 
 def _build_launch_options(
@@ -91,7 +94,8 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
         for line in launcher.prepare():
             click.echo(line)
         launcher.start()
-        from hashslot.cli.output import build_cluster_record, describe_cluster, print_connect_hints, print_nodes_table
+        from hashslot.cli.output import print_connect_hints, print_nodes_table
+        from hashslot.local.description import build_cluster_record, describe_cluster
 
         statuses = launcher.wait_until_usable(click.echo)
         if any(child.is_joining for child in setup.children):
@@ -192,9 +196,10 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
 
     Raises: LaunchError if the options differ from the cluster's, or a node cannot be started.
     """
-    from hashslot.cli.output import describe_cluster, print_connect_hints, print_nodes_table
+    from hashslot.cli.output import print_connect_hints, print_nodes_table
     from hashslot.local.cluster_setup import ClusterSetup
-    from hashslot.local.start_requests import RunningLauncher
+    from hashslot.local.description import describe_cluster
+    from hashslot.local.start_requests import RunningLauncher, lock_starts
     from hashslot.local.startup import judge_started_cluster
 
     setup = ClusterSetup(requested)
@@ -204,13 +209,14 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
         if all(child.is_left_running for child in setup.children):
             _report_complete_cluster(setup, arguments, detach, as_json)
             return
-        statuses = launcher.start_missing_nodes(partial(click.echo, err=as_json))
+        with lock_starts(setup.directory):
+            statuses = launcher.start_missing_nodes(partial(click.echo, err=as_json))
     except OSError as error:
         raise LaunchError(f"Cannot use {error.filename or setup.directory}: {error.strerror}.") from error
     health, reason = judge_started_cluster(setup)
     if as_json:
         description = describe_cluster(setup, statuses, None) | {"health": health, "reason": reason, "pid": launcher.pid}
-        click.echo(json.dumps(description | {"control": _find_record(setup).get("control")}))
+        click.echo(json.dumps(description | {"control": find_cluster_record(setup.directory).get("control")}))
     else:
         print_nodes_table(setup.children, statuses)
         print_connect_hints(setup, None, health, reason)
@@ -226,7 +232,7 @@ def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], deta
     from hashslot.local.detached import find_started_with
     from hashslot.local.startup import judge_started_cluster
 
-    record = _find_record(setup)
+    record = find_cluster_record(setup.directory)
     health, reason = judge_started_cluster(setup)
     _require_healthy("cluster", record.get("url", setup.children[0].name), health, reason)
     names_only_directory = arguments[0] == "--dir" and len(arguments) == 2
@@ -236,15 +242,3 @@ def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], deta
     click.echo(f"Your cluster in {setup.directory} is already running with these options, and keeps its data.", err=as_json)
     if description or as_json:
         _print_background_cluster((description or record) | {"health": health, "reason": reason}, as_json)
-
-
-def _find_record(setup: ClusterSetup) -> dict[str, Any]:
-    """Return the record that the running `hashslot up` of the cluster `setup` has written about itself.
-
-    Returns {} if this user's run directory has no such record, because that process uses another directory or none.
-    """
-    with suppress(LocalServerError):
-        for record in read_records():
-            if record["command"] == "up" and os.path.realpath(record["directory"]) == os.path.realpath(setup.directory):
-                return record
-    return {}

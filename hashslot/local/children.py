@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
 from hashslot.gossip.ids import Address
 from hashslot.local.readiness import format_address
-from hashslot.local.supervisor import SupervisedProcess
+from hashslot.local.supervisor import NodeProgram, SupervisedProcess
 from hashslot.node.base.hidden_passwords import mask_passwords
+from hashslot.node.base.subprocesses import build_node_command
 
 LOG_FILE = "node.log"
 SECRET_FILE = "launcher.secret"
@@ -44,3 +46,13 @@ class ChildNode(SupervisedProcess):
 def format_node_command(arguments: Sequence[str]) -> str:
     """Return the shell command that starts a node with `arguments`, with passwords masked."""
     return shlex.join(["hashslot", "node", *mask_passwords(arguments)])
+
+
+def build_node_program(arguments: Sequence[str]) -> NodeProgram:
+    """Return how to run this installation's `hashslot node` with `arguments`, such that it ends with its standard input."""
+    from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE  # Imported late, because it loads a whole node.
+
+    command, environment = build_node_command(arguments)
+    variables = {name: value for name, value in environment.items() if os.environ.get(name) != value}
+    # The launcher's own path may lead to another installation.
+    return command, variables | {"PYTHONPATH": environment["PYTHONPATH"], EXIT_ON_STDIN_EOF_VARIABLE: "1"}

@@ -23,7 +23,7 @@ from hashslot.cluster.slots import bitmap_to_ranges
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.local.run_directory import is_locked
-from hashslot.node.base.files import fsync_directory, write_atomically
+from hashslot.node.base.files import Durability, fsync_directory, write_atomically
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import INPUT_PATH
 from hashslot.node.text.encodings import normalize_text
@@ -41,7 +41,7 @@ class ClusterManifest(Struct, frozen=True):
 
     `options` are the command-line options for all nodes, `members` are the nodes that have had their files here, and
     `tls` is whether the cluster uses TLS. `zones` is the number of availability zones or 0, and `node_zones` holds
-    each node's zone by its port.
+    each node's zone by its port. A cluster that `is_temporary` has the file only for the commands that change it.
     """
 
     nodes: int
@@ -53,6 +53,7 @@ class ClusterManifest(Struct, frozen=True):
     tls: bool = False
     zones: int = 0
     node_zones: dict[int, str] = {}
+    is_temporary: bool = False
 
 
 class StoredMember(Struct, frozen=True):
@@ -128,8 +129,10 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         "members": manifest.members,
         "tls": manifest.tls,
         **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
+        **({"is_temporary": True} if manifest.is_temporary else {}),
     }
-    write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600)
+    durability = Durability.NONE if manifest.is_temporary else Durability.NEW
+    write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600, durability=durability)
 
 
 def load_membership(directory: Path, manifest: ClusterManifest, settings: Config) -> StoredMembership | None:

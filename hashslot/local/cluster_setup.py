@@ -24,7 +24,7 @@ from hashslot.local import cluster_dir, ports, tls_setup
 from hashslot.local.certificates import CertificateError
 from hashslot.local.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.cluster_dir import ClusterManifest, StoredMember, StoredMembership
-from hashslot.local.errors import LaunchError
+from hashslot.local.errors import LaunchError, PortUnavailable
 from hashslot.local.messages import LaunchOptions
 from hashslot.local.node_options import (
     choose_admin_login,
@@ -236,11 +236,25 @@ class ClusterSetup:
         if merged.tls != stored.tls or group_options(merged.options) != group_options(stored.options):
             raise conflict
         self.manifest = stored
+        self._temporary = stored.is_temporary
         self.settings = self._parse_node_options()
         self._read_secret()
         self._create_tls_context()
         members = cluster_dir.load_membership(self.directory, stored, self.settings)
         self._add_members(members or cluster_dir.list_all_as_lost(self.directory, stored))
+
+    def set_node_options(self, options: Sequence[str]) -> None:
+        """Make `options` those with which nodes start from now on. `save_manifest` stores them.
+
+        Raises: LaunchError, without changing anything, if an option is invalid or cannot be shared by all nodes.
+        """
+        previous = self.manifest
+        self.manifest = replace(previous, options=tuple(options))
+        try:
+            self.settings = self._parse_node_options()
+        except LaunchError:
+            self.manifest = previous
+            raise
 
     def explain_conflict(self) -> str:
         """Return the error message that another launcher is using the cluster's directory, with a remedy."""
@@ -265,7 +279,7 @@ class ClusterSetup:
             for child in self.children
             if child.id and child.id not in listed and child.directory.name == str(child.address.port)
         ]
-        self.manifest = replace(self.manifest, members=(*self.manifest.members, *added))
+        self.manifest = replace(self.manifest, members=(*self.manifest.members, *added), is_temporary=self._temporary)
         cluster_dir.write_manifest(self.directory, self.manifest)
 
     def _count_requested_nodes(self, stored: ClusterManifest | None) -> int | None:
@@ -297,10 +311,11 @@ class ClusterSetup:
         differs = any(new_value is not None and new_value != old_value for new_value, old_value in pairs)
         if differs or (requested.nodes is not None and requested.nodes < stored.nodes):
             stored_flags = f"--nodes {stored.nodes} --replicas {stored.replicas} --port {stored.port} --bind {stored.bind}"
-            shrink_hint = "" if differs else " To remove a node, use `hashslot cluster del-node`."
+            is_resized = requested.port in (None, stored.port) and requested.bind in (None, stored.bind)
+            resize_hint = " Once it runs, `hashslot scale` changes its size." if is_resized else ""
             raise LaunchError(
                 f"{self.directory} holds a cluster with different options. "
-                f"Start it with {stored_flags}, or choose another --dir.{shrink_hint}"
+                f"Start it with {stored_flags}, or choose another --dir.{resize_hint}"
             )
         overridden = list_option_names(requested.options)
         tls = stored.tls if requested.tls is None else requested.tls
@@ -510,7 +525,7 @@ class ClusterSetup:
             if problem := ports.find_bind_problem(child.address, with_bus=self.is_clustered):
                 from hashslot.local.running import explain_conflict
 
-                raise LaunchError(explain_conflict(child.address.ip, child.address.port) or problem)
+                raise PortUnavailable(explain_conflict(child.address.ip, child.address.port) or problem)
 
     def build_node_arguments(self, child: ChildNode) -> list[str]:
         """Return the `hashslot node` arguments for `child`. `node_options.py` explains their order."""
@@ -538,7 +553,7 @@ class ClusterSetup:
             options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
         else:
             options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
-        if self.children.index(child) < self.requested.sentinels:
+        if child in self.children[: self.requested.sentinels]:
             shared = {name: self.settings.format_value(name) for name in _SENTINEL_SETTINGS}
             return format_arguments(options | shared | {"rehearse-sentinel": "yes"} | self.requested.sentinel_settings)
         needed = self._get_tls_options() | choose_replication_login(self.settings, given, self.secret)

@@ -137,10 +137,10 @@ def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherRep
     if do == "add":
         command = format_node_command(launcher.setup.build_node_arguments(launcher.add_node(request.zone)))
     elif do == "remove":
-        launcher.kill_node(child)
+        child.kill_and_wait()
         child.is_removed = True
     elif do == "kill":
-        launcher.kill_node(child)
+        child.kill_and_wait()
     elif do == "start":
         launcher.start_node(child, request.options)
         command = format_node_command(launcher.setup.build_node_arguments(child))
@@ -159,7 +159,7 @@ def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherRep
             launcher.restore_initial_members()
         renewed = [launcher.children[number] for number in request.only] or launcher.children
         for member in renewed:
-            launcher.kill_node(member)
+            member.kill_and_wait()
             _reset_node_directory(member.directory, launcher.setup.settings.dbfilename)
         launcher.start_from_initial_topology(renewed, request.epoch)
         if not request.only:

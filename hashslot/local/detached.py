@@ -20,7 +20,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from itertools import pairwise
@@ -31,7 +31,7 @@ from hashslot.local.background import start_in_background
 from hashslot.local.errors import describe_refused_process
 from hashslot.local.run_directory import LocalServerError, has_launcher, is_locked, list_run_files, open_run_directory
 from hashslot.local.supervisor import STOP_TIMEOUT_S, STOPPED_LINE, is_process_running
-from hashslot.node.base.files import acquire_lock
+from hashslot.node.base.files import Durability, acquire_lock, write_atomically
 
 _POLL_INTERVAL_S = 0.005
 
@@ -51,6 +51,11 @@ class DetachedCluster:
         except (OSError, ValueError):
             return {}
         return description
+
+    def update_description(self, fields: Mapping[str, Any]) -> None:
+        """Change `fields` in the result of `read_description`. Raises: OSError."""
+        text = json.dumps({**self.read_description(), **fields})
+        write_atomically(self._directory / "cluster.json", text.encode(), durability=Durability.NONE)
 
     def is_running(self) -> bool:
         """Return whether the launcher or any node is alive."""

@@ -11,6 +11,10 @@ class LaunchError(Exception):
     """The cluster cannot be started. The message is one line with the reason and a remedy."""
 
 
+class PortUnavailable(LaunchError):
+    """A node's port cannot be bound. A later attempt may succeed."""
+
+
 class ProcessRefused(LaunchError, OSError):
     """The operating system has refused to create a node's process, for example for lack of memory."""
 

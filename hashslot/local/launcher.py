@@ -15,31 +15,32 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
+from pathlib import Path
 from typing import IO
 
 from msgspec.structs import replace
 
-from hashslot.gossip.ids import Address
+from hashslot.formats.host_port import split_host_port
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from hashslot.local import cluster_dir, ports
-from hashslot.local.children import ChildNode, format_node_command
+from hashslot.local.children import ChildNode, build_node_program, format_node_command
 from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_process
 from hashslot.local.health import StatusFields
 from hashslot.local.messages import LaunchOptions
 from hashslot.local.start_requests import lock_starts
-from hashslot.local.startup import READY_TIMEOUT_S, ClusterStartup
-from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeProgram, NodeSupervisor, SupervisedProcess
+from hashslot.local.startup import ClusterStartup, wait_for_node_id
+from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.node.assembly.node import preload_commands, preload_search, warm_command_reply
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.base.subprocesses import (
-    build_node_command,
     build_python_command,
     can_fork_without_exec,
 )
 from hashslot.node.net.server import preload_engine
 from hashslot.node.runtime.configuration import read_config
-from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, run_node
+from hashslot.node.runtime.process import run_node
 
 _RESTART_PAUSE_S = 1.0
 
@@ -82,6 +83,8 @@ class Launcher(NodeSupervisor):
             notices = self.setup.prepare()
             if self.setup.is_persistent:
                 self._start_lock = lock_starts(self.setup.directory)
+            elif self.setup.is_clustered and not self.setup.settings.enable_rehearse_command:
+                self.setup.save_manifest()  # For `hashslot scale` and `restart`.
         except OSError as error:
             raise LaunchError(f"Cannot write to {self.setup.directory}: {error.strerror}.") from error
         return notices
@@ -114,14 +117,6 @@ class Launcher(NodeSupervisor):
         if child.pid:  # PID 0 would signal this whole process group.
             child.send_signal(number)
 
-    def kill_node(self, child: ChildNode) -> None:
-        """Kill `child` with SIGKILL if it is running, and wait for it to exit."""
-        if child.pid:
-            child.kill()
-            while child.poll() is None:
-                time.sleep(0.001)
-            child.pid = 0
-
     def start_node(self, child: ChildNode, options: Sequence[str] = ()) -> None:
         """Start `child`, with the additional arguments `options`, unless it is already running."""
         if not child.pid:
@@ -145,31 +140,18 @@ class Launcher(NodeSupervisor):
             )
         try:
             self._spawn(child)
-            child.id = self._wait_for_id(child)
+            child.id = wait_for_node_id(self.setup, child)
         except LaunchError:
-            self.kill_node(child)
+            child.kill_and_wait()
             child.is_removed = True
             raise
         return child
-
-    def _wait_for_id(self, child: ChildNode) -> str:
-        """Wait until the new node `child` responds, and return the ID that it has chosen.
-
-        Raises: LaunchError if it exits or does not respond in time.
-        """
-        deadline = time.monotonic() + READY_TIMEOUT_S
-        with closing(self.setup.open_probe(child.address)) as probe:
-            while not (node_id := probe.fetch_status().get("id")):
-                if (exit_message := child.check_exited()) or time.monotonic() > deadline:
-                    raise LaunchError(exit_message or f"The new node {child.name} does not respond. See {child.log_path}")
-                time.sleep(0.01)
-        return node_id
 
     def restore_initial_members(self) -> None:
         """Kill and delete the nodes that `add_node` has started, and count the removed initial nodes as members again."""
         added = self.children[len(self.setup.planned) :]
         for child in added:
-            self.kill_node(child)
+            child.kill_and_wait()
             shutil.rmtree(child.directory)
         self._spare_addresses[:0] = [child.address for child in added]
         del self.children[len(self.setup.planned) :]
@@ -197,13 +179,15 @@ class Launcher(NodeSupervisor):
         Raises: ProcessRefused if the process cannot be created.
         """
         arguments = [*self.setup.build_node_arguments(child), *options]
-        if not self.setup.is_persistent:
+        if not self.setup.is_persistent and child.program is None:
             child.command = format_node_command(arguments)
         try:
-            if can_fork_without_exec():
+            if child.program is not None:  # An order has given it other settings or another version than this process has.
+                child.spawn(child.program)
+            elif can_fork_without_exec():
                 self._fork_node(child, arguments)
             else:
-                child.spawn(_build_program(arguments))
+                child.spawn(build_node_program(arguments))
         except OSError as error:
             raise ProcessRefused(describe_refused_process(f"node {child.name}", error.strerror)) from error
 
@@ -273,11 +257,22 @@ class Launcher(NodeSupervisor):
         if can_fork_without_exec() and not starts_nodes and setup.lock is not None:
             if setup.is_persistent:
                 for child in self.children:
-                    child.program = _build_program(setup.build_node_arguments(child))
+                    child.program = build_node_program(setup.build_node_arguments(child))
             port_descriptors = [] if setup.free_ports is None else setup.free_ports.file_descriptors
             command, environment = build_python_command([*MINIMAL_PYTHON_ARGS, *mask_passwords(sys.argv)])
             self.exec_minimal_supervisor(command, environment, [self._alive_writer, setup.lock.fileno(), *port_descriptors])
         super().supervise()
+
+    def add_process(self, name: str, log_path: str) -> SupervisedProcess:
+        """Begin to supervise the node `name`, which has not been started yet, and return it."""
+        host, port = split_host_port(name)
+        self.children.append(ChildNode(Address(host, port, port + BUS_PORT_OFFSET), Path(log_path).parent))
+        return self.children[-1]
+
+    def remove_node(self, node: SupervisedProcess) -> None:
+        """Stop supervising `node`, which has exited."""
+        assert isinstance(node, ChildNode)
+        self.children.remove(node)
 
     def start_again(self, node: SupervisedProcess) -> None:
         """Start the stopped `node`."""
@@ -303,7 +298,7 @@ class Launcher(NodeSupervisor):
             return super().poll_nodes()
         messages = []
         for child in self.children:
-            if line := child.check_exited():
+            if not child.is_restarting and (line := child.check_exited()):
                 messages.append(line)
                 child.restart_at = time.monotonic() + _RESTART_PAUSE_S
             if child.restart_at and time.monotonic() >= child.restart_at and not self.stop_requested:
@@ -327,10 +322,3 @@ class Launcher(NodeSupervisor):
         super().shut_down()
         if self.setup.free_ports is not None:
             self.setup.free_ports.close()
-
-
-def _build_program(arguments: Sequence[str]) -> NodeProgram:
-    """Return how to run `hashslot node` with `arguments` in a new interpreter, which ends with its standard input."""
-    command, environment = build_node_command(arguments)
-    variables = {name: value for name, value in environment.items() if os.environ.get(name) != value}
-    return command, variables | {EXIT_ON_STDIN_EOF_VARIABLE: "1"}

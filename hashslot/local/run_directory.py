@@ -151,15 +151,41 @@ def read_records() -> list[dict[str, Any]]:
 
     Raises: LocalServerError if there is no usable run directory.
     """
+    return list(_read_record_files().values())
+
+
+def _read_record_files() -> dict[Path, dict[str, Any]]:
+    """Return the result of `read_records` by the path of each record."""
     paths = [path for path in list_run_files() if path.suffix == _SUFFIX]
-    records = []
+    records = {}
     for path in paths:
         with suppress(OSError, ValueError):
             if is_locked(path):
-                records.append(json.loads(path.read_bytes()))
+                records[path] = json.loads(path.read_bytes())
             else:
                 path.unlink()
     return records
+
+
+def find_cluster_record(directory: Path) -> dict[str, Any]:
+    """Return the record that the running `hashslot up` of the cluster in `directory` has written about itself.
+
+    Returns {} if this user's run directory has no such record, because that process uses another directory or none.
+    """
+    with suppress(LocalServerError):
+        for record in read_records():
+            if record["command"] == "up" and os.path.realpath(record["directory"]) == os.path.realpath(directory):
+                return record
+    return {}
+
+
+def update_record(pid: int, fields: Mapping[str, Any]) -> None:
+    """Change `fields` in the record of the process `pid`. Raises: OSError; LocalServerError without a run directory."""
+    for path, record in _read_record_files().items():
+        if record["pid"] == pid:
+            # A new file would lack the lock. One write that covers the old content leaves no mixture of both.
+            with open(path, "r+b", buffering=0) as file:
+                file.write(json.dumps({**record, **fields}).encode().ljust(path.stat().st_size))
 
 
 def is_locked(path: Path) -> bool:

@@ -90,10 +90,13 @@ def explain_conflict(host: str | None = None, port: int | None = None, directory
     with suppress(LocalServerError):
         for server in find_running(host, port, directory):
             place, option = (f"in {directory}", "--dir") if directory else (f"on port {port}", "--port")
-            return (
+            conflict = (
                 f"Your {server.kind} {server.url} is already running {place}. "
                 f"See `hashslot status`, stop it with {server.explain_stop()}, or choose another {option}."
             )
+            if server.kind == "cluster":
+                conflict += " To change it while it runs, use `hashslot scale` or `hashslot restart --setting NAME=VALUE`."
+            return conflict
     return ""
 
 

@@ -216,6 +216,20 @@ class ClusterStartup:
             readiness.take_over(best)
 
 
+def wait_for_node_id(setup: ClusterSetup, child: ChildNode) -> str:
+    """Wait until the new node `child` responds, and return the ID that it has chosen.
+
+    Raises: LaunchError if it exits or does not respond in time.
+    """
+    deadline = time.monotonic() + READY_TIMEOUT_S
+    with closing(setup.open_probe(child.address)) as probe:
+        while not (node_id := probe.fetch_status().get("id")):
+            if (exit_message := child.check_exited()) or time.monotonic() > deadline:
+                raise LaunchError(exit_message or f"The new node {child.name} does not respond. See {child.log_path}")
+            time.sleep(_POLL_INTERVAL_S)
+    return node_id
+
+
 def _may_run_in(pid: int, child: ChildNode) -> bool:
     """Return whether the process `pid` has the directory of `child` as its working directory. Always true without /proc.
 

@@ -22,7 +22,8 @@ NodeProgram = tuple[list[str], dict[str, str]]
 """The command line of a node in a new interpreter, and the environment variables to add."""
 
 START_REQUEST_FILE, START_REPLY_FILE = "start.request", "start.reply"
-"""The files in a cluster's directory through which a second `hashslot up` has nodes started (`start_requests.py`)."""
+"""The files in a cluster's directory through which other commands have nodes started (`start_requests.py`)."""
+ORDER_FIELDS = ("action", "name", "log", "command", "program")
 STOPPED_LINE = "All nodes have stopped."
 """The launcher's last line of output, unless a node that keeps data has not shut down cleanly."""
 STOP_TIMEOUT_S = 60.0
@@ -61,7 +62,11 @@ class SupervisedProcess:
         self.has_crashed = False
         """Whether its last exit was a failure."""
         self.program = program
-        """How the minimal supervisor starts this node again, if its cluster is persistent."""
+        """How this node is started again in a new interpreter. None if it is forked, or cannot be started again."""
+        self.is_restarting = False
+        """Whether it is about to shut down, and must then be started again."""
+        self.is_awaited = False
+        """Whether an order has started it, and it has not been reported ready. Its files must not be deleted meanwhile."""
         self.process: subprocess.Popen[bytes] | None = None
         """Set only if the node is a new interpreter and not a fork."""
 
@@ -100,6 +105,14 @@ class SupervisedProcess:
             self.send_signal(signal.SIGKILL)
         else:
             self.process.kill()
+
+    def kill_and_wait(self) -> None:
+        """Kill the process if it is running, and wait for it to exit."""
+        if self.pid:
+            self.kill()
+            while self.poll() is None:
+                time.sleep(0.001)
+            self.pid = 0
 
     def poll(self) -> int | None:
         """Return the exit status (the negated signal number if it was killed), or None while the process is running."""
@@ -189,7 +202,7 @@ class NodeSupervisor:
         after a crash.
         """
         while self.has_live_nodes() and not self.should_stop:
-            for line in (*self.poll_nodes(), *self._serve_start_request()):
+            for line in (*self._continue_restarts(), *self.poll_nodes(), *self._serve_start_request()):
                 _print_line(line)
             self.wait(_POLL_INTERVAL_S)
         has_collapsed = not self.stop_requested and any(node.has_crashed for node in self.nodes)
@@ -204,27 +217,26 @@ class NodeSupervisor:
             sys.exit(1)
 
     def _serve_start_request(self) -> list[str]:
-        """Start the stopped nodes that a second `hashslot up` has asked for, if any. Return messages for the user.
+        """Carry out the request of another command, if there is one. Return messages for the user.
 
-        The request has their names. The reply has this process's ID, and then each node's name and process ID.
+        A request has the names of stopped nodes to start, or an order in JSON. The reply has this process's ID, and then
+        each node's name and process ID.
         """
-        if not self._is_persistent:
-            return []
         request, reply = (os.path.join(self._directory, name) for name in (START_REQUEST_FILE, START_REPLY_FILE))
         try:
             with open(request, encoding="utf-8", errors="replace") as file:
-                names = file.read().split()
+                text = file.read()
+                status = os.fstat(file.fileno())
             os.unlink(request)
         except OSError:
             return []
-        messages = []
-        for node in self.nodes:
-            if node.name in names and not node.pid:
-                try:
-                    self.start_again(node)
-                    messages.append(f"node {node.name} started again (pid {node.pid})")
-                except OSError as error:
-                    messages.append(f"A request to start {node.name} has failed. {error}")
+        if not text.startswith("{"):
+            named = [node for node in self.nodes if node.name in text.split() and not node.pid and self._is_persistent]
+            messages = [self._start_on_request(node) for node in named]
+        elif status.st_uid == os.geteuid() and not status.st_mode & 0o022:  # An order names a program to run.
+            messages = self._follow_order(text)
+        else:
+            messages = [f"Ignoring {request}, because another user may have written it."]
         try:
             with open(f"{reply}.tmp", "w", encoding="utf-8") as file:
                 print(os.getpid(), *(f"{node.name} {node.pid}" for node in self.nodes), sep="\n", file=file)
@@ -232,6 +244,53 @@ class NodeSupervisor:
         except OSError as error:
             messages.append(f"Cannot serve the request to start nodes: {error}")
         return messages
+
+    def _follow_order(self, text: str) -> list[str]:
+        """Carry out the order in `text`, which `start_requests.py` describes. Return messages for the user."""
+        import json
+
+        try:
+            order = json.loads(text)
+            action, name, log_path, command, (arguments, variables) = (order[field] for field in ORDER_FIELDS)
+        except (ValueError, KeyError, TypeError):
+            return ["Ignoring a malformed request."]
+        node = next((node for node in self.nodes if node.name == name), None)
+        if action == "remove" and node is not None:
+            node.kill_and_wait()
+            self.remove_node(node)
+            return [f"node {name} has left the cluster"]
+        if action == "ready" and node is not None:
+            node.is_awaited = node.is_restarting = False
+        if action not in ("start", "restart"):
+            return []
+        node = node or self.add_process(name, log_path)
+        node.program = (arguments, variables)
+        node.command = command
+        node.is_awaited = True
+        node.is_restarting = action == "restart"
+        return [] if node.pid and not node.check_exited() else [self._start_on_request(node)]
+
+    def _continue_restarts(self) -> list[str]:
+        """Start the nodes that have shut down for a restart. Return messages for the user."""
+        return [self._start_on_request(node) for node in self.nodes if node.is_restarting and node.check_exited()]
+
+    def _start_on_request(self, node: SupervisedProcess) -> str:
+        """Start the stopped `node`, and return a message for the user."""
+        node.is_restarting = False
+        try:
+            self.start_again(node)
+        except OSError as error:
+            return f"A request to start {node.name} has failed. {error}"
+        return f"node {node.name} started again (pid {node.pid})"
+
+    def add_process(self, name: str, log_path: str) -> SupervisedProcess:
+        """Begin to supervise the node `name`, which has not been started yet, and return it."""
+        self._nodes += (SupervisedProcess(name, log_path),)
+        return self._nodes[-1]
+
+    def remove_node(self, node: SupervisedProcess) -> None:
+        """Stop supervising `node`, which has exited."""
+        self._nodes = tuple(other for other in self._nodes if other is not node)
 
     def start_again(self, node: SupervisedProcess) -> None:
         """Start the stopped `node`."""
@@ -249,14 +308,14 @@ class NodeSupervisor:
         time.sleep(timeout_s)
 
     def has_live_nodes(self) -> bool:
-        """Return whether any node is still running."""
-        return any(node.pid for node in self.nodes)
+        """Return whether any node is still running, or a command is bringing one back."""
+        return any(node.pid or node.is_awaited for node in self.nodes)
 
     def poll_nodes(self) -> list[str]:
         """Check the nodes once, and return messages about those that have exited."""
         messages = []
         for node in self.nodes:
-            if line := node.check_exited():
+            if not node.is_restarting and (line := node.check_exited()):
                 messages += [line, f"Use --restart to restart nodes automatically. {self.explain_start(node)}"]
         return messages
 

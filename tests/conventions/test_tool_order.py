@@ -14,7 +14,7 @@ TOOL_ORDER = (
     "cli containers factories simulate __init__",  # the command line and the public modules
     "lab",
     "testing verify simulation",
-    "plan",
+    "plan changes",
     "admin local",
     "admin.planning client released.scenario_files",
     "formats",

@@ -65,13 +65,19 @@ def test_service_notifies_when_it_serves_and_survives_a_reload_a_stop_and_a_cras
         shutil.rmtree(tmp_path / "state" / str(port + 3))
         os.kill(pid, signal.SIGKILL)
         until(lambda: not is_alive(pid), "ended")
+        with client_of(port + 1) as primary:
+            pid = primary.info("server")["process_id"]
         subprocess.run(shlex.split(service["ExecReload"]), check=True)
-        assert is_listening(port + 3)
+        assert is_listening(port + 3) and not is_alive(pid)
     assert process.returncode == 0 and not any(is_listening(port + node) for node in range(6))
     with run_service() as (process, client):
         assert client.incr("starts") == 2
         process.kill()
     with run_service() as (process, client):
         assert client.incr("starts") == 3
+    until(lambda: not any(is_listening(port + node) for node in range(6)), "stopped")
+    with socket.create_server(("127.0.0.1", port + 4)):
+        status = subprocess.run(start, env=os.environ | {"NOTIFY_SOCKET": str(tmp_path / "notify")}, check=False).returncode
+        assert status not in (0, int(service["RestartPreventExitStatus"]))
     (tmp_path / "state" / "cluster.json").write_text("{")
     assert subprocess.run(start, check=False).returncode == int(service["RestartPreventExitStatus"])

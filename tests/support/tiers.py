@@ -25,6 +25,7 @@ TIERS = {
         "hashslot/admin/test_commands.py::test_nodes_can_be_added_and_removed",
         "hashslot/admin/test_commands.py::test_reshard_with_atomic_migration",
         "hashslot/admin/test_slot_mover.py",
+        "hashslot/changes/test_plans.py",
         "hashslot/formats",
         "hashslot/verify/test_checker.py",
         "node",
@@ -65,6 +66,7 @@ TIERS = {
     "tools": (
         "deploy/test_systemd.py",
         "hashslot/admin",
+        "hashslot/changes",
         "hashslot/cli",
         "hashslot/lab",
         "hashslot/local",

@@ -66,9 +66,21 @@ def choose_zones_for_shard(shards: Sequence[ShardZones], size: int) -> list[str]
 
     The primary goes to the zone with the fewest primaries, and each replica to a zone that the shard has used least.
     """
-    nodes, primaries = Counter(zone for shard in shards for zone in shard), Counter(shard[0] for shard in shards)
-    zones = sorted(nodes.keys() - {""}) or [""]
-    chosen = [min(zones, key=lambda zone: (primaries[zone], nodes[zone]))]
-    while len(chosen) < size:
-        chosen.append(min(zones, key=lambda zone: (chosen.count(zone), nodes[zone])))
-    return chosen
+    nodes = _count_nodes(shards)
+    primaries = Counter(shard[0] for shard in shards)
+    first = min(sorted(nodes) or [""], key=lambda zone: (primaries[zone], nodes[zone]))
+    return [first, *choose_zones_for_replicas(shards, [first], size - 1)]
+
+
+def choose_zones_for_replicas(shards: Sequence[ShardZones], shard: ShardZones, count: int) -> list[str]:
+    """Choose a zone for each of `count` further replicas of `shard`: the one that this shard, and then all, use least."""
+    nodes = _count_nodes(shards)
+    used = list(shard)
+    for _ in range(count):
+        used.append(min(sorted(nodes) or [""], key=lambda zone: (used.count(zone), nodes[zone])))
+    return used[len(shard) :]
+
+
+def _count_nodes(shards: Sequence[ShardZones]) -> Counter[str]:
+    """Return the number of nodes in each zone."""
+    return Counter(zone for shard in shards for zone in shard if zone)

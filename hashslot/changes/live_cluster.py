@@ -1,0 +1,218 @@
+"""A cluster that `hashslot up` runs, as the commands that change it see it. Performs I/O: files, sockets, the launcher.
+
+Those commands keep no record of their progress. They derive the remaining steps from the nodes, the launcher and
+cluster.json, and each step leaves a cluster that serves. That is why repeating an interrupted command completes it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from hashslot.admin import display
+from hashslot.admin.connection import AdminError
+from hashslot.admin.options import confirm_plan
+from hashslot.admin.planning.checks import Problem, find_problems
+from hashslot.admin.planning.discarded import DiscardedListing
+from hashslot.admin.planning.observed import ObservedCluster
+from hashslot.admin.planning.verdict import judge_cluster
+from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.formats.host_port import HostPort
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.local import ports
+from hashslot.local.children import ChildNode
+from hashslot.local.cluster_setup import ClusterSetup
+from hashslot.local.description import build_cluster_record, describe_cluster
+from hashslot.local.detached import find_detached
+from hashslot.local.errors import LaunchError
+from hashslot.local.messages import LaunchOptions
+from hashslot.local.run_directory import find_cluster_record, update_record
+from hashslot.local.start_requests import RunningLauncher, lock_starts
+from hashslot.local.startup import wait_for_node_id
+from hashslot.local.tls_setup import get_client_files
+
+_PORT_ATTEMPTS = 100
+
+
+@contextmanager
+def open_live_cluster(directory: Path) -> Iterator[LiveCluster]:
+    """Yield the running cluster in `directory`, and keep other commands from starting its nodes meanwhile.
+
+    Raises: LaunchError if the cluster cannot be changed, or another command is changing it.
+    """
+    record = find_cluster_record(directory)
+    if not record:
+        raise LaunchError(f"The `hashslot up` that started {directory} has exited. Run `hashslot up --dir {directory}`.")
+    if not record.get("follows_orders"):
+        raise LaunchError(
+            "An earlier version of hashslot has started this cluster, and cannot change it while it runs. "
+            "Stop it once, and start it with this version's `hashslot up`."
+        )
+    if record["control"]:
+        raise LaunchError("This cluster was started with --rehearse, and its control port manages its nodes. Use that port.")
+    if directory.stat().st_uid != os.geteuid():
+        raise LaunchError(f"{directory} belongs to another user. Run the command as that user.")
+    with lock_starts(directory):
+        setup = ClusterSetup(LaunchOptions(directory=directory))
+        setup.load_running()
+        yield LiveCluster(setup, HostPort(record["host"], record["port"]))
+
+
+class LiveCluster:
+    """The files, the launcher and the nodes of one running cluster.
+
+    Attributes:
+        printed_address: The address that `hashslot up` has given the user for clients.
+        is_changing: Whether the command has begun to run its plan.
+    """
+
+    def __init__(self, setup: ClusterSetup, printed_address: HostPort) -> None:
+        """Create the object for the cluster that `setup` has loaded."""
+        self.setup = setup
+        self.printed_address = printed_address
+        self.launcher = RunningLauncher(setup, follows_orders=True)
+        self.is_changing = False
+
+    def connect(self) -> RemoteCluster:
+        """Return a new client for all nodes. A client cannot be used across the restart of a node.
+
+        Raises: AdminError if the first node does not answer.
+        """
+        settings = self.setup.settings
+        files = get_client_files(settings)
+        tls = TlsOptions(files, "authority", settings.tls_key_file_pass) if files else None
+        return RemoteCluster(get_host_port(self.setup.children[0]), ConnectOptions(*self.setup.credentials, tls=tls))
+
+    def confirm(self, *, yes: bool, dry_run: bool) -> bool:
+        """Return whether to run the plan that has been printed, as `confirm_plan` does, and note that in `is_changing`."""
+        self.is_changing = confirm_plan(yes, dry_run)
+        return self.is_changing
+
+    def start_missing_nodes(self, *, yes: bool, dry_run: bool) -> bool:
+        """Start the members that do not run, after asking the user. Return False if `dry_run` has prevented that.
+
+        Raises: LaunchError if one does not start.
+        """
+        self.launcher.fetch_pids()
+        missing = [child for child in self.setup.children if not child.pid or child.is_lost]
+        if not missing:
+            return True
+        names = ", ".join(child.name for child in missing)
+        display.print_line(f"These nodes are not running, and are started before the rest is planned: {names}.")
+        if not confirm_plan(yes, dry_run):
+            return False
+        self.launcher.start_missing_nodes(display.print_line)
+        for child in missing:
+            self.launcher.send_order("ready", child)
+        return True
+
+    # Adding and removing processes ------------------------------------------------------------------------------------
+
+    def choose_addresses(self, count: int) -> list[Address]:
+        """Return free addresses for `count` new nodes. Their ports are higher than the first node's, which stays the first.
+
+        Raises: LaunchError if there are too few.
+        """
+        first = self.setup.children[0].address
+        candidates = self._list_candidate_addresses(first, count)
+        chosen: list[Address] = []
+        while len(chosen) < count:
+            address = next(candidates, None)
+            if address is None:
+                raise LaunchError(f"There are too few free ports above {first.port} for {count} more nodes.")
+            is_unused = not (self.setup.directory / str(address.port)).exists()  # A removed node may have left its files.
+            if address.port > first.port and is_unused and not ports.find_bind_problem(address):
+                chosen.append(address)
+        return chosen
+
+    def _list_candidate_addresses(self, first: Address, count: int) -> Iterator[Address]:
+        """Yield the addresses that follow `first` or, after `up --port 0`, enough that the system chooses for `count`."""
+        if self.setup.manifest.port:
+            for port in range(first.port + 1, 65_536 - BUS_PORT_OFFSET):
+                yield Address(first.ip, port, port + BUS_PORT_OFFSET)
+        else:
+            for _ in range(count * _PORT_ATTEMPTS):
+                yield from self.setup.allocate_addresses(0, 1)
+
+    def start_new_node(self, address: Address, zone: str) -> HostPort:
+        """Start an empty node at `address` in the availability `zone`, and list it in cluster.json. It has yet to join.
+
+        Raises: LaunchError if it does not start.
+        """
+        setup = self.setup
+        child = ChildNode(address, setup.directory / str(address.port))
+        child.directory.mkdir()
+        if zone:
+            setup.manifest = replace(setup.manifest, node_zones=setup.manifest.node_zones | {address.port: zone})
+        try:
+            self.launcher.start_node(child)
+            child.id = wait_for_node_id(setup, child)
+        except LaunchError:
+            self.remove_node(child, keeps_files=True)  # Its log explains the failure.
+            raise
+        self.launcher.send_order("ready", child)
+        setup.children.append(child)
+        setup.children.sort(key=lambda each: each.address.port)
+        setup.save_manifest()
+        return get_host_port(child)
+
+    def remove_node(self, child: ChildNode, *, keeps_files: bool = False) -> None:
+        """Stop the node `child`, which is not a member of the cluster, and delete its files unless it `keeps_files`."""
+        setup = self.setup
+        port = child.address.port
+        self.launcher.send_order("remove", child)
+        if not keeps_files:
+            shutil.rmtree(child.directory, ignore_errors=True)
+        setup.children[:] = [other for other in setup.children if other.name != child.name]
+        setup.manifest = replace(
+            setup.manifest,
+            members=tuple(member for member in setup.manifest.members if member["port"] != port),
+            node_zones={other: zone for other, zone in setup.manifest.node_zones.items() if other != port},
+        )
+        setup.save_manifest()
+
+    def publish_nodes(self) -> None:
+        """Update the list of nodes that `hashslot status`, `logs` and a repeated `up --detach` show."""
+        self.launcher.fetch_pids()
+        statuses = {}
+        for child in self.setup.children:
+            with closing(self.setup.open_probe(child.address)) as probe:
+                statuses[child.name] = {"role": "master"} | probe.fetch_status()
+        description = describe_cluster(self.setup, statuses, None)
+        update_record(self.launcher.pid, {"nodes": build_cluster_record(self.setup, description)["nodes"]})
+        for cluster, described in find_detached().items():
+            if described["pid"] == self.launcher.pid:
+                cluster.update_description({"nodes": description["nodes"]})
+
+
+def get_host_port(child: ChildNode) -> HostPort:
+    """Return the address at which clients reach `child`."""
+    return HostPort(child.address.ip, child.address.port)
+
+
+def wait_until_healthy(remote: RemoteCluster) -> None:
+    """Wait until the nodes agree and the cluster is healthy, apart from discarded keys. There is no limit during a sync.
+
+    Raises: AdminError that names the first remaining problem.
+    """
+    with suppress(AdminError):
+        remote.wait_until(
+            lambda observed: all_nodes_agree(observed) and not _list_obstacles(observed),
+            "a healthy cluster",
+            is_progressing=lambda observed: any(member.is_receiving_data for member in observed.reachable_nodes),
+        )
+        return
+    obstacles = _list_obstacles(remote.refresh())
+    problem = obstacles[0].text if obstacles else "its nodes do not agree"
+    raise AdminError(f"the cluster is not healthy: {problem}. See `hashslot cluster check {remote.seed}`")
+
+
+def _list_obstacles(observed: ObservedCluster) -> list[Problem]:
+    """Return the problems that keep the `observed` cluster from being healthy."""
+    return judge_cluster(observed, find_problems(observed), DiscardedListing((), {})).causes

@@ -1,0 +1,54 @@
+"""Reads the settings and users of running nodes, and compares them with the cluster's stored options. Performs I/O."""
+
+from __future__ import annotations
+
+from hashslot.admin.connection import AdminConnection
+from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.changes.live_cluster import get_host_port
+from hashslot.changes.setting_changes import SettingChange, list_changes
+from hashslot.formats.host_port import HostPort
+from hashslot.local.children import ChildNode
+from hashslot.local.cluster_setup import ClusterSetup
+from hashslot.local.errors import LaunchError
+from hashslot.node.runtime.configuration import read_config
+from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
+from hashslot.node.settings.config_file import ConfigFileError
+
+
+def build_node_config(setup: ClusterSetup, child: ChildNode) -> Config:
+    """Return the settings with which `child` would start now. Raises: LaunchError if they are invalid."""
+    try:
+        return read_config(setup.build_node_arguments(child))
+    except ConfigFileError as error:
+        raise LaunchError(str(error).strip().splitlines()[-1]) from error
+
+
+def fetch_changes(setup: ClusterSetup, remote: RemoteCluster, child: ChildNode) -> list[SettingChange]:
+    """Return the settings of the running `child` that a restart would change. Raises: AdminError if it does not answer."""
+    connection = remote.connection_to_address(get_host_port(child))
+    running = reply_to_dict(connection.execute("CONFIG", "GET", *(setting.name for setting in SETTINGS)))
+    return list_changes(running, build_node_config(setup, child))
+
+
+def fetch_users(connection: AdminConnection) -> dict[bytes, list[bytes]]:
+    """Return the rules of each ACL user of a node, by name."""
+    lines = [line.split(b" ") for line in connection.execute("ACL", "LIST")]  # SETUSER joins the parts of a selector.
+    return {name: rules for _, name, *rules in lines}
+
+
+def copy_runtime_changes(setup: ClusterSetup, remote: RemoteCluster, model: ChildNode, address: HostPort) -> None:
+    """Give the new node at `address` what CONFIG SET and ACL SETUSER have changed on the member `model`.
+
+    Clients would otherwise be refused there, or their writes be less safe.
+
+    Raises: AdminError if the node refuses a change.
+    """
+    connection = remote.connection_to_address(address)
+    for change in fetch_changes(setup, remote, model):
+        if not BY_NAME[change.name].immutable and not BY_NAME[change.name].protected:
+            connection.execute("CONFIG", "SET", change.name, change.old)
+    present = fetch_users(connection)
+    users = fetch_users(remote.connection_to_address(get_host_port(model)))
+    for name, rules in users.items():
+        if present.get(name) != rules:
+            connection.execute("ACL", "SETUSER", name, "reset", *rules)

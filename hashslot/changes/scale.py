@@ -1,0 +1,255 @@
+"""`hashslot scale`: print the plan, confirm it and run it. Performs I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from hashslot.admin import display, membership, resharding, resizing
+from hashslot.admin.connection import AdminError, NodeUnreachable
+from hashslot.admin.failover import promote_replica
+from hashslot.admin.fix import fix_cluster
+from hashslot.admin.memory_usage import predict_overflows
+from hashslot.admin.options import confirm_plan
+from hashslot.admin.planning.observed import ObservedNode
+from hashslot.admin.remote_cluster import RemoteCluster, query_node
+from hashslot.admin.slot_mover import MoveOptions
+from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy
+from hashslot.changes.node_settings import copy_runtime_changes
+from hashslot.changes.scale_plan import ScalePlan, plan_even_slots, plan_scale
+from hashslot.formats.host_port import HostPort, split_host_port
+from hashslot.formats.quantities import format_count
+from hashslot.gossip.ids import Address
+from hashslot.local.children import ChildNode
+from hashslot.local.errors import LaunchError
+from hashslot.node.settings.config import Config
+
+_SHARDS_FOR_FAILOVER = 3
+
+
+def run_scale(
+    cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions, *, yes: bool, dry_run: bool
+) -> None:
+    """Give `cluster` the number of `shards` and of `replicas` per shard. None keeps that number.
+
+    Slots move only if `shards` is given.
+
+    Raises: LaunchError or AdminError if the size is impossible, the cluster is not healthy, or a step fails.
+    """
+    setup = cluster.setup
+    if not cluster.start_missing_nodes(yes=yes, dry_run=dry_run) or not _close_open_slots(cluster, yes=yes, dry_run=dry_run):
+        return
+    with cluster.connect() as remote:
+        resizing.wait_for_migrations(remote)
+        wait_until_healthy(remote)
+        _require_local_members(cluster, remote)
+        shard_count = shards or sum(bool(slots) for slots in remote.observed.slots.values())
+        replica_count = setup.manifest.replicas if replicas is None else replicas
+        _check_size(setup.settings, shard_count, replica_count)
+        plan = plan_scale(remote.observed, shard_count, replica_count, cluster.printed_address)
+        for node in plan.removed_nodes:
+            membership.check_removable(remote, node, evacuate=True)
+        addresses = cluster.choose_addresses(plan.new_node_count)
+        leftovers = list(_find_leftovers(cluster, remote))
+        lines = [*(f"{child.name} is not a member, and stops." for child, _ in leftovers), *_describe(plan, addresses)]
+        for line in lines:
+            display.print_line(line)
+        moves_slots = shards is not None and _print_slot_plan(remote, plan, move_options)
+        if lines or moves_slots:
+            _warn_of_size(shard_count, replica_count)
+            if not cluster.confirm(yes=yes, dry_run=dry_run):
+                return
+        elif dry_run:
+            display.print_line("Nothing needs to change.")
+            return
+        # From here on, a repeated command without --replicas aims at the same number.
+        setup.manifest = replace(setup.manifest, replicas=replica_count)
+        try:
+            for child, is_empty in leftovers:
+                cluster.remove_node(child, keeps_files=not is_empty)
+            _add_nodes(cluster, remote, plan, iter(addresses))
+            if plan.promoted is not None:
+                promote_replica(remote, remote.refresh().members[plan.promoted.id])
+            if moves_slots:
+                _move_slots(remote, plan, move_options)
+            _remove_nodes(cluster, remote, plan.removed_nodes)
+        finally:
+            setup.manifest = replace(setup.manifest, nodes=len(setup.children))
+            setup.save_manifest()
+            cluster.publish_nodes()
+        _check_result(remote, shard_count, replica_count)
+
+
+def _close_open_slots(cluster: LiveCluster, *, yes: bool, dry_run: bool) -> bool:
+    """Finish the key-by-key migrations that an interrupted run has left open. Return False if `dry_run` prevents that."""
+    with cluster.connect() as remote:
+        views = [member.view for member in remote.observed.reachable_nodes if member.view]
+    if not any(view.migrating or view.importing for view in views):
+        return True
+    transfer = MoveOptions().transfer
+    fix_cluster(
+        remote.seed,
+        remote.connect_options,
+        confirm=lambda _: confirm_plan(yes, dry_run, "Close these open slots first?"),
+        strays=False,
+        unreachable=False,
+        on_conflict=transfer.on_conflict.value,
+        pipeline=transfer.pipeline,
+        migrate_timeout=transfer.timeout_s,
+    )
+    return not dry_run
+
+
+# Planning -------------------------------------------------------------------------------------------------------------
+
+
+def _require_local_members(cluster: LiveCluster, remote: RemoteCluster) -> None:
+    """Check that the launcher runs all members. Raises: AdminError otherwise."""
+    local = {child.id for child in cluster.setup.children}
+    if external := [member.name for member in remote.observed.members.values() if member.id not in local]:
+        raise AdminError(
+            f"`hashslot up` has not started {', '.join(external)}. "
+            "Resize this cluster with `hashslot cluster add-shard`, `del-shard`, `add-node` and `del-node`"
+        )
+
+
+def _check_size(settings: Config, shard_count: int, replica_count: int) -> None:
+    """Check that nodes with `settings` would work in a cluster of that size. Raises: LaunchError otherwise."""
+    target = settings.loaded_target
+    if target is not None and target.shards not in (None, shard_count):
+        raise LaunchError(f"{target.name} fixes the number of shards at {target.shards}. Give only --replicas.")
+    for name in ("min-sync-replicas", "min-replicas-to-write"):
+        if settings.get(name) > replica_count:
+            raise LaunchError(
+                f"With {format_count(replica_count, 'replica')}, every write would be refused, because {name} is "
+                f"{settings.get(name)}. First run `hashslot restart --setting {name}={replica_count}`."
+            )
+
+
+def _find_leftovers(cluster: LiveCluster, remote: RemoteCluster) -> Iterator[tuple[ChildNode, bool]]:
+    """Yield the launcher's nodes that have not joined or have been removed, and whether each is known to be empty.
+
+    A node that has been given slots or has joined another cluster since is left alone.
+    """
+    members = {member.host for member in remote.observed.members.values()}
+    for name in cluster.launcher.fetch_pids():
+        address = split_host_port(name)
+        if address in members:
+            continue
+        child = ChildNode(Address(address.name, address.port, 0), cluster.setup.directory / str(address.port))
+        try:
+            node = query_node(remote.connection_to_address(address))
+        except NodeUnreachable:
+            yield child, False
+            continue
+        assert node.view is not None
+        is_alone = len(node.view.nodes) == 1
+        is_forgotten = not node.view.nodes.keys().isdisjoint(remote.observed.members)
+        if not node.entry.slots and (is_alone or is_forgotten):
+            yield child, is_alone and node.keys == 0
+
+
+def _describe(plan: ScalePlan, addresses: Sequence[Address]) -> Iterator[str]:
+    """Yield a line for each step of `plan` that concerns nodes. The new nodes get `addresses` in turn."""
+    unused = iter(addresses)
+
+    def name_new_node(zone: str) -> str:
+        """Return the address of the next new node, with its `zone`."""
+        address = next(unused)
+        return str(HostPort(address.ip, address.port)) + (f" ({zone})" if zone else "")
+
+    for zones in plan.new_shards:
+        yield f"A new shard starts: {', '.join(map(name_new_node, zones))}."
+    for primary, zone in plan.new_replicas:
+        yield f"{name_new_node(zone)} starts as a replica of {primary.name}."
+    if plan.promoted is not None:
+        yield f"{plan.promoted.name} becomes a primary, because clients start with its address."
+    for shard in plan.removed_shards:
+        yield f"A shard gives up its slots and stops: {', '.join(node.name for node in shard)}."
+    for node in plan.removed_replicas:
+        yield f"{node.name} leaves its shard and stops."
+
+
+def _print_slot_plan(remote: RemoteCluster, plan: ScalePlan, move_options: MoveOptions) -> bool:
+    """Print which slots `plan` moves, and return whether it moves any.
+
+    Raises: AdminError if the remaining nodes cannot take their keys.
+    """
+    if plan.new_shards:
+        display.print_line("The slots are then spread evenly over all shards.")
+        return True
+    moves = plan_even_slots(remote.observed, plan.removed_shards)
+    if not moves:
+        return False
+    for overflow in predict_overflows(remote, moves):
+        problem = overflow.describe(remote.observed.display_name(overflow.node))
+        raise AdminError(f"{problem}. Keep more shards, or first run `hashslot restart --setting maxmemory=SIZE`")
+    resharding.print_moves(remote, moves, move_options, dry_run=False)
+    return True
+
+
+def _warn_of_size(shard_count: int, replica_count: int) -> None:
+    """Print a warning if a cluster of this size does not replace a failed primary by itself."""
+    if not replica_count:
+        display.print_line("Warning: without replicas, a shard is unavailable whenever its node is down.")
+    elif shard_count < _SHARDS_FOR_FAILOVER:
+        display.print_line(f"Warning: with fewer than {_SHARDS_FOR_FAILOVER} shards, no failover happens by itself.")
+
+
+# Running --------------------------------------------------------------------------------------------------------------
+
+
+def _add_nodes(cluster: LiveCluster, remote: RemoteCluster, plan: ScalePlan, addresses: Iterator[Address]) -> None:
+    """Start the new nodes of `plan` at `addresses`, and wait until they have joined and are in sync."""
+    model = cluster.setup.children[0]
+
+    def start_node(zone: str) -> HostPort:
+        """Start the next node in `zone`, with the settings and users that the members have now."""
+        address = cluster.start_new_node(next(addresses), zone)
+        copy_runtime_changes(cluster.setup, remote, model, address)
+        return address
+
+    for zones in plan.new_shards:
+        nodes = [start_node(zone) for zone in zones]
+        resizing.add_shard(remote, nodes)
+        display.print_line(f"The new shard has joined: {', '.join(map(str, nodes))}.")
+    for primary, zone in plan.new_replicas:
+        address = start_node(zone)
+        display.print_line(f"{address} copies the data of {primary.name}.")
+        for line in resizing.add_replica(remote, address, primary):
+            display.print_line(line)
+
+
+def _move_slots(remote: RemoteCluster, plan: ScalePlan, move_options: MoveOptions) -> None:
+    """Empty the shards that `plan` removes, and spread the slots evenly over the others."""
+    wait_until_healthy(remote)
+    moves = plan_even_slots(remote.observed, plan.removed_shards)
+    if plan.new_shards:
+        keys = resharding.print_moves(remote, moves, move_options, dry_run=False)
+    else:
+        keys = remote.count_keys([slot for move in moves for slot in move.slots])
+    with resizing.keep_emptied_shards(remote, [node.id for shard in plan.removed_shards for node in shard]):
+        resharding.run_moves(remote, moves, move_options, keys)
+
+
+def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[ObservedNode]) -> None:
+    """Remove `nodes`, which own no slots, from the cluster. Then stop them, and delete their files."""
+    if not nodes:
+        return
+    wait_until_healthy(remote)
+    resizing.remove_nodes(remote, [node.id for node in nodes])
+    addresses = {node.host for node in nodes}
+    for child in [child for child in cluster.setup.children if get_host_port(child) in addresses]:
+        cluster.remove_node(child)
+        display.print_line(f"{child.name} has left the cluster and stopped.")
+
+
+def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int) -> None:
+    """Check that the cluster is healthy and has the requested size, and say so. Raises: AdminError otherwise."""
+    wait_until_healthy(remote)
+    observed = remote.observed
+    sizes = [len(observed.replicas_of(primary.id)) for primary in observed.primaries if primary.entry.slots]
+    if sizes != [replica_count] * shard_count or len(observed.primaries) != shard_count:
+        raise AdminError("a failover or another command has changed the cluster meanwhile")
+    display.print_line(f"Done: {display.format_summary(observed)}")

@@ -1,0 +1,76 @@
+"""Decides what a restart changes in a node's settings, and whether it may. No I/O.
+
+The running node is compared with the options that it would start with. That covers `--setting`, an included file that has
+been edited, a default that an upgrade has changed, and a CONFIG SET that the restart would undo.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+from hashslot.admin.planning.durability import DURABILITY_SETTINGS
+from hashslot.node.settings.config import BY_NAME, Config
+
+_EMPTY = '""'
+_SET_BY_NODE = frozenset(("replicaof",))
+"""The settings that a running node changes by itself."""
+_FIXED = {
+    **dict.fromkeys(
+        ("dir", "dbfilename", "appendfilename", "appenddirname", "cluster-config-file"),
+        "a restarted node would not find its data",
+    ),
+    **dict.fromkeys(
+        ("requirepass", "masterauth", "masteruser", "launcher-secret-file"),
+        "restarted nodes and the others could not log in to each other",
+    ),
+    **dict.fromkeys(
+        ("port", "tls-port", "cluster-port", "bind", "cluster-announce-ip", "cluster-announce-port"),
+        "clients and the other nodes would not find a restarted node",
+    ),
+    **dict.fromkeys(
+        ("cluster-announce-bus-port", "cluster-announce-tls-port", "tls-cluster", "tls-replication", "tls-auth-clients"),
+        "restarted nodes and the others could not connect to each other",
+    ),
+    "enable-rehearse-command": "only `hashslot up` can open a control port",
+}
+"""The settings that cannot change one node at a time, each with the reason."""
+
+
+class SettingChange(Struct, frozen=True):
+    """The setting `name` has the value `old` on a running node, and would have `new` after its restart."""
+
+    name: str
+    old: str
+    new: str
+
+    def __str__(self) -> str:
+        """Return the change as text, without the values of a password."""
+        if BY_NAME[self.name].sensitive:
+            return f"{self.name} changes"
+        return f"{self.name} changes from {self.old or _EMPTY} to {self.new or _EMPTY}"
+
+
+def list_changes(running: Mapping[str, str], config: Config) -> list[SettingChange]:
+    """Return how a restart with `config` changes a node whose settings are `running`, by their main names."""
+    return [
+        SettingChange(name, value, config.format_value(name))
+        for name, value in running.items()
+        if name not in _SET_BY_NODE and value != config.format_value(name)
+    ]
+
+
+def explain_refusal(change: SettingChange, requested: Collection[str]) -> str:
+    """Return why a rolling restart must not make `change`, with a remedy, or "" if it may.
+
+    `requested` has the main names of the settings that the user has given.
+    """
+    if reason := _FIXED.get(change.name):
+        return f"{change.name} cannot change while the cluster runs, because {reason}."
+    if change.name in DURABILITY_SETTINGS and change.name not in requested:
+        return (
+            f"In a restart, {change}, because the stored options differ from those of the running nodes. "
+            f"That affects which writes survive, so give the value that you want: --setting {change.name}=VALUE."
+        )
+    return ""

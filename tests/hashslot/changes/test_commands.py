@@ -1,0 +1,217 @@
+"""`hashslot scale` and `hashslot restart` on real clusters, under a client that must see no error and lose no write."""
+
+import json
+import os
+import signal
+import subprocess
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from redis.cluster import RedisCluster
+
+from hashslot.cli.main import main
+from tests.support.processes.polling import until
+from tests.support.processes.ports import find_free_port_range
+from tests.support.processes.server_run import client_of
+from tests.support.processes.up import COMMAND, is_alive
+
+pytestmark = [
+    pytest.mark.real,
+    pytest.mark.timeout(300),
+    pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
+]
+KEYS = {f"key {number}": str(number).encode() for number in range(300)}
+
+
+def run(*arguments, status=0):
+    result = CliRunner().invoke(main, list(map(str, arguments)), catch_exceptions=False)
+    assert result.exit_code == status, result.output
+    return result.output
+
+
+class LocalCluster:
+    """The only cluster of a test, in the background."""
+
+    def start(self, *options, port=None, password=None):
+        port = find_free_port_range(12) if port is None else port
+        login = ("--requirepass", password) if password else ()
+        result = CliRunner().invoke(main, ["up", "--detach", "--json", *map(str, ("--port", port, *login, *options))])
+        self.description = json.loads(result.stdout)
+        self.port, self.directory = self.description["port"], Path(self.description["directory"])
+        tls = self.description["tls"]
+        self.access = {"password": password} | ({"ssl": True, "ssl_ca_certs": tls["cacert"]} if tls else {})
+        with self.connect() as client:
+            client.mset_nonatomic(KEYS)
+
+    def connect(self):
+        return RedisCluster("127.0.0.1", self.port, **self.access)
+
+    @property
+    def ports(self):
+        return [node["port"] for node in json.loads(run("status", "--json"))[0]["nodes"]]
+
+    def execute(self, port, *request):
+        with client_of(port, **self.access) as client:
+            return client.execute_command(*request)
+
+    def read_info(self, field):
+        return [self.execute(port, "INFO")[field] for port in self.ports]
+
+    def assert_complete(self):
+        with self.connect() as client:
+            assert client.mget_nonatomic(list(KEYS)) == list(KEYS.values())
+
+    @contextmanager
+    def keep_writing(self):
+        stop, errors, written = threading.Event(), [], []
+
+        def write(client):
+            try:
+                while not stop.wait(0.005):
+                    client.set(f"written {len(written)}", 1)
+                    written.append(f"written {len(written)}")
+            except Exception as error:
+                errors.append(error)
+
+        with self.connect() as client:
+            (thread := threading.Thread(target=write, args=[client])).start()
+            try:
+                yield
+            finally:
+                stop.set()
+                thread.join()
+            assert written and not errors and all(client.mget_nonatomic(written))
+        self.assert_complete()
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    monkeypatch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / "run"))
+    yield LocalCluster()
+    run("down", "--all")
+
+
+def test_synchronous_cluster_with_tls_and_zones_grows_restarts_shrinks_and_starts_in_its_new_layout(cluster, tmp_path):
+    options = ("--sync", "--tls", "--zones", 3, "--restart", "--dir", tmp_path / "data", "--appendfsync", "everysec")
+    cluster.start("--shards", 2, "--replicas", 1, *options, password="secret")
+    with cluster.keep_writing():
+        run("scale", "--shards", 3, "--yes")
+        assert len(set(cluster.read_info("availability_zone")[4:])) == 2
+        pids = cluster.read_info("process_id")
+        run("restart", "--setting", "maxclients=77", "--yes")
+        assert not any(map(is_alive, pids))
+        run("scale", "--shards", 1, "--replicas", 2, "--yes")
+    ports = cluster.ports
+    assert len(ports) == 3 and ports[0] == cluster.port
+    assert sorted(int(path.name) for path in cluster.directory.glob("[0-9]*")) == ports
+    run("down")
+    run("up", "--detach", "--dir", cluster.directory)
+    assert cluster.ports == ports and cluster.read_info("maxclients") == [77] * 3
+    assert sorted(cluster.read_info("sync_state")) == ["active", "in-sync", "in-sync"]
+    cluster.assert_complete()
+
+
+@pytest.mark.parametrize("mode", [(), ("--sync",)], ids=["asynchronous", "synchronous"])
+def test_temporary_node_without_a_replica_keeps_its_keys_while_its_aof_is_switched(cluster, mode):
+    cluster.start("--nodes", 1, *mode, port=0)
+    assert "has no replica" in run("restart", "--dry-run")
+    for settings in ([], ["--appendonly", "yes"], ["--appendonly", "no"]):
+        cluster.execute(cluster.port, "INCR", "restarts")
+        run("restart", *settings, "--yes")
+        cluster.assert_complete()
+        assert not list(cluster.directory.glob("*/dump.rdb"))
+    assert cluster.execute(cluster.port, "GET", "restarts") == b"3"
+
+
+def test_new_nodes_get_runtime_changes_and_the_first_address_stays_without_replicas(cluster):
+    cluster.start("--nodes", 1, port=0)
+    cluster.execute(cluster.port, "CONFIG", "SET", "appendonly", "yes", "maxclients", 55)
+    cluster.execute(cluster.port, "ACL", "SETUSER", "app", "on", ">a", "+get", "~app:*", "(+set ~log:*)")
+    run("scale", "--replicas", 1, "--yes")
+    first, new = cluster.ports
+    assert cluster.read_info("maxclients") == [55, 55]
+    assert cluster.execute(new, "ACL", "LIST") == cluster.execute(first, "ACL", "LIST")
+    assert "--setting appendonly=VALUE" in run("restart", "--yes", status=1)
+    plan = run("restart", "--setting", "appendonly=yes", "--yes")
+    assert "Warning: maxclients changes from 55" in plan and "will be gone: app" in plan
+    assert "becomes a primary" in run("scale", "--replicas", 0, "--yes")
+    assert cluster.ports == [first]
+    cluster.assert_complete()
+
+
+def test_refused_changes_leave_the_cluster_as_it_was(cluster, tmp_path):
+    cluster.start("--shards", 2, "--replicas", 1, "--min-replicas-to-write", 1, "--dir", tmp_path / "data")
+    with cluster.connect() as client:
+        client.mset_nonatomic({f"large {number}": bytes(100_000) for number in range(200)})
+    stored, pids = (cluster.directory / "cluster.json").read_text(), cluster.read_info("process_id")
+    for setting, reason in (
+        ("maxmemory=lots", "maxmemory"),
+        ("maxmemory=1mb", "Writes would be refused"),
+        ("requirepass=a", "could not log in"),
+        ("dbfilename=other.rdb", "would not find its data"),
+        ("port=1", "port"),
+        ("user=default off", "another login"),
+    ):
+        assert reason in run("restart", "--setting", setting, "--yes", status=1)
+    assert "Did you mean maxmemory?" in run("restart", "--setting", "maxmemroy=1gb", status=2)
+    assert "Nothing was changed" in run("scale", "--shards", 3, status=1)
+    assert "every write would be refused" in run("scale", "--replicas", 0, "--yes", status=1)
+    run("cluster", "call", cluster.port, "CONFIG", "SET", "maxmemory", max(cluster.read_info("used_memory")) + 2_000_000)
+    assert "will not fit" in run("scale", "--shards", 1, "--yes", status=1)
+    assert "hashslot scale" in run("up", "--dir", cluster.directory, "--shards", 3, status=2)
+    assert (stored, pids) == ((cluster.directory / "cluster.json").read_text(), cluster.read_info("process_id"))
+
+
+@pytest.mark.parametrize(("replicas", "aof", "new_aof"), [(0, "no", "yes"), (0, "yes", "no"), (1, "no", "no")])
+def test_node_that_does_not_start_with_a_setting_gets_its_previous_ones_back(cluster, tmp_path, replicas, aof, new_aof):
+    cluster.start("--shards", 1, "--replicas", replicas, "--sync", "--appendonly", aof)
+    stored = (cluster.directory / "cluster.json").read_text()
+    output = run("restart", "--logfile", tmp_path / "missing" / "node.log", "--appendonly", new_aof, "--yes", status=1)
+    assert "runs with its previous settings again" in output and "has restarted" not in output
+    assert (cluster.directory / "cluster.json").read_text() == stored
+    run("status", cluster.port)
+    cluster.assert_complete()
+
+
+def test_node_that_cannot_save_is_not_stopped(cluster):
+    cluster.start("--nodes", 1)
+    (cluster.directory / str(cluster.port) / "dump.rdb").mkdir()
+    assert "SHUTDOWN" in run("restart", "--yes", status=1)
+    cluster.assert_complete()
+
+
+@pytest.mark.parametrize("victim", ["command", "node"])
+def test_repeated_command_finishes_the_job_after_a_kill(cluster, tmp_path, victim):
+    cluster.start("--shards", 1, "--replicas", 1, "--sync", "--dir", tmp_path / "data", "--appendfsync", "everysec")
+    for arguments, cue, node_count in (
+        ("scale --shards 2", "The new shard has joined", 4),
+        ("restart --setting maxclients=77", "has taken over", 4),
+        ("scale --shards 1", "slots done", 2),
+    ):
+        with subprocess.Popen([*COMMAND, *arguments.split(), "--yes"], stdout=subprocess.PIPE, text=True) as process:
+            next(line for line in process.stdout if cue in line)
+            if victim == "command":
+                process.kill()
+            else:
+                os.kill(cluster.execute(cluster.port + 1, "INFO")["process_id"], signal.SIGKILL)
+                process.send_signal(signal.SIGINT)
+            process.communicate()
+        run(*arguments.split(), "--yes")
+        assert len(cluster.ports) == node_count
+        cluster.assert_complete()
+    assert cluster.read_info("maxclients") == [77, 77]
+
+
+def test_launcher_ignores_an_order_that_others_could_have_written(cluster, tmp_path):
+    cluster.start("--nodes", 1)
+    program = [["/bin/touch", str(tmp_path / "ran")], {}]
+    (draft := tmp_path / "draft").write_text(
+        json.dumps({"action": "start", "name": "h:1", "log": "", "command": "", "program": program})
+    )
+    draft.chmod(0o666)
+    draft.rename(cluster.directory / "start.request")
+    until(lambda: "Ignoring" in run("logs"), "ignored")
+    assert not (tmp_path / "ran").exists()
