@@ -49,7 +49,7 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     target = {"check": "usable"}
     if not environ.get("HASHSLOT_PORT"):
         target["port"] = find_option(arguments, "port") or options.get("port", "7000")
-    flags = ["--tls"] * (environ.get("HASHSLOT_TLS") == "yes")
+    flags = ["--tls"] if environ.get("HASHSLOT_TLS") == "yes" else []
     if (uses_tls := choose_target_tls(arguments, environ)) is not None:
         flags, target["tls"] = (["--tls"], "yes") if uses_tls else (["--no-tls"], "no")
     write_target(target)

@@ -53,8 +53,14 @@ class ReplaySpec(Struct, frozen=True):
 
     def __str__(self) -> str:
         """Return the replay in `--load` syntax."""
-        options = [f"speed={self.speed:g}"] * (self.speed != 1) + [f"rdb={self.rdb}"] * bool(self.rdb)
-        options += [f"tag={rule}" for rule in self.tags] + ["repeat=no"] * (not self.repeat)
+        options = []
+        if self.speed != 1:
+            options.append(f"speed={self.speed:g}")
+        if self.rdb:
+            options.append(f"rdb={self.rdb}")
+        options += [f"tag={rule}" for rule in self.tags]
+        if not self.repeat:
+            options.append("repeat=no")
         return ",".join(map(escape_commas, [f"file={self.file}", *options]))
 
 

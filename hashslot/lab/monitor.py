@@ -284,7 +284,9 @@ class ClusterMonitor:
             (info,) = await connection.execute_all([("INFO",)], _REQUEST_TIMEOUT_S)
             fields = {} if isinstance(info, NodeReplyError) else parse_info_fields(info)
             is_waiting = bool(fields.get("sync_waiting_for"))  # Such a node may hold the reply to DBSIZE.
-            requests = [("DBSIZE",), *[("CONFIG", "GET", "sync-eligible")] * has_synchronous_primary]
+            requests: list[tuple[str, ...]] = [("DBSIZE",)]
+            if has_synchronous_primary:
+                requests.append(("CONFIG", "GET", "sync-eligible"))
             size, *setting = [0] if is_waiting else await connection.execute_all(requests, _REQUEST_TIMEOUT_S)
         except NoReplyError:
             return

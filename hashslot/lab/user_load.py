@@ -71,7 +71,7 @@ def _list_names(names: Iterable[bytes]) -> str:
     """Return the first few distinct `names` as printable text."""
     distinct = list(dict.fromkeys(names))
     shown = [
-        repr(name[:_MAX_NAME_BYTES].decode(errors="replace"))[1:-1] + "..." * (len(name) > _MAX_NAME_BYTES)
+        repr(name[:_MAX_NAME_BYTES].decode(errors="replace"))[1:-1] + ("..." if len(name) > _MAX_NAME_BYTES else "")
         for name in distinct[:_MAX_NAMES]
     ]
     return ", ".join(shown) + (f" and {len(distinct) - _MAX_NAMES:,} more" if len(distinct) > _MAX_NAMES else "")

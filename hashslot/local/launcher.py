@@ -165,10 +165,10 @@ class Launcher(NodeSupervisor):
         nodes that are still running.
         """
         ids = {child.id for child in children}
-        planned = [
-            replace(node, config_epoch=node.config_epoch + epoch * (node.id in ids and node.primary is None))
-            for node in self.setup.planned
-        ]
+        planned = []
+        for node in self.setup.planned:
+            is_restarted_primary = node.id in ids and node.primary is None
+            planned.append(replace(node, config_epoch=node.config_epoch + epoch) if is_restarted_primary else node)
         self.setup.write_topology(children, planned)
         for child in children:
             self._spawn(child)

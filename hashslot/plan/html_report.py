@@ -116,7 +116,9 @@ def _format_problem_table(report: PlanReport, problems: Sequence[ClusterProblem]
     """Return a table of `problems`, with an example of each."""
     rows = []
     for problem in problems:
-        place = [problem.source] * (len(report.sources) > 1) + [f"line {problem.line:,}" if problem.line else "such as"]
+        place = [f"line {problem.line:,}" if problem.line else "such as"]
+        if len(report.sources) > 1:
+            place.insert(0, problem.source)
         what = f"<b>{escape(problem.command or 'Stored keys')}</b> {' '.join(map(_code, problem.patterns))}"
         example = f'<span class="dim">{escape(", ".join(place))}: {_code(problem.example)}</span>'
         rows.append([f"{problem.count:,}", f"{what}<br>{example}" if problem.example else what])
@@ -140,12 +142,9 @@ def _format_fixes(report: PlanReport) -> Iterator[str]:
             yield f"<h3>Proposal {number}</h3>"
             yield from _format_proposal(report, proposal)
     if remedies := wording.list_remedies(report):
-        yield (
-            "<h3>Other changes</h3>" * bool(report.proposals)
-            + "<ul>"
-            + "".join(f"<li>{escape(remedy)}</li>" for remedy in remedies)
-            + "</ul>"
-        )
+        heading = "<h3>Other changes</h3>" if report.proposals else ""
+        items = "".join(f"<li>{escape(remedy)}</li>" for remedy in remedies)
+        yield f"{heading}<ul>{items}</ul>"
 
 
 def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]:
@@ -158,7 +157,7 @@ def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]
         rows.append([f"{group.count:,}", f'{what}<br><span class="dim">{escape(group.remedy)}</span>'])
     if rows:
         groups = format_count(len(proposal.remaining), "group")
-        yield f"<details{' open' * (len(rows) <= _OPEN_PROBLEMS)}><summary>It leaves {groups}</summary>"
+        yield f"<details{' open' if len(rows) <= _OPEN_PROBLEMS else ''}><summary>It leaves {groups}</summary>"
         yield _format_table(["count", "command, key patterns and what to do"], rows, 1) + "</details>"
 
 

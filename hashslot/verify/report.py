@@ -137,7 +137,9 @@ def _format_operation(operation: Operation) -> str:
         text = f"GET -> {operation.value or 'nil'}"
     else:
         hidden = len(operation.elements) - _LIST_TAIL
-        shown = [f"({hidden} more)"] * (hidden > 0) + [str(value) for value in operation.elements[-_LIST_TAIL:]]
+        shown = [str(value) for value in operation.elements[-_LIST_TAIL:]]
+        if hidden > 0:
+            shown.insert(0, f"({hidden} more)")
         text = f"LRANGE -> [{', '.join(shown)}]"
     return f"{operation.start_s:9.3f} to {operation.end_s:.3f} s  {operation.node}  {text}"
 

@@ -34,7 +34,8 @@ class KeyExamples(Struct):
 
     def format_names(self) -> str:
         """Join the example keys with commas, adding "..." if more keys were counted."""
-        return ", ".join(self.examples) + ", ..." * (self.count > len(self.examples))
+        listed = ", ".join(self.examples)
+        return f"{listed}, ..." if self.count > len(self.examples) else listed
 
 
 class LiveKeys:

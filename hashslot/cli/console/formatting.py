@@ -124,7 +124,8 @@ def _format_json(reply: TypedReply, is_quoted: bool) -> bytes:
     if reply.kind in AGGREGATES:
         return b"[%b]" % b",".join([_format_json(item, is_quoted) for item in reply.items])
     if reply.kind in _STRINGS or reply.kind == ERROR:
-        return b"error:" * (reply.kind == ERROR) + _quote_json(quote_bytes(reply.text)[1:-1] if is_quoted else reply.text)
+        text = _quote_json(quote_bytes(reply.text)[1:-1] if is_quoted else reply.text)
+        return b"error:" + text if reply.kind == ERROR else text
     return b"null" if reply.kind == NULL else _BOOLEANS.get(reply.text, reply.text)
 
 

@@ -84,7 +84,8 @@ class TypedReplyParser:
         elif kind in "$=!":
             if len(buffer) < end + length + 2:
                 return start
-            text = bytes(buffer[end + 4 * (kind == VERBATIM) : end + length])  # A verbatim string starts with "txt:".
+            prefix_length = len(b"txt:") if kind == VERBATIM else 0
+            text = bytes(buffer[end + prefix_length : end + length])
             self._add(TypedReply(ERROR if kind == _BULK_ERROR else kind, text))
             end += length + 2
         elif not length:
