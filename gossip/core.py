@@ -220,9 +220,9 @@ class GossipCore:
         receiver = link.member
         extensions = NO_EXTENSIONS
         if link.supports_extensions or (receiver is not None and receiver.flags & EXTENSIONS):
-            extensions = build_own_extensions(self.members, receiver, now_ms)
+            extensions = build_own_extensions(self.members, link, now_ms)
         if receiver is not None and (status := self.cluster.build_sync_status(receiver)) is not None:
-            extensions = replace(build_own_extensions(self.members, receiver, now_ms), sync=status)
+            extensions = replace(build_own_extensions(self.members, link, now_ms), sync=status)
         if link.peer_digest is not None:
             # The receiver trusts only a link that it has opened, so no records are sent on the others.
             known_digest = link.peer_digest if link.is_inbound else None

@@ -21,6 +21,7 @@ from hashslot.gossip.members import (
     EXTENSIONS,
     FAIL,
     HANDSHAKE,
+    LIGHT_HEADER,
     MEET,
     NO_ADDRESS,
     NOADDR,
@@ -295,6 +296,7 @@ class Gossip(GossipCore):
             link.last_received_ms = now_ms
             return member
         link.supports_extensions = bool(int(header.message_flags) & _EXTENSIONS_FLAG)
+        link.supports_client_address = bool(int(header.flags) & LIGHT_HEADER)
         link.named_sender = header.sender
         return self._attach_inbound_link(link, now_ms)
 

@@ -90,6 +90,9 @@ class BusLink(Struct, eq=False):
     supports_extensions: bool = False
     """The peer understands extensions, so every ping on this link carries this node's shard ID. Valkey needs that: if a ping
     without it is overtaken by a later message on another link, Valkey permanently mistakes a new replica for a primary."""
+    supports_client_address: bool = False
+    """The peer's own header shows that it is Valkey-compatible. A restarted node has no other evidence yet, and an answer
+    without its client address would make the peer send clients to its internal one."""
     peer_digest: int | None = None
     """The digest of the handover numbers in the last ping on this link. None unless the peer has such numbers."""
     named_sender: NodeId | None = None

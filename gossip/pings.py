@@ -14,7 +14,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, RandomSource, ShardId
-from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, Member, MemberTable
+from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, BusLink, Member, MemberTable
 from hashslot.gossip.messages import Extensions, GossipEntry, node_flags
 
 MIN_GOSSIP_ENTRIES = 3
@@ -131,18 +131,19 @@ def _sample_adjacent_members(
     ][:wanted]
 
 
-def build_own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -> Extensions:
-    """Return the extensions of a ping to `receiver`: this node's names, shard ID and client address, and banned nodes.
+def build_own_extensions(members: MemberTable, link: BusLink, now_ms: int) -> Extensions:
+    """Return the extensions of a ping on `link`: this node's names, shard ID and client address, and banned nodes.
 
-    The client address is included only if `receiver` is Valkey-compatible (has the LIGHT_HEADER flag). Redis 8 gives
+    The client address is included only if the receiver is Valkey-compatible (has the LIGHT_HEADER flag). Redis 8 gives
     extension type 4 another meaning, and would read past the end of the address.
     """
     myself = members.myself
+    is_compatible = link.supports_client_address or (link.member is not None and link.member.flags & LIGHT_HEADER)
     extensions = _cached_extensions(
         myself.hostname,
         myself.human_nodename,
         myself.shard_id,
-        myself.client_address if receiver is not None and receiver.flags & LIGHT_HEADER else NO_CLIENT_ADDRESS,
+        myself.client_address if is_compatible else NO_CLIENT_ADDRESS,
     )
     if members.blacklist:
         members.expire_bans(now_ms)

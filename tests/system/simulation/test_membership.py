@@ -325,6 +325,22 @@ def test_hostnames_shard_ids_and_capabilities_propagate() -> None:
     )  # Peers request the new state at once, not at the next ping.
 
 
+def test_peers_keep_the_client_address_of_nodes_that_restart() -> None:
+    world = CheckedWorld(16, on_the_wire=True)
+    nodes = [world.add_node(announce_client_ipv4="192.0.2.1") for _ in range(3)]
+    for node in nodes:
+        node.start()
+    world.meet(nodes)
+    world.run(10_000)
+    for restarted in (nodes[:1], nodes):
+        for node in restarted:
+            node.kill()
+            node.start()
+        for _ in range(2000):
+            world.run(1)
+            assert {seen.client_address.ipv4 for node in nodes for seen in node.cluster.members.values()} == {"192.0.2.1"}
+
+
 def test_forget_propagates_and_persists() -> None:
     world = CheckedWorld(17)
     nodes = world.create_cluster_by_meet(4)
