@@ -116,6 +116,11 @@ class AdminConnection:
         self._run_id: str | None = None
         self._last_use_s = 0.0
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the connection is made with TLS, so that the node reports TLS ports on it."""
+        return self._connect_options.tls is not None
+
     def execute(self, *args: CommandArg, database: int = 0) -> Any:
         """Run one command in `database` and return its reply.
 
@@ -231,7 +236,7 @@ class AdminConnection:
 
     def _explain_connection_error(self, error: Exception) -> str:
         """Return a short explanation of a connection `error`, with a hint at the likely cause."""
-        text, uses_tls = str(error), self._connect_options.tls is not None
+        text, uses_tls = str(error), self.uses_tls
         if isinstance(error, NodeReplyError):
             return _explain_refusal(text)
         if isinstance(error, TimeoutError):

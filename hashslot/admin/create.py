@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
-from hashslot.admin.membership import require_compatible_servers
+from hashslot.admin.membership import require_compatible_servers, send_meet
 from hashslot.admin.planning.checks import Problem, find_zone_problems
 from hashslot.admin.planning.layout import PlannedShard, plan_layout
 from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
@@ -120,9 +120,9 @@ class ClusterCreator:
             self._connections[shard.primary].execute_many([("CLUSTER", "SET-CONFIG-EPOCH", epoch)])
         first = self._nodes[0]
         for node in self._nodes[1:]:
-            entry = self._members[node].entry
-            bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
-            self._connections[first].execute("CLUSTER", "MEET", self._connections[node].resolve_ip(), node.port, *bus)
+            member = self._members[node]
+            ip = member.internal_address.name if member.internal_address else self._connections[node].resolve_ip()
+            send_meet(self._connections[first], ip, member)
         with RemoteCluster(first, self._connect_options) as cluster:
             count = len(self._nodes)
             cluster.wait_until(

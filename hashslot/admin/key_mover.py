@@ -111,9 +111,8 @@ class KeyMover:
         member = self._cluster.observed.members[target]
         connect_options = self._cluster.connect_options
         timeout_ms = int(self._options.timeout_s * 1000)
-        # Use the address at which the other nodes reach the target, which may differ from ours.
-        host = member.entry.host or member.host.name
-        command: list[CommandArg] = ["MIGRATE", host, member.entry.port, "", database, timeout_ms]
+        host = member.own_address.name or member.host.name
+        command: list[CommandArg] = ["MIGRATE", host, member.own_address.port, "", database, timeout_ms]
         if self._options.on_conflict is OnConflict.SOURCE:
             command.append("REPLACE")
         if credentials := connect_options.credentials:
@@ -182,7 +181,7 @@ class KeyMover:
         if "CLUSTERDOWN" in text:
             return f"{prefix} while the cluster is down: first repair the slots that have no live owner"
         if "IOERR" in text:
-            host = self._cluster.observed.members[target].entry.host
+            host = self._cluster.observed.members[target].own_address.name
             return f"{prefix}: {text} (the source must reach {host}; --migrate-timeout may help)"
         if "unknown command" in text.lower():
             return f"{prefix}: it does not support MIGRATE; use --method atomic"

@@ -10,7 +10,7 @@ from hashslot.admin.connection import UNEXPECTED_PASSWORD, AdminConnection, Admi
 from hashslot.admin.discarded_sets import list_sets
 from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.planning.durability import format_options
-from hashslot.admin.planning.observed import NodeEntry, ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.planning.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.admin.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query_node, reply_to_dict
 from hashslot.admin.results import require_working
@@ -157,23 +157,25 @@ def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNo
     """
     connection = cluster.connection_to_address(member.host)
     _copy_functions(cluster, member)
+    cluster.expect_node(member)
     existing = next(other for other in cluster.observed.primaries if other.is_reachable)
     for ip in _list_meeting_ips(cluster, existing):
-        _send_meet(connection, ip, existing.entry)
+        send_meet(connection, ip, existing)
     for other in cluster.observed.reachable_nodes:  # Gossip would take seconds to introduce it to them.
         if other.id not in (existing.id, member.id):
             with suppress(ErrorReply):  # It announces a name, and MEET takes only IP addresses.
-                _send_meet(connection, other.entry.host, other.entry)
+                send_meet(connection, other.own_address.name, other)
     _wait_until_joined(cluster, member)
     if primary is not None:
         make_replica(cluster, member.id, primary)
     require_working(cluster.refresh(), [member.id], "has joined")
 
 
-def _send_meet(connection: AdminConnection, ip: str, entry: NodeEntry) -> None:
-    """Make the node behind `connection` meet the node that `entry` describes, at the address `ip`."""
-    bus = () if entry.bus_port == entry.port + BUS_PORT_OFFSET else (entry.bus_port,)
-    connection.execute("CLUSTER", "MEET", ip, entry.port, *bus)
+def send_meet(connection: AdminConnection, ip: str, target: ObservedNode) -> None:
+    """Make the node behind `connection` meet `target` at the address `ip`, on the ports that are its own."""
+    port, bus_port = target.own_address.port, target.entry.bus_port
+    bus = () if bus_port == port + BUS_PORT_OFFSET else (bus_port,)  # Old servers do not accept the argument.
+    connection.execute("CLUSTER", "MEET", ip, port, *bus)
 
 
 def _wait_until_joined(cluster: RemoteCluster, member: ObservedNode) -> None:
@@ -195,7 +197,7 @@ def _list_meeting_ips(cluster: RemoteCluster, existing: ObservedNode) -> list[st
     Nodes learn their own addresses from each other, so an only member that has moved still reports its old one. The address
     at which it has answered is then tried too, unless that may be a forwarded port.
     """
-    reported, connection = existing.entry.host, cluster.connection_to(existing.id)
+    reported, connection = existing.own_address.name, cluster.connection_to(existing.id)
     if reported and len(cluster.observed.members) > 1:
         return [reported]
     reached = connection.resolve_ip()

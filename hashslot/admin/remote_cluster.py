@@ -2,6 +2,9 @@
 
 Nodes are discovered through each other's CLUSTER NODES replies, including nodes that only some of the others know.
 
+Behind published ports a node has two addresses. CLUSTER NODES shows the one for clients, and this tool connects to it
+(`ObservedNode.host`). What a node is told about another must be that node's own (`ObservedNode.own_address`).
+
 A node that hangs would cost the whole timeout at every query. So one that is flagged as failing, or that did not answer
 the last time, gets only a brief probe, and one for which both hold is not queried until the flag is cleared.
 """
@@ -10,7 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from types import TracebackType
@@ -26,6 +29,7 @@ from hashslot.admin.databases import (
     parse_keyspace,
     require_databases,
 )
+from hashslot.admin.own_address import ANNOUNCE_SETTINGS, find_internal_address
 from hashslot.admin.planning.checks import (
     Problem,
     Severity,
@@ -84,11 +88,16 @@ def query_node(connection: AdminConnection) -> ObservedNode:
     member = build_observed_node(connection.host, view, fields)
     if member.entry.slots and not member.may_hold_replies and may_hide_write_error(fields):
         member = replace(member, write_error=infer_write_error(fields, _fetch_write_settings(connection)))
-    details = [("DBSIZE",), ("INFO", "keyspace"), ("CONFIG", "GET", "cluster-announce-human-nodename")]
-    size, keyspace, nodename = [None] * 3 if member.may_hold_replies else connection.execute_many(details)
-    nodename_reply = nodename if isinstance(nodename, list) and len(nodename) == 2 else [b"", b""]
+    details = [("DBSIZE",), ("INFO", "keyspace"), ("CONFIG", "GET", ANNOUNCE_SETTINGS)]
+    size, keyspace, settings = [None] * 3 if member.may_hold_replies else connection.execute_many(details)
+    announced = reply_to_dict(settings) if isinstance(settings, list) else {}
     keys = size + _count_keys_above_database_0(connection, keyspace) if isinstance(size, int) else None
-    return replace(member, keys=keys, nodename=reply_to_text(nodename_reply[1]))
+    return replace(
+        member,
+        keys=keys,
+        nodename=announced.get("cluster-announce-human-nodename", ""),
+        internal_address=find_internal_address(connection, member.entry, announced),
+    )
 
 
 def _fetch_write_settings(connection: AdminConnection) -> dict[str, str]:
@@ -124,10 +133,20 @@ class RemoteCluster:
     Raises: AdminError if the seed node does not answer.
     """
 
-    def __init__(self, seed: HostPort, connect_options: ConnectOptions, wait_for_failed: bool = False) -> None:
+    def __init__(
+        self,
+        seed: HostPort,
+        connect_options: ConnectOptions,
+        wait_for_failed: bool = False,
+        *,
+        own_addresses: Mapping[NodeId, HostPort] | None = None,
+    ) -> None:
         """Connect to the node at `seed`, discover and query the whole cluster, and store the result in `observed`.
 
         With `wait_for_failed`, this first query gives even the nodes that are flagged as failing the whole timeout.
+
+        A caller on the nodes' own network passes `own_addresses`. Those nodes, and any that it adds later, are then reached
+        at their own addresses, whatever they announce to clients.
 
         Raises: AdminError if the seed node does not answer.
         """
@@ -137,6 +156,8 @@ class RemoteCluster:
         self._supported: dict[tuple[NodeId, str], bool] = {}
         self.observed = ObservedCluster({})
         self._wait_for_failed = wait_for_failed
+        self._reaches_own_addresses = own_addresses is not None
+        self._own_addresses = dict(own_addresses or {})
         self.refresh()
 
     def __enter__(self) -> Self:
@@ -153,14 +174,26 @@ class RemoteCluster:
         """Query all nodes again, store the result in `observed` and return it."""
         first = query_node(self.connection_to_address(self.seed))
         assert first.view is not None
-        members: dict[NodeId, ObservedNode] = {first.id: replace(first, entry=self._fill_in_seed_host(first.entry))}
+        first = replace(first, entry=self._fill_in_seed_host(first.entry))
+        members: dict[NodeId, ObservedNode] = {first.id: self._apply_own_address(first)}
         with ThreadPoolExecutor(_MAX_THREADS) as pool:
             while unknown := self._find_unvisited(members):
                 known = ObservedCluster(dict(members))
                 for member in pool.map(self._visit_node, unknown, [known.is_reported_down(entry.id) for entry in unknown]):
-                    members[member.id] = member
+                    members[member.id] = self._apply_own_address(member)
         self.observed = ObservedCluster(members)
         return self.observed
+
+    def expect_node(self, node: ObservedNode) -> None:
+        """Note that `node` is about to join, so that a caller on the nodes' own network keeps reaching it where it has."""
+        if self._reaches_own_addresses:
+            self._own_addresses[node.id] = node.host
+
+    def _apply_own_address(self, member: ObservedNode) -> ObservedNode:
+        """Return `member` with the own address that the caller has given, if the node announces another to clients."""
+        if member.internal_address is None or member.id not in self._own_addresses:
+            return member
+        return replace(member, internal_address=self._own_addresses[member.id])
 
     def _fill_in_seed_host(self, entry: NodeEntry) -> NodeEntry:
         """Return `entry`, the seed node's own CLUSTER NODES line, with an empty host replaced by the seed's IP address.
@@ -191,7 +224,7 @@ class RemoteCluster:
         The result is marked as unreachable if the query fails or a node with a different ID answers at that address.
         `is_flagged` says whether another node flags it as failing.
         """
-        host = HostPort(entry.host or entry.hostname, entry.port)
+        host = self._own_addresses.get(entry.id) or HostPort(entry.host or entry.hostname, entry.port)
         if "noaddr" in entry.flags or not host.name or not host.port:
             return ObservedNode(entry, host, error="its address is unknown")
         previous = self.observed.members.get(entry.id)

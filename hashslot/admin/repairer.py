@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from hashslot.admin import membership
 from hashslot.admin.classic_move import ProgressReporter, announce_owner, close_empty_imports, send_setslot
 from hashslot.admin.connection import AdminError, CommandArg, raise_first_error
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
@@ -46,11 +47,9 @@ def introduce_nodes(cluster: RemoteCluster, meetings: Sequence[PlannedMeet]) -> 
 
 def send_meet(cluster: RemoteCluster, initiator: NodeId, target: NodeId) -> None:
     """Run CLUSTER MEET on `initiator`, with the address that `target` reports for itself."""
-    entry = cluster.observed.members[target].entry
-    # Pass the bus port only if it is not the default, because old servers do not accept the argument.
-    bus: tuple[CommandArg, ...] = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
-    host = entry.host or cluster.connection_to(target).resolve_ip()
-    cluster.execute(initiator, "CLUSTER", "MEET", host, entry.port, *bus)
+    member = cluster.observed.members[target]
+    ip = member.own_address.name or cluster.connection_to(target).resolve_ip()
+    membership.send_meet(cluster.connection_to(initiator), ip, member)
 
 
 class Repairer:

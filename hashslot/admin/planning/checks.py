@@ -158,7 +158,7 @@ def _check_failure_flags(observed: ObservedCluster) -> Iterator[Problem]:
 def _check_outsiders(observed: ObservedCluster) -> Iterator[Problem]:
     """Yield a problem for each node that takes itself for a member, although the others do not know it."""
     advice = "stop it. To make it a member, start it as a new, empty node, and run `add-node`"
-    listed = {f"{member.entry.host}:{member.entry.port}" for member in observed.members.values()}
+    listed = {f"{member.own_address.name}:{member.own_address.port}" for member in observed.members.values()}
     for member in observed.reachable_nodes:
         if observed.is_outsider(member):
             text = f"no other node knows {member.name}"

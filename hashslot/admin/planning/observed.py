@@ -146,6 +146,7 @@ class ObservedNode(Struct, frozen=True):
     entry: NodeEntry
     """The node as it describes itself or, if it is unreachable, as another node does."""
     host: HostPort
+    """The address at which this tool reaches it."""
     view: NodesReply | None = None
     """Its CLUSTER NODES reply. None if it could not be queried."""
     error: str = ""
@@ -185,6 +186,13 @@ class ObservedNode(Struct, frozen=True):
     """The error code with which it refuses writes to its slots, such as "MISCONF". "" if it accepts them."""
     unknown_replicas: tuple[str, ...] = ()
     """The addresses of the cluster nodes that replicate it, but that it does not know as members."""
+    internal_address: HostPort | None = None
+    """Its own address, if `entry` has another one, which it announces to clients (`cluster-announce-client-*`)."""
+
+    @property
+    def own_address(self) -> HostPort:
+        """The address at which the other nodes reach it, as MIGRATE and CLUSTER MEET need it."""
+        return self.internal_address or HostPort(self.entry.host, self.entry.port)
 
     @property
     def id(self) -> NodeId:
@@ -439,6 +447,8 @@ def _list_full_names(member: ObservedNode) -> list[str]:
     """Return the ID, the addresses and the names of `member`."""
     entry = member.entry
     names = [member.id, str(member.host), member.nodename, f"{entry.host}:{entry.port}"]
+    if member.internal_address:
+        names.append(str(member.internal_address))
     if entry.hostname:
         names += [entry.hostname, f"{entry.hostname}:{entry.port}"]
     if member.host.name == "127.0.0.1":

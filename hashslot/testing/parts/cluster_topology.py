@@ -188,8 +188,25 @@ class ClusterTopology(GroupTopology):
             explain_not_serving("", parse_status(replies)) for replies in self._group.execute(nodes, *STATUS_REQUESTS)
         )
 
+    def wait_for_client_addresses(self) -> None:
+        """Wait until all nodes give clients the addresses that the others announce with `cluster-announce-client-*`."""
+        if self._group.may_announce_client_addresses:
+            wait_until(self._do_client_addresses_agree, "the nodes disagree about their addresses for clients")
+
+    def _do_client_addresses_agree(self) -> bool:
+        """Return whether the reachable nodes list each other at the addresses at which they list themselves."""
+        views = {node.id: self.fetch_view(node) for node in self._group.reachable_nodes}
+        own_entries = [view[node] for node, view in views.items()]
+        return all(
+            (view[own.id].host, view[own.id].port) == (own.host, own.port)
+            for own in own_entries
+            for view in views.values()
+            if own.host and own.id in view
+        )
+
     def wait_until_listed(self) -> None:
         """Wait briefly until CLUSTER SLOTS lists all nodes, so that a new client knows the replicas."""
+        self.wait_for_client_addresses()
         with suppress(TimeoutError):
             wait_until(self._are_all_listed, "", _ANNOUNCEMENT_TIMEOUT_S)
 

@@ -102,6 +102,11 @@ class NodeGroup:
         self.require_running()
         return self.processes.last_reply
 
+    @property
+    def may_announce_client_addresses(self) -> bool:
+        """Whether the settings, or a file that they include, may give clients other addresses than the nodes' own."""
+        return any(name == "include" or name.startswith("cluster-announce-client-") for name in self._settings)
+
     def send_to_launcher(self, command: LauncherCommand) -> None:
         """Have the launcher execute `command`, and update `nodes`."""
         self.require_running()

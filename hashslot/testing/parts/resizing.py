@@ -57,6 +57,7 @@ class ShardResizer:
             self._topology.wait_for_agreement()
             self._topology.wait_for_replicas()
             self._topology.wait_for_in_sync_sets()
+            self._topology.wait_for_client_addresses()
             if moves := resizing.plan_share(remote.observed, primary.id, count):
                 self._moves.run_moves(remote, moves)
         self._topology.wait_for_in_sync_sets()

@@ -167,8 +167,10 @@ class SlotMoves:
 
         details = self._group.details
         tls = TlsOptions(details.tls, "authority", details.tls_key_password) if details.tls else None
+        options = ConnectOptions(CONTROL_USER, details.secret, tls=tls)
+        addresses = {NodeId(node.id): HostPort(*node.address) for node in self._group.nodes}
         try:
-            with RemoteCluster(HostPort(*seed.address), ConnectOptions(CONTROL_USER, details.secret, tls=tls)) as remote:
+            with RemoteCluster(HostPort(*seed.address), options, own_addresses=addresses) as remote:
                 yield remote
         except AdminError as error:
             raise OSError(str(error).replace(details.secret, "(redacted)")) from None

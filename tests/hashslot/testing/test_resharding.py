@@ -212,3 +212,29 @@ def test_added_shard_gets_the_seeds_and_the_clock_and_can_replace_the_only_one(o
         cluster.reset()
         with cluster.get_client() as client:
             assert [node.number for node in cluster.nodes] == [0, 1] and has_data(client)
+
+
+def test_cluster_is_resharded_although_clients_are_given_an_unusable_address():
+    announced = "127.0.14.99"
+
+    def list_announced_hosts():
+        hosts = set()
+        for node in cluster.nodes:
+            with connect(node) as client:
+                lines = client.execute_command("cluster", "nodes").decode().splitlines()
+            hosts |= {line.split()[1].partition(":")[0] for line in lines}
+        return hosts
+
+    with Cluster(nodes=6, cluster_announce_client_ipv4=announced) as cluster:
+        assert list_announced_hosts() == {announced}
+        with cluster.get_client(address_remap=lambda address: ("127.0.0.1", address[1])) as client:
+            client.mset_nonatomic(DATA | CART)
+            for close_move in (cluster.finish_move, cluster.undo_move):
+                cluster.start_move(MOVED_KEY)
+                close_move(MOVED_KEY)
+            added = cluster.add_shard()
+            assert list_announced_hosts() == {announced}
+            cluster.remove_shard(added)
+            assert {key: client.get(key) for key in DATA | CART} == DATA | CART
+        cluster.reset()
+        assert list_announced_hosts() == {announced}
