@@ -187,7 +187,6 @@ class AofRewrite:
         assert self._snapshot is not None and self._file is not None
         for data in self._slices:
             self._file.write(data)
-        self._slices.clear()
         if self._snapshot.finished:
             self._commit_base()
 
@@ -197,6 +196,7 @@ class AofRewrite:
         Ends the rewrite instead if all keys are written, or if it has failed or was aborted.
         """
         assert self._snapshot is not None
+        self._slices.clear()  # Not in the thread (`memory/transfers.py`).
         if self._snapshot.finished or self._error or self._aborted:
             self._finish()
         else:

@@ -2,6 +2,9 @@
 
 Redis has them in a child process, or frees them before the next request. Counting them here would also feed on itself,
 because a snapshot must buffer each key that is evicted before its turn. The Python engine never counts them.
+
+Output that goes to a thread must be freed on the event loop. An account is charged with every change of the allocator's
+count while it is active, so what another thread frees meanwhile would be subtracted twice, and keys would be evicted.
 """
 
 from __future__ import annotations

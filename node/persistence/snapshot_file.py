@@ -11,6 +11,7 @@ import os
 import re
 import sys
 import threading
+from collections import deque
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -43,6 +44,9 @@ class SnapshotFile:
         self._queue: SimpleQueue[bytes | None] = SimpleQueue()
         self._queued = self._written = 0
         """The bytes handed to the thread, and the bytes that it has written."""
+        self._chunks: deque[bytes] = deque()
+        """The data handed to the thread. Only the event loop's thread may free it (`memory/transfers.py`)."""
+        self._freed = 0
         self._error: BaseException | None = None
         self._lock = threading.Lock()
         """Guards aborting, renaming and cleaning up, which both threads may do."""
@@ -85,8 +89,15 @@ class SnapshotFile:
         if self._thread is None:
             self._thread = threading.Thread(target=self._run_writer_thread, name="save", daemon=True)
             self._thread.start()
+        self._free_written_chunks()
         self._queued += len(data)
+        self._chunks.append(data)
         self._queue.put(data)
+
+    def _free_written_chunks(self) -> None:
+        """Drop the last reference to the data that the writer thread has written."""
+        while self._chunks and self._freed + len(self._chunks[0]) <= self._written:
+            self._freed += len(self._chunks.popleft())
 
     def commit_in_background(self) -> None:
         """Have the writer thread fsync the temporary file and rename it into place, once all queued data is written.
@@ -100,11 +111,11 @@ class SnapshotFile:
 
         Raises the thread's error, if it had one.
         """
-        if not self._thread_done:
-            return False
-        if self._error is not None:
+        is_done = self._thread_done
+        self._free_written_chunks()
+        if is_done and self._error is not None:
             raise self._error
-        return True
+        return is_done
 
     def _run_writer_thread(self) -> None:
         """Write the queued data to the temporary file, then fsync and rename the file. Runs in the writer thread.
@@ -114,7 +125,9 @@ class SnapshotFile:
         try:
             while not self._aborted and (data := self._queue.get()) is not None:
                 self.write(data)
-                self._written += len(data)
+                size = len(data)
+                del data  # Before it counts as written, so that this is not the last reference.
+                self._written += size
             if not self._aborted:
                 self.commit()
         except BaseException as error:  # Raised in the main thread, which has no other way to learn of the failure.

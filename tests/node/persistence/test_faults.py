@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -165,6 +166,23 @@ def test_faulty_disk_writes_nothing_after_a_crash(tmp_path: Path) -> None:
     file.close()
     assert disk.calls == ["open", "write", "write"]
     assert (directory / "file").read_bytes() == b"onefo"
+
+
+def test_writer_thread_leaves_freeing_the_data_to_the_caller(tmp_path: Path) -> None:
+    """Memory that another thread frees is subtracted from whichever account is active, so that keys are evicted for it."""
+    freeing_threads = []
+
+    class Chunk(bytes):
+        def __del__(self) -> None:
+            freeing_threads.append(threading.current_thread())
+
+    file = SnapshotFile(tmp_path / "dump.rdb")
+    for _ in range(100):
+        file.write_in_background(Chunk(b"data"))
+    file.commit_in_background()
+    assert file._thread is not None
+    file._thread.join()
+    assert file.is_committed() and freeing_threads == [threading.current_thread()] * 100
 
 
 def test_writer_thread_error_is_raised_to_the_caller(tmp_path: Path) -> None:
