@@ -153,7 +153,7 @@ class AppendOnlyFile:
         """Hold the replies that reveal data which is not safely in the AOF, and release the others.
 
         After a disk error, or while a promoted replica's files lack its data, the wait may be long. Clients then wait only
-        for their own writes.
+        for their own writes. Also pause or resume a primary's writes, which wait while an fsync is overdue.
         """
         replication, offset = self._replication, self.safe_offset
         if self.lacks_synced_data and not replication.is_replica:
@@ -166,6 +166,9 @@ class AppendOnlyFile:
         replication.held_replies.set_on_disk(UNLIMITED if offset is None else offset, spares_readers=may_wait_long)
         if replication.replica_side is not None:
             replication.replica_side.acknowledge_progress()
+        must_pause = self.writer.must_pause_writes and self.is_enabled and not replication.is_replica
+        if must_pause != self._core.pause.is_waiting_for_fsync:
+            self._core.pause.pause_for_fsync(must_pause)
 
     @property
     def safe_offset(self) -> int | None:

@@ -5,8 +5,9 @@ Operations that may be slow run in a thread: fsync, and writes during an fsync. 
 yet safe are held: `safe_offset` is the limit of the policy "on disk" (`replies/reply_tracker.py`).
 
 With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
-safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: if an
-fsync takes longer, replies wait for it.
+safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: while an
+fsync is overdue, new writes wait before they run (`must_pause_writes`). Holding their replies instead would also hold every
+read, which might reveal them.
 
 While nothing is queued or running, the native engine appends by itself (`DirectAppend`). With `always` it also fsyncs on the
 loop, as Redis does, for as long as the disk is quick.
@@ -31,7 +32,7 @@ from hashslot.node.state.node_io import NodeIO
 _FSYNC_INTERVAL_MS = 950
 """The fsync interval with `everysec`. Ticks are 100 ms apart, so it comes to a second."""
 _FSYNC_GRACE_MS = 800
-"""How long an fsync may take before replies wait for it. With the interval and two 100 ms ticks, this makes two seconds."""
+"""How long an fsync may take before writes wait for it. With the interval and two 100 ms ticks, this makes two seconds."""
 _RETRY_MS = 1000
 SLOW_FSYNC_MS = 25
 """After an fsync that took this long, the next ones run in a thread, so that the node keeps answering its peers."""
@@ -235,9 +236,8 @@ class AofWriter(AofWriterFields):
         self._sync_target = (0, 0)
         """The position and replication offset that the running fsync will make durable."""
         self._sync_started_ms = 0
-        self._sync_is_late = False
-        """An fsync took too long. Replies wait until everything appended up to that moment is fsynced."""
-        self._late_until = self._late_offset = 0
+        self._overdue_until = 0
+        """The end of what had been appended when an fsync last took too long."""
         self._last_retry_ms = 0
         self._sync_requested_until = 0
         """The position up to which `request_sync` asked for an fsync."""
@@ -245,7 +245,7 @@ class AofWriter(AofWriterFields):
         self._base_is_missing = False
         self._safe_before_reset = 0, 0
         self.on_progress: Callable[[], None] = lambda: None
-        """Called when `safe_offset` may have changed."""
+        """Called when `safe_offset` or `must_pause_writes` may have changed."""
 
     def delay_writes(self, duration_us: int) -> None:
         """Block for `duration_us` before each write from now on (DEBUG AOF-FLUSH-SLEEP)."""
@@ -264,7 +264,7 @@ class AofWriter(AofWriterFields):
         makes the writer busy clears it again.
         """
         file, must_sync = self._file, self.policy == "always"
-        is_busy = self._queue or self._write_job or self._sync_job or self._sync_is_late or self._is_flushing_blocking
+        is_busy = self._queue or self._write_job or self._sync_job or self._is_overdue or self._is_flushing_blocking
         if file is None or is_busy or self.error or self._base_is_missing or self._flush_sleep_us or not self.gates_replies:
             return
         is_quick = HAS_PLAIN_FDATASYNC and self._last_fsync_ms < self.slow_fsync_ms
@@ -301,15 +301,13 @@ class AofWriter(AofWriterFields):
     def _safe_point(self) -> tuple[int, int]:
         """Return the point in the AOF up to which writes are durable enough to be acknowledged to clients.
 
-        The point is given both as a count of appended bytes and as a replication offset. With `appendfsync always`, or
-        while an fsync is overdue, data must be fsynced; otherwise it only has to be written to the file.
+        The point is given both as a count of appended bytes and as a replication offset. With `appendfsync always`,
+        data must be fsynced; otherwise it only has to be written to the file.
         """
         if self._base_is_missing:
             return self._safe_before_reset
         if self.policy == "always":
             return self.synced, self.synced_offset
-        if self._sync_is_late:
-            return self.synced, max(self.synced_offset, self._late_offset)
         return self.written, self.written_offset
 
     @property
@@ -328,6 +326,16 @@ class AofWriter(AofWriterFields):
     def safe_offset(self) -> int | None:
         """The replication offset up to which the data is as durable as `appendfsync` requires. None if all of it is."""
         return self._safe_point()[1] if self.is_holding_replies() else None
+
+    @property
+    def _is_overdue(self) -> bool:
+        """Whether an `everysec` fsync has taken too long, and not all that was appended until then is fsynced yet."""
+        return self.synced < self._overdue_until
+
+    @property
+    def must_pause_writes(self) -> bool:
+        """Whether new writes must wait for an overdue fsync. After an error they are refused instead."""
+        return self._is_overdue and self.gates_replies and self.has_base and not self.error
 
     @property
     def queued(self) -> int:
@@ -351,7 +359,7 @@ class AofWriter(AofWriterFields):
         self._file, self.direct = file, None
         self.written = self.synced = self.appended
         self.appended_offset = self.written_offset = self.synced_offset = offset
-        self._sync_is_late = self.has_fsync_failed = False
+        self.has_fsync_failed = False
 
     def switch_file(self, file: IncrementFile | None) -> None:
         """Write data appended from now on to `file`, after the current file has been fully written, fsynced and closed.
@@ -424,7 +432,7 @@ class AofWriter(AofWriterFields):
                 self.start_sync()  # A file switch is next. It happens when this fsync completes.
                 return
             if self._sync_job is not None:
-                self._hold_replies_if_late(self._io.monotonic_ms())
+                self._detect_overdue_fsync(self._io.monotonic_ms())
                 if self.policy != "always":  # With `always`, the next write and fsync cover all that arrives meanwhile.
                     self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
                 return
@@ -526,14 +534,11 @@ class AofWriter(AofWriterFields):
             self.record_failed_fsync(job.error)
             return
         self.synced, self.synced_offset = self._sync_target
-        self._sync_is_late = self._sync_is_late and self.synced < self._late_until
         if self._write_job is None and self.synced == self.written and self._queue and isinstance(self._queue[0], tuple):
             job.file.close()
             self._file = self._queue[0][0]
             self._queue.popleft()
         self.flush()
-        if self._sync_is_late:
-            self.start_sync()
         if not self._base_is_missing:
             self._on_change()
         self.on_progress()
@@ -545,9 +550,11 @@ class AofWriter(AofWriterFields):
         return self.synced < self.written and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
 
     def get_idle_ms(self, now_ms: int) -> int:
-        """Return the ms until `tick` must next run to fsync the AOF or retry a write. New writes do not shorten that."""
-        if self.error or self._queue or self._sync_is_late:
+        """Return the ms until `tick` must start or check an fsync, or retry a write. New writes do not shorten that."""
+        if self.error or self._queue or self._is_overdue:
             return 0
+        if self._sync_job is not None and self.policy == "everysec":
+            return max(0, self._sync_started_ms + _FSYNC_GRACE_MS - now_ms)
         due_in_ms = self._sync_started_ms + _FSYNC_INTERVAL_MS - now_ms
         has_unsynced = self.policy == "everysec" and self.synced < self.written
         return max(0, due_in_ms) if has_unsynced or due_in_ms > 0 else _FSYNC_INTERVAL_MS
@@ -560,7 +567,7 @@ class AofWriter(AofWriterFields):
         if self.is_fsync_due(now_ms):
             self.start_sync()
         elif self._sync_job is not None:
-            self._hold_replies_if_late(now_ms)
+            self._detect_overdue_fsync(now_ms)
         self.on_progress()
 
     def record_synced_length(self) -> None:
@@ -573,12 +580,14 @@ class AofWriter(AofWriterFields):
             file.recorded_length = length
             record_length(file.path, length)
 
-    def _hold_replies_if_late(self, now_ms: int) -> None:
-        """Hold the replies to further writes until the running `everysec` fsync ends, if it has taken over 800 ms."""
-        if not self._sync_is_late and self.policy == "everysec" and now_ms - self._sync_started_ms > _FSYNC_GRACE_MS:
-            self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self.written_offset
+    def _detect_overdue_fsync(self, now_ms: int) -> None:
+        """If the running `everysec` fsync has taken over 800 ms, make writes wait until all earlier ones are fsynced."""
+        if self.policy != "everysec" or now_ms - self._sync_started_ms <= _FSYNC_GRACE_MS:
+            return
+        if not self._is_overdue and self.synced < self.appended:
+            self._overdue_until = self._sync_requested_until = self.appended
             self.delayed_fsyncs += 1
-            log.log(NOTICE, "AOF fsync is taking too long (disk is busy?); holding replies until it completes.")
+            log.log(NOTICE, "AOF fsync is taking too long (disk is busy?); new writes wait until it completes.")
 
     def flush_blocking(self) -> None:
         """Write and fsync everything, blocking until done.

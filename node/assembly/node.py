@@ -80,7 +80,7 @@ from hashslot.node.search.state import SearchState
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import DebugSwitches, ProcessIdentity
 from hashslot.node.settings.unsupported import watch_unsupported_settings
-from hashslot.node.state.adjustable_clock import AdjustableClock, ClockState, TimeoutClock
+from hashslot.node.state.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.context import Context
 from hashslot.node.state.core import NodeCore
@@ -89,6 +89,7 @@ from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.pause import Pauses
 from hashslot.node.state.stats import Stats
+from hashslot.node.state.timeout_clock import TimeoutClock
 from hashslot.node.stats.command_log import CommandLog
 from hashslot.node.stats.hotkeys import HotKeys
 from hashslot.node.stats.latency import LatencyMonitor

@@ -28,10 +28,10 @@ from hashslot.node.protocol.errors import CommandError, make_internal_error, mak
 from hashslot.node.protocol.output_labels import Reveals
 from hashslot.node.protocol.registry import Args, Command
 from hashslot.node.protocol.resp import EncodedReply, Reply, append_messages
-from hashslot.node.state.adjustable_clock import TimeoutClock
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.context import STILL_BLOCKED, Context
 from hashslot.node.state.node_io import NodeIO
+from hashslot.node.state.timeout_clock import TimeoutClock
 from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
 from hashslot.node.types.streams.stream import Stream

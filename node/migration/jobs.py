@@ -348,9 +348,11 @@ class SlotMigrations:
         """After a replica's partial resync, send SETSLOT again to bring its importing and migrating slots up to date.
 
         The backlog may lack those commands, because they are not propagated while any replica does not support them. Does
-        nothing on a replica, or while clients are paused.
+        nothing on a replica, or during a pause that keeps the replication offset from changing.
         """
-        if self._core.cluster is not None and not self._core.flags.mask & (SlowPathFlags.REPLICA | SlowPathFlags.PAUSED):
+        core = self._core
+        is_paused = core.pause.is_active and not core.pause.is_only_for_fsync
+        if core.cluster is not None and not core.flags.mask & SlowPathFlags.REPLICA and not is_paused:
             self.marks.propagate_open_slots()
 
     def describe_slots(self, *, is_full_sync: bool) -> AuxFields:

@@ -299,6 +299,8 @@ class NativeService:
     ) -> None: ...
     def set_wall_clock(self, frozen_ms: int, offset_ms: int) -> None:
         """Use the time `frozen_ms` from now on or, if that is 0, the system's time plus `offset_ms`."""
+    def monotonic_ms(self) -> int:
+        """Return `NodeIO.monotonic_ms` without running Python code."""
     def call_after_next_write(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, after the next native change of the data. It must not use the node."""
     def adjust_tracked_count(self, key: bytes, delta: int) -> None:

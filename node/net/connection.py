@@ -398,6 +398,8 @@ class Connection(asyncio.Protocol):
         except Postponed as postponed:
             requests = self._requeue(requests, [postponed.request, *remaining])
             client.postponed = True
+            if self._node.pause.is_waiting_for_fsync:
+                self.transport.pause_reading()  # A bulk load would otherwise pile up in memory until the disk catches up.
             should_yield = False  # Whatever postponed the client will resume it. Retrying earlier would spin the loop.
         if should_yield:
             self._yield_to_other_clients()
@@ -558,7 +560,9 @@ class Connection(asyncio.Protocol):
             return
         if self.client.postponed and self._node.executor.awaits_client_pause(self.client, self._pending_requests):
             return
-        self.client.postponed = False
+        if self.client.postponed:
+            self.client.postponed = False
+            self.transport.resume_reading()
         requests = list(self._pending_requests)
         self._pending_requests.clear()
         self._pending_bytes = 0

@@ -7,11 +7,14 @@ TTLs, TIME, stream IDs and idle times follow this clock. Leases, failure detecti
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
-from typing import Protocol
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import DecodeError, Struct, json
 from msgspec.structs import replace
+
+if TYPE_CHECKING:  # The fixtures import this module before the engine is chosen, and would get the uncompiled class.
+    from hashslot.node.state.timeout_clock import TimeoutClock
 
 LATEST_MS = 253_402_300_799_999
 """The end of the year 9999."""
@@ -95,34 +98,8 @@ class NativeClock(Protocol):
     def set_wall_clock(self, frozen_ms: int, offset_ms: int) -> None:
         """Use the time `frozen_ms` from now on or, if that is 0, the system's time plus `offset_ms`."""
 
-
-class TimeoutClock:
-    """The clock of blocking commands, CLIENT PAUSE, `timeout` and the soft limit of output buffers.
-
-    It is monotonic, so a change of the system's time affects no timeout. But a test can stop it and advance it.
-    """
-
-    def __init__(self, read_monotonic_ms: Callable[[], int]) -> None:
-        """Create a running clock that shows the same time as `read_monotonic_ms`."""
-        self._read_monotonic_ms = read_monotonic_ms
-        self._offset_ms = 0
-        self._stopped_at_ms: int | None = None
-
-    def read_ms(self) -> int:
-        """Return the time in ms since an arbitrary point."""
-        return self._offset_ms + (self._read_monotonic_ms() if self._stopped_at_ms is None else self._stopped_at_ms)
-
-    def advance(self, delta_ms: int) -> None:
-        """Move the clock forward by `delta_ms`."""
-        self._offset_ms += delta_ms
-
-    def set_running(self, is_running: bool) -> None:
-        """Stop the clock, or let it continue from the time that it shows."""
-        if self._stopped_at_ms is None and not is_running:
-            self._stopped_at_ms = self._read_monotonic_ms()
-        elif self._stopped_at_ms is not None and is_running:
-            self._offset_ms -= self._read_monotonic_ms() - self._stopped_at_ms
-            self._stopped_at_ms = None
+    def monotonic_ms(self) -> int:
+        """Return `NodeIO.monotonic_ms` without running Python code."""
 
 
 class AdjustableClock:
@@ -136,8 +113,9 @@ class AdjustableClock:
         self.set_state(state)
 
     def attach_native(self, native: NativeClock) -> None:
-        """Make the native engine follow this clock."""
+        """Make the native engine follow this clock, and read the time of timeouts through that engine."""
         self._native = native
+        self._timeouts.use_source(native.monotonic_ms)
         self.set_state(self.state)
 
     def set_state(self, state: ClockState) -> None:

@@ -1,4 +1,4 @@
-"""The reasons for postponing requests: CLIENT PAUSE, a shutdown, a failover, unconfirmed writes and simulated partitions."""
+"""Why requests wait: CLIENT PAUSE, a shutdown, a failover, unconfirmed writes, a slow disk and simulated partitions."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Callable
 from enum import IntEnum, auto
 
 from hashslot.node.protocol.registry import Command, Flag
-from hashslot.node.state.adjustable_clock import TimeoutClock
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.node_flags import NodeFlags
+from hashslot.node.state.timeout_clock import TimeoutClock
 from hashslot.node.text.numbers import LLONG_MAX
 
 _WRITES = int(Flag.WRITE | Flag.MAY_REPLICATE)
@@ -24,6 +24,7 @@ class PausePurpose(IntEnum):
     """A replica is catching up for a manual failover. It ends at a time of `NodeIO.monotonic_ms`."""
     SHUTDOWN = auto()
     UNCONFIRMED_WRITES = auto()
+    OVERDUE_FSYNC = auto()
     PARTITION = auto()
 
 
@@ -71,6 +72,16 @@ class Pauses:
         return PausePurpose.UNCONFIRMED_WRITES in self._ends_ms
 
     @property
+    def is_waiting_for_fsync(self) -> bool:
+        """Whether writes wait because an fsync of the AOF is overdue (`aof/writer.py`)."""
+        return PausePurpose.OVERDUE_FSYNC in self._ends_ms
+
+    @property
+    def is_only_for_fsync(self) -> bool:
+        """Whether an overdue fsync is the only reason why requests wait."""
+        return self.is_waiting_for_fsync and len(self._ends_ms) == 1
+
+    @property
     def pauses_replication(self) -> bool:
         """Whether a replica must stop applying its primary's stream: during any CLIENT PAUSE, and a shutdown."""
         return PausePurpose.CLIENT in self._ends_ms or PausePurpose.SHUTDOWN in self._ends_ms
@@ -81,7 +92,7 @@ class Pauses:
 
         During a failover's pause it waits instead, because the slots' owner is about to change.
         """
-        return self.pauses_replication and not self.admitted_client_id
+        return self.is_only_for_fsync or (self.pauses_replication and not self.admitted_client_id)
 
     def get_remaining_ms(self, monotonic_ms: int) -> int:
         """Return the time until CLIENT PAUSE and the pause of a manual failover have both timed out."""
@@ -119,6 +130,10 @@ class Pauses:
         paused write has not been executed, so its client can still be safely redirected or given an error.
         """
         self._set_end(PausePurpose.UNCONFIRMED_WRITES, LLONG_MAX if unconfirmed else 0)
+
+    def pause_for_fsync(self, is_overdue: bool) -> None:
+        """Pause writes while an fsync `is_overdue`, so that a power loss takes at most two seconds of them."""
+        self._set_end(PausePurpose.OVERDUE_FSYNC, LLONG_MAX if is_overdue else 0)
 
     def pause_all_except(self, client: Client | None) -> None:
         """Pause every client except `client`, to simulate a partition (REHEARSE CUT). None ends this pause."""

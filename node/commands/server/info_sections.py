@@ -163,6 +163,7 @@ def _format_pause_fields(node: Node) -> str:
     pause, reason, actions = node.pause, "none", "none"
     if pause.is_active:
         reason = "client_pause" if pause.until_ms else "failover_in_progress"
+        reason = "aof_fsync_delayed" if pause.is_only_for_fsync else reason
         reason = "shutdown_in_progress" if node.shutdown.is_pending else reason
         actions = "all" if pause.until_ms and not pause.only_writes else "write"
     timeout_ms = max(node.shutdown.remaining_ms, pause.get_remaining_ms(node.io.monotonic_ms())) if pause.is_active else 0

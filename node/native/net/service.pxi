@@ -83,6 +83,10 @@ cdef class NativeService:
         """Use the time `frozen_ms` from now on or, if that is 0, the system's time plus `offset_ms` (REHEARSE CLOCK)."""
         self.engine.fixed_time_ms, self.engine.time_offset_ms = frozen_ms, offset_ms
 
+    def monotonic_ms(self):
+        """Return `NodeIO.monotonic_ms`. Compiled modules call this, so that they run no Python code."""
+        return self.read_monotonic_ms()
+
     @property
     def fixed_time_ms(self):
         """The wall-clock time that a test has set, or 0."""

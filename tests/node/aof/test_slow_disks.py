@@ -47,7 +47,7 @@ def test_everysec_is_at_most_two_seconds_behind(sync_ms: int, tmp_path: Path, mo
         world.step()
         if now % 100 == 0:
             server.node.aof.tick(world.now_ms, world.now_ms)
-        if now % 10 == 0 and not waits:
+        if now % 10 == 0 and not waits and not server.node.pause.is_waiting_for_fsync:
             server.run("SET", "k", now)
             waits = tail.is_holding_replies()
             if waits:

@@ -19,10 +19,11 @@ from hashslot.node.protocol.errors import CommandError, ProtocolError
 from hashslot.node.protocol.resp import NO_REPLY, encode_request
 from hashslot.node.replies.gate import FOREVER_NS, LeaseGuard
 from hashslot.node.replies.held_replies import HeldReplies
-from hashslot.node.state.adjustable_clock import ClockState, TimeoutClock
+from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.node.state.client import Client
 from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.state.stats import Stats
+from hashslot.node.state.timeout_clock import TimeoutClock
 from tests.support.harness import RecordingIO
 
 
@@ -121,7 +122,7 @@ class FakeNode:
         self.fault_injection = SimpleNamespace(
             latency_ms=0, clock=SimpleNamespace(state=ClockState()), has_delayed_request=lambda client: False
         )
-        self.pause = SimpleNamespace(admitted_client_id=0, until_ms=0)
+        self.pause = SimpleNamespace(admitted_client_id=0, until_ms=0, is_waiting_for_fsync=False)
         self.recent_requests = SimpleNamespace(is_enabled=False)
         self.replication = SimpleNamespace(
             is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone, offset=1, held_replies=HeldReplies()
