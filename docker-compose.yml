@@ -2,8 +2,9 @@
 #
 #     docker compose up --wait            (or docker-compose up, 1.29)
 #
-# RedisCluster(host="127.0.0.1", port=7000) works on the host, and RedisCluster(host="node-0", port=7000) works in a
-# container on this file's network. Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
+# RedisCluster(host="127.0.0.1", port=7000) works on the host. A container on this file's network connects to node-0:7000,
+# node-1:7001 and node-2:7002, with dynamic_startup_nodes=False so that it finds them again at new addresses.
+# Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
 # `docker compose exec node-0 hashslot cli` opens a prompt, with nothing installed on the host.
@@ -16,6 +17,7 @@ x-build: &build
   dockerfile: deploy/Dockerfile
 
 x-environment: &environment
+  # The nodes that form the cluster. Leave this list as it is when you add a shard (docs/containers.md).
   HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
   HASHSLOT_REPLICAS: "1"
   HASHSLOT_SYNC: ${HASHSLOT_SYNC:-no}
@@ -31,7 +33,13 @@ x-node: &node
   user: hashslot  # Its volume needs no preparation, so nothing has to run as root.
   pull_policy: never  # The image is in no registry. node-0 builds it.
   # An image that was built before it knew HASHSLOT_SYNC must turn the mode on too.
-  command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "yes"]
+  command: [
+    "--cluster-node-timeout", "5000",
+    "--sync-eligible", "${HASHSLOT_SYNC:-no}",
+    "--appendonly", "yes",
+    "--shutdown-on-sigterm", "failover",
+  ]
+  stop_grace_period: 60s  # For a primary's handover to its replica, and the final snapshot.
 
 services:
   node-0:

@@ -7,7 +7,8 @@ announce its slots and serve them empty, and its replica would copy that.
 Such a node first makes an *inquiry*. It serves no client and no replica, and takes no part in the bus, so that the others
 see it as down. It only asks each member for its nodes.conf. `rebuilding.py` decides what the answers mean:
 
-- No member has state. The cluster is new, and the plan holds.
+- No member has state. The cluster is new, and the plan holds. A node that it gives no role is in no other node's plan,
+  and stays outside.
 - The cluster lists this node. It takes over the newest nodes.conf, and continues as a restarted node that may lack data
   (`failover/restarts.py`). A single answer may be outdated, so it needs a majority, or a primary that is serving.
 - The cluster exists without this node. It becomes an empty node that an operator can add.
@@ -144,7 +145,8 @@ def end(core: ClusterCore, origin: NodeOrigin, now_ms: int) -> None:
         core.gossip.drop_link(link)  # PINGs on them have gone unanswered, and PONGs are matched to PINGs by their order.
     core.gossip.address_claims.clear()
     core.rejoining = False
-    if origin is NodeOrigin.FOUNDER:
+    has_planned_role = core.myself.is_replica or core.myself.owns_slots
+    if origin is NodeOrigin.FOUNDER and has_planned_role:
         _found_cluster(core, now_ms)
     elif origin is NodeOrigin.MEMBER:
         _take_known_role(core, now_ms)
@@ -200,7 +202,8 @@ def _stay_outside(core: ClusterCore) -> None:
     core.myself.shard_id = ShardId(random_id(core.random))
     core.outbox.log(
         Level.WARNING,
-        "The cluster exists, and this node is not one of its members. Add it with `hashslot cluster add-node`.",
+        "The cluster exists, and this node is not one of its members. "
+        "Add it with `hashslot cluster add-shard` or `hashslot cluster add-node`.",
     )
 
 

@@ -71,12 +71,16 @@ def _start_standalone_server(port: int, cluster_options: Mapping[str, str]) -> N
 
 
 def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
-    """Write the nodes.conf of one of HASHSLOT_MEMBERS, and return the command line of its node."""
+    """Write the nodes.conf of one of HASHSLOT_MEMBERS or of a node added to them, and return its node's command line."""
     environ = variables.remaining
     directory = Path(environ.get("HASHSLOT_DIR") or "/data")
     leave_root(directory, arguments, environ)
-    write_target({"check": "usable"})
-    options = read_own_settings(environ) | members.prepare_member(environ, socket.gethostname(), directory)
+    hostname = socket.gethostname()
+    config = members.read_container_config(environ, hostname)
+    if not members.has_nodes_conf(directory):
+        members.require_own_port(config, environ.get("HASHSLOT_PORT", ""))
+    write_target({"check": members.choose_health_check(config)})
+    options = read_own_settings(environ) | members.prepare_member(config, hostname, directory)
     return ["hashslot", "node", *format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
 
 

@@ -9,6 +9,9 @@ generator seeded by the cluster name. No leader container or one-shot join job i
 soon as its nodes are running. The volume may be new while the cluster is not, so the node follows this plan only if no other
 member has any state (`cluster/inquiry.py`).
 
+A container that is not in the list is an *added* node. Its ID derives from its host name, and it asks the members too. So it
+takes its role again if it has lost its volume, and otherwise stays empty until `hashslot cluster add-shard`.
+
 With HASHSLOT_HOSTNAME (Kubernetes), names resolve late and DNS answers can be out of date. A member then resolves no
 other member: nodes.conf lists their names, and the running node looks them up (`cluster-dynamic-addresses`).
 """
@@ -17,6 +20,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -25,13 +29,18 @@ from msgspec.structs import replace
 from deploy.image import network
 from deploy.image.network import FIRST_START_WAIT_S, RESTART_WAIT_S, build_announce_options, read_client_ip
 from deploy.image.variables import ContainerConfigError
-from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedNode
 from hashslot.cluster.synchronous.sync_state import UNKNOWN_STORAGE
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
-from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
-from hashslot.gossip.messages import NodeFlag
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, random_id
+from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 from hashslot.node.base.files import write_atomically
+
+_HOW_TO_ADD = (
+    "To add nodes, leave HASHSLOT_MEMBERS as it was, give each new container its own `hostname:`, HASHSLOT_PORT and volume, "
+    "and run `hashslot cluster add-shard`."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +66,11 @@ class ContainerConfig:
     dns_name: str
     """This container's name in DNS if the nodes look each other up while they run, otherwise ""."""
 
+    @property
+    def is_added(self) -> bool:
+        """Whether this container is not one of those that form the cluster."""
+        return self.me not in self.members
+
 
 def parse_members(text: str) -> tuple[ContainerMember, ...]:
     """Parse a list of `host:port` entries separated by spaces or commas.
@@ -66,7 +80,7 @@ def parse_members(text: str) -> tuple[ContainerMember, ...]:
     members = []
     for index, entry in enumerate(text.replace(",", " ").split()):
         host, _, port = entry.rpartition(":")
-        if not host or not port.isdigit() or not 0 < int(port) < 65_536 - BUS_PORT_OFFSET:
+        if not host or not _is_port(port):
             raise ContainerConfigError(f"HASHSLOT_MEMBERS: {entry!r} is not host:port, or its port is above 55535")
         members.append(ContainerMember(index, host, int(port)))
     if len({member.host for member in members}) != len(members):
@@ -74,10 +88,15 @@ def parse_members(text: str) -> tuple[ContainerMember, ...]:
     return tuple(members)
 
 
+def _is_port(text: str) -> bool:
+    """Return whether `text` is a port that leaves room for the bus port above it."""
+    return text.isdecimal() and 0 < int(text) < 65_536 - BUS_PORT_OFFSET
+
+
 def read_container_config(environ: Mapping[str, str], hostname: str) -> ContainerConfig:
     """Read the cluster configuration from the environment, and find this container in it by `hostname`.
 
-    Raises: ContainerConfigError if a variable is invalid, or if `hostname` is not a member and HASHSLOT_HOSTNAME is not set.
+    Raises: ContainerConfigError if a variable is invalid, or if `hostname` is not a member and has no port.
     """
     members = parse_members(environ["HASHSLOT_MEMBERS"])
     replicas_text = environ.get("HASHSLOT_REPLICAS") or "1"
@@ -86,12 +105,16 @@ def read_container_config(environ: Mapping[str, str], hostname: str) -> Containe
     replicas = int(replicas_text)
     matches = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
     dns_name = environ.get("HASHSLOT_HOSTNAME", "")
-    if dns_name and members and not matches:
-        matches = [ContainerMember(len(members), dns_name, members[0].port)]
+    if members and not matches:
+        own_port = environ.get("HASHSLOT_PORT", "")
+        if _is_port(own_port):
+            matches = [ContainerMember(len(members), dns_name or hostname, int(own_port))]
+        elif dns_name:
+            matches = [ContainerMember(len(members), dns_name, members[0].port)]
     if len(matches) != 1:
         raise ContainerConfigError(
-            f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS. Set `hostname:` to a member's name. "
-            "To add a node, append it to that list, start it, and run `hashslot cluster add-node`."
+            f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS, and it has no valid HASHSLOT_PORT. "
+            f"Set `hostname:` to a member's name. {_HOW_TO_ADD}"
         )
     return ContainerConfig(
         environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, matches[0], read_client_ip(environ), dns_name
@@ -116,6 +139,24 @@ def plan_members(config: ContainerConfig, addresses: Mapping[str, str]) -> list[
         raise ContainerConfigError(str(error)) from None
 
 
+def _derive_added_id(cluster: str, host: str) -> NodeId:
+    """Return the node ID of the container `host` that is added to the cluster with the name `cluster`."""
+    return random_id(random.Random(f"{cluster} {host}"))
+
+
+def plan_added_node(config: ContainerConfig, own_ip: str) -> PlannedNode:
+    """Return this container, which is not in `config.members`, as a primary without slots."""
+    node = _derive_added_id(config.cluster, config.me.host)
+    return PlannedNode(
+        id=node,
+        address=Address(own_ip, config.me.port, config.me.port + BUS_PORT_OFFSET),
+        shard=ShardId(node),
+        slots=None,
+        primary=None,
+        config_epoch=0,
+    )
+
+
 def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, str]) -> str:
     """Return the text of this container's first nodes.conf, which is the plan of a new cluster.
 
@@ -123,6 +164,8 @@ def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, st
     IP addresses. With `config.dns_name` it may be empty, because the other members are listed by name.
     """
     planned = plan_members(config, addresses)
+    if config.is_added:
+        planned.append(plan_added_node(config, addresses[config.me.host]))
     state = build_saved_state(planned, planned[config.me.index].id, ClientAddress(config.client_ip or None))
     nodes = state.nodes
     if config.dns_name:
@@ -138,14 +181,30 @@ def list_by_name(node: SavedNode, host: str) -> SavedNode:
     return replace(node, hostname=host, flags=node.flags | NodeFlag.NOADDR)
 
 
-def update_member_addresses(text: str, config: ContainerConfig, addresses: Mapping[str, str]) -> str:
-    """Return the nodes.conf `text` with each member's IP address replaced by its current one from `addresses`.
+def list_saved_nodes(text: str) -> tuple[SavedNode, ...]:
+    """Return the nodes in the nodes.conf `text`, or none if it is corrupt, which the node reports itself."""
+    with suppress(NodesConfError):
+        return parse_nodes_conf(text.encode(errors="surrogateescape")).nodes
+    return ()
 
-    Only the IP of lines whose node ID belongs to a member changes. Nodes that were added, moved or reset manually since
-    the first start are preserved. So are corrupt lines, which the node reports itself.
+
+def map_hosts(text: str, config: ContainerConfig) -> dict[str, str]:
+    """Return the host name of each member, and of each added container in the nodes.conf `text`, by node ID."""
+    planned = plan_members(config, {})
+    hosts: dict[str, str] = {node.id: member.host for node, member in zip(planned, config.members, strict=True)}
+    for node in list_saved_nodes(text):
+        if node.human_nodename and node.id == _derive_added_id(config.cluster, node.human_nodename):
+            hosts[node.id] = node.human_nodename
+    return hosts
+
+
+def update_member_addresses(text: str, config: ContainerConfig, addresses: Mapping[str, str]) -> str:
+    """Return the nodes.conf `text` with each container's IP address replaced by its current one from `addresses`.
+
+    Only the IP of lines whose node ID is in `map_hosts` changes. Nodes that were started in another way, or reset since
+    their first start, are preserved. So are corrupt lines, which the node reports itself.
     """
-    planned = plan_members(config, addresses)
-    host_of: dict[str, str] = {node.id: member.host for node, member in zip(planned, config.members, strict=True)}
+    host_of = map_hosts(text, config)
     lines = []
     for line in text.split("\n"):
         node_id, space, rest = line.partition(" ")
@@ -175,9 +234,28 @@ def prepare_named_nodes_conf(config: ContainerConfig, directory: Path, hostname:
     own_ip = network.lookup_ipv4(hostname)
     if own_ip is None:
         raise ContainerConfigError(f"this container's host name {hostname!r} has no IPv4 address. Give it an IPv4 network.")
-    if config.me in config.members and not has_nodes_conf(directory):
+    if not config.is_added and not has_nodes_conf(directory):
         write_atomically(directory / "nodes.conf", build_initial_nodes_conf(config, {config.me.host: own_ip}).encode())
     return own_ip
+
+
+def _require_unchanged_position(config: ContainerConfig, saved: tuple[SavedNode, ...]) -> None:
+    """Check that the list of members still gives this container the node ID that it has among the `saved` nodes.
+
+    Raises: ContainerConfigError if it gives that ID to another container, which would take over this one's identity.
+    """
+    own_ids = [node.id for node in saved if node.flags & NodeFlag.MYSELF]
+    for node, member in zip(plan_members(config, {}), config.members, strict=True):
+        if node.id in own_ids and member != config.me:
+            raise ContainerConfigError(
+                f"this volume belongs to entry {member.index + 1} of HASHSLOT_MEMBERS, which is {member.host}, but this "
+                f"container is {config.me.host}. Restore the order of that list, or mount the right volume. {_HOW_TO_ADD}"
+            )
+
+
+def _is_unused(saved: tuple[SavedNode, ...]) -> bool:
+    """Return whether `saved` is the nodes.conf of a node that has not joined a cluster, or has been removed from one."""
+    return len(saved) == 1 and saved[0].slots == NO_SLOTS
 
 
 def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
@@ -186,11 +264,16 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
     Returns this container's own IP address.
 
     Raises: ContainerConfigError if this container's host name does not resolve, or on the first start if any member's
-        does not.
+        does not, or if the volume is that of another member.
     """
     path = directory / "nodes.conf"
-    hosts = [member.host for member in config.members]
-    is_restart = has_nodes_conf(directory)
+    before = path.read_text(errors="surrogateescape") if path.exists() else ""
+    saved = list_saved_nodes(before)
+    _require_unchanged_position(config, saved)
+    # Removal has given the node a random ID, under which it could not find its role after losing its volume.
+    starts_afresh = config.is_added and _is_unused(saved)
+    is_restart = bool(before) and not starts_afresh
+    hosts = list(dict.fromkeys([*map_hosts(before, config).values(), config.me.host]))
     addresses = network.resolve_hosts(hosts, RESTART_WAIT_S if is_restart else FIRST_START_WAIT_S)
     missing = [host for host in hosts if host not in addresses]
     if config.me.host in missing or (missing and not is_restart):
@@ -198,7 +281,6 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
             f"cannot resolve {' '.join(missing)}. On the first start, all members must be running on the same network."
         )
     if is_restart:
-        before = path.read_text(errors="surrogateescape")
         after = update_member_addresses(before, config, addresses)
         if after != before:
             write_atomically(path, after.encode(errors="surrogateescape"))
@@ -226,12 +308,31 @@ def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, ro
     return options
 
 
-def prepare_member(environ: Mapping[str, str], hostname: str, directory: Path) -> dict[str, str]:
-    """Write the nodes.conf of the member `hostname` in `directory`, and return its `hashslot node` options.
+def choose_health_check(config: ContainerConfig) -> str:
+    """Return the `check` of healthcheck.py for this container.
 
-    Raises: ContainerConfigError if the environment is invalid or a name does not resolve; OSError for the file.
+    Under Compose, an added node is healthy before it joins, so that `up --wait` returns when it can be added. In Kubernetes
+    it is not, because the Service would send it clients.
     """
-    config = read_container_config(environ, hostname)
+    return "usable once joined" if config.is_added and not config.dns_name else "usable"
+
+
+def require_own_port(config: ContainerConfig, own_port: str) -> None:
+    """Check that `own_port`, the value of HASHSLOT_PORT, does not contradict this container's entry in the list.
+
+    Raises: ContainerConfigError if it does. A copy of a service that has kept its host name would duplicate that member.
+    """
+    if _is_port(own_port) and int(own_port) != config.me.port:
+        raise ContainerConfigError(
+            f"HASHSLOT_PORT is {own_port}, but HASHSLOT_MEMBERS has {config.me.host}:{config.me.port}. {_HOW_TO_ADD}"
+        )
+
+
+def prepare_member(config: ContainerConfig, hostname: str, directory: Path) -> dict[str, str]:
+    """Write the nodes.conf of the container `hostname` in `directory`, and return its `hashslot node` options.
+
+    Raises: ContainerConfigError if the list of members is wrong or a name does not resolve; OSError for the file.
+    """
     own_ip = (
         prepare_named_nodes_conf(config, directory, hostname) if config.dns_name else prepare_nodes_conf(config, directory)
     )

@@ -28,7 +28,7 @@ class Mode(Enum):
     """The program that a container runs."""
 
     WHOLE_CLUSTER = "`hashslot up`, also in place of Grokzen's image"
-    MEMBER = "one of HASHSLOT_MEMBERS"
+    MEMBER = "one of HASHSLOT_MEMBERS, or a node that is added to them"
     BITNAMI_NODE = "one of REDIS_NODES"
     SERVER = "redis-server, as in the official image"
     SUBCOMMAND = "any `hashslot` command line"

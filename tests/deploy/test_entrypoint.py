@@ -208,6 +208,62 @@ def test_unlisted_container_with_a_dns_name_starts_as_an_empty_node(tmp_path: Pa
     assert (options["port"], options["cluster-announce-hostname"]) == ("7000", "node-6.nodes")
 
 
+@pytest.fixture
+def dns(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    """The addresses of eight containers, which a test may change."""
+    known = {**ADDRESSES, "node-6": "172.18.0.8", "node-7": "172.18.0.9"}
+    monkeypatch.setattr(network, "resolve_hosts", lambda hosts, wait_s: {one: known[one] for one in hosts if one in known})
+    return known
+
+
+def test_added_container_asks_the_members_under_an_id_of_its_own(tmp_path: Path, dns: dict[str, str]) -> None:
+    config = make_config("node-6", HASHSLOT_PORT="7006")
+    assert members.prepare_member(config, "node-6", tmp_path)["port"] == "7006"
+    state = parse_nodes_conf((tmp_path / "nodes.conf").read_bytes())
+    *others, own = state.nodes
+    assert [node.id for node in others] == [node.id for node in members.plan_members(config, {})]
+    assert own.flags & NodeFlag.MYSELF and not any(own.slots) and state.storage == UNKNOWN_STORAGE
+    assert own.id != members.plan_added_node(make_config("node-7", HASHSLOT_PORT="7006"), "").id
+
+
+def test_removed_container_gets_its_derived_id_back(tmp_path: Path, dns: dict[str, str]) -> None:
+    config, path = make_config("node-6", HASHSLOT_PORT="7006"), tmp_path / "nodes.conf"
+    line = f"{'e' * 40} 172.18.0.8:7006@17006 myself,master - 0 0 0 connected\n"
+    path.write_text(line + "vars currentEpoch 0 lastVoteEpoch 0\n")
+    members.prepare_nodes_conf(config, tmp_path)
+    assert path.read_text() == members.build_initial_nodes_conf(config, dns)
+
+
+def test_restart_updates_the_addresses_of_added_containers(tmp_path: Path, dns: dict[str, str]) -> None:
+    added = members.plan_added_node(make_config("node-6", HASHSLOT_PORT="7006"), "").id
+    line = f"{added} 172.18.0.99:7006@17006,,nodename=node-6 master - 0 0 9 connected\n"
+    (tmp_path / "nodes.conf").write_text(line + members.build_initial_nodes_conf(make_config(), ADDRESSES))
+    members.prepare_nodes_conf(make_config(), tmp_path)
+    assert parse_nodes_conf((tmp_path / "nodes.conf").read_bytes()).nodes[0].address.ip == dns["node-6"]
+
+
+def test_members_can_be_appended_but_not_reordered(tmp_path: Path, dns: dict[str, str]) -> None:
+    members.prepare_nodes_conf(make_config("node-3"), tmp_path)
+    before = (tmp_path / "nodes.conf").read_text()
+    members.prepare_nodes_conf(make_config("node-3", HASHSLOT_MEMBERS=f"{SIX} node-6:7006 node-7:7007"), tmp_path)
+    with pytest.raises(ContainerConfigError, match=r"entry 4 .* is node-2.*hashslot cluster add-shard"):
+        members.prepare_nodes_conf(make_config("node-3", HASHSLOT_MEMBERS=f"node-6:7006 {SIX}"), tmp_path)
+    assert (tmp_path / "nodes.conf").read_text() == before
+
+
+def test_copied_service_that_keeps_its_host_name_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: "node-5")
+    environ = {"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "7006", "HASHSLOT_DIR": str(tmp_path)}
+    with pytest.raises(ContainerConfigError, match=r"has node-5:7005.*its own `hostname:`"):
+        entrypoint.prepare_command([], Variables(environ))
+
+
+@pytest.mark.parametrize(("environ", "check"), [({}, "usable once joined"), ({"HASHSLOT_HOSTNAME": "node-6"}, "usable")])
+def test_added_container_is_healthy_before_it_joins_except_in_kubernetes(environ: dict[str, str], check: str) -> None:
+    config = make_config("node-6", HASHSLOT_PORT="7006", **environ)
+    assert (members.choose_health_check(config), config.me.port) == (check, 7006)
+
+
 @pytest.mark.parametrize(("value", "port"), [("7004", 7004), ("", 7000), ("tcp://10.96.0.7:6379", 7000)])
 def test_admin_tool_defaults_to_the_containers_port(monkeypatch: pytest.MonkeyPatch, value: str, port: int) -> None:
     monkeypatch.setenv("HASHSLOT_PORT", value)

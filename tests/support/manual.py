@@ -30,6 +30,7 @@ RUN_ELSEWHERE = {
     "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/short"},
     "docs/containers.md": {
         "compose": "tests/deploy/containers/compose.py",
+        **dict.fromkeys(("add-shard", "del-shard", "upgrade"), "tests/deploy/containers/test_compose_changes.py"),
         "server-image": "tests/deploy/containers/conftest.py",
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },

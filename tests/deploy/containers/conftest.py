@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from io import BytesIO
 
 import pytest
+import redis
 
 from tests.support.tools import skip_or_fail
 
@@ -52,3 +54,15 @@ def server_image(engine: object, image: str) -> str:
 
     assert isinstance(engine, Engine)
     return build_image(engine, "server-image")
+
+
+@pytest.fixture(scope="session")
+def client_image(engine: object, base: str) -> str:
+    """An image with nothing but redis-py, like an application's."""
+    from tests.support.containers.engine import Engine
+
+    assert isinstance(engine, Engine)
+    install = f"python3 -m venv /client && /client/bin/pip install --no-cache-dir redis=={redis.__version__}"
+    recipe = BytesIO(f"FROM {base}\nRUN {install}\n".encode())
+    image, _ = engine.client.images.build(fileobj=recipe, tag="hashslot-test-client", rm=True)
+    return str(image.id)

@@ -10,7 +10,6 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from io import BytesIO
 from pathlib import Path
 
 import pytest
@@ -71,15 +70,6 @@ def run_in_container(nodes: ComposeCluster, image: str, program: str) -> str:
         container.remove(force=True)
     assert status == 0, output.strip().splitlines()[-1]
     return output
-
-
-@pytest.fixture(scope="session")
-def client_image(engine: Engine, base: str) -> str:
-    """An image with nothing but redis-py, like an application's."""
-    install = f"python3 -m venv /client && /client/bin/pip install --no-cache-dir redis=={redis.__version__}"
-    recipe = BytesIO(f"FROM {base}\nRUN {install}\n".encode())
-    image, _ = engine.client.images.build(fileobj=recipe, tag="hashslot-test-client", rm=True)
-    return str(image.id)
 
 
 @pytest.fixture(scope="module", params=["v2", "v1"])

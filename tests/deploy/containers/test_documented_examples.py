@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
 
 
 def example(language: str) -> str:
-    found = re.findall(rf"^```{language}\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    section = PAGE.partition("\n## Testcontainers\n")[2]
+    found = re.findall(rf"^```{language}\n(.*?)^```$", section, re.DOTALL | re.MULTILINE)
     assert len(found) == 1
     return str(found[0])
 

@@ -13,8 +13,8 @@ from hashslot.cluster.outage_advice import Reason
 from hashslot.cluster.outages import find_outage
 from hashslot.cluster.synchronous.sync_state import PARTIAL_STORAGE, UNKNOWN_STORAGE
 from hashslot.cluster.synchronous.sync_waits import list_awaited_nodes
-from hashslot.cluster.topology import build_saved_state, plan_topology
-from hashslot.gossip.ids import Address
+from hashslot.cluster.topology import PlannedNode, build_saved_state, plan_topology
+from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.simulation.world import BUS_PORT, PORT, World
 
 TIMEOUT_MS = 2000
@@ -137,6 +137,20 @@ def test_empty_node_does_not_take_its_role_from_one_outdated_member():
     for node in late:
         node.start()
     containers.assert_recovers(containers.primary, promoted)
+
+
+def test_node_without_a_planned_role_stays_outside_a_new_cluster():
+    containers = Containers()
+    world, added = containers.world, containers.world.add_node()
+    layout = plan_topology([Address(each.ip, PORT, BUS_PORT) for each in containers.nodes], 1, Random(1))
+    own = PlannedNode(NodeId("a" * 40), Address(added.ip, PORT, BUS_PORT), ShardId("a" * 40), None, None, 0)
+    added.start(replace(build_saved_state([*layout, own], own.id), storage=UNKNOWN_STORAGE))
+    for node in containers.nodes:  # Each answers while it is still waiting for the others.
+        containers.start_empty(node)
+        world.run(1000)
+        node.kill()
+    assert not added.cluster.is_inquiring
+    assert list(added.cluster.members) == [own.id]
 
 
 def test_node_that_is_appended_to_the_plan_stays_outside_until_it_is_added():

@@ -1,0 +1,235 @@
+"""The manual's commands change the Compose cluster while applications write, on the host and in a container."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.support.certificates import create_certificates
+from tests.support.manual import blocks, shell_blocks
+from tests.support.processes.polling import until
+from tests.support.tools import IN_CI, ROOT, skip_or_fail
+
+if not IN_CI:
+    pytest.importorskip("testcontainers", reason="pip install testcontainers")
+
+from tests.deploy.containers.compose import HOST, INSTALL
+from tests.support.containers.engine import compose_commands
+
+pytestmark = [pytest.mark.containers, pytest.mark.timeout(900)]
+
+PAGE = "docs/containers.md"
+COMMANDS = {block.marker: block.text for block in shell_blocks(PAGE)}
+CONTAINER_CLIENT = next(blocks(PAGE, "python"))
+HOST_CLIENT = 'from redis import RedisCluster\nclient = RedisCluster(host="127.0.0.1", port=7000)\n'
+WRITER = Path(__file__).with_name("writer.py").read_text()
+DATA = {f"key:{number}": b"%d" % number for number in range(3000)}
+
+
+class Checkout:
+    """A copy of docker-compose.yml that a test edits, as its user would."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.project = f"hashslot-test-changes-{os.getpid()}"
+        self.file = directory / "docker-compose.yml"
+        self.file.write_text((ROOT / "docker-compose.yml").read_text())
+        self.edit("context: .", f"context: {ROOT}")
+        self.client_options = {}
+
+    def edit(self, old, new):
+        text = self.file.read_text()
+        assert old in text
+        self.file.write_text(text.replace(old, new))
+
+    def set_variables(self, **variables):
+        (self.directory / ".env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
+
+    def paste_services(self):
+        services, volumes = next(blocks(PAGE, "yaml")).split("\nvolumes:\n")
+        self.edit("\nservices:\n", f"\n{services}\n")
+        self.edit("\nvolumes:\n", f"\nvolumes:\n{volumes}")
+
+    def run(self, script):
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("HASHSLOT_")}
+        done = subprocess.run(
+            ["sh", "-ec", script],
+            cwd=self.directory,
+            env=environment | {"COMPOSE_PROJECT_NAME": self.project},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == 0, done.stdout
+        return done.stdout
+
+    def connect(self):
+        return redis.RedisCluster(host=HOST, port=7000, **self.client_options)
+
+    def call(self, port, *request):
+        with redis.Redis(HOST, port, **self.client_options) as client:
+            return client.execute_command(*request)
+
+    def write_data(self):
+        with self.connect() as client:
+            client.mset_nonatomic(DATA)
+
+    def assert_serves_data(self, shards):
+        with self.connect() as client:
+            assert len(client.get_primaries()) == shards
+            assert client.mget_nonatomic(list(DATA)) == list(DATA.values())
+
+
+@pytest.fixture
+def checkout(engine, base, tmp_path):
+    if "v2" not in compose_commands():
+        skip_or_fail(INSTALL["v2"])
+    copy = Checkout(tmp_path)
+    yield copy
+    print(copy.run("docker compose logs --tail 40"))
+    copy.run("docker compose kill; docker compose down --volumes --remove-orphans")
+
+
+class Writer:
+    """A running `writer.py`. `read_output` returns all that it has printed."""
+
+    def __init__(self, read_output, terminate):
+        self._read_output = read_output
+        self._terminate = terminate
+
+    def list_events(self, kind):
+        lines = self._read_output().split("\n")[:-1]
+        events = [json.loads(line) for line in lines if line.startswith("{")]
+        return [event for event in events if kind in event]
+
+    def wait_for_writes(self):
+        before = len(self.list_events("written"))
+        until(lambda: len(self.list_events("written")) > before + 1, "writes", 90, interval_s=0.2, details=self._read_output)
+
+    def assert_loses_nothing(self):
+        self.wait_for_writes()
+        self._terminate()
+        (result,) = until(lambda: self.list_events("lost"), "the result", 60, interval_s=0.2, details=self._read_output)
+        print(f"The longest wait for a write was {result['longest_wait_s']:.2f} s.")
+        assert result["lost"] == []
+
+
+def build_program(client, checkout, prefix):
+    options = "".join(f", {name}={value!r}" for name, value in checkout.client_options.items())
+    return f"{client.rstrip().removesuffix(')')}{options})\n{WRITER}\nwrite_until_stopped(client, {prefix!r})"
+
+
+@contextmanager
+def write_in_container(checkout, engine, image):
+    command = ["/client/bin/python3", "-c", build_program(CONTAINER_CLIENT, checkout, "inside")]
+    container = engine.client.containers.run(image, command, network=f"{checkout.project}_default", detach=True)
+    try:
+        writer = Writer(lambda: container.logs().decode(), lambda: container.kill("SIGTERM"))
+        writer.wait_for_writes()
+        yield writer
+    finally:
+        container.remove(force=True)
+
+
+@contextmanager
+def write_on_host(checkout):
+    log = checkout.directory / "writer.log"
+    command = [sys.executable, "-c", build_program(HOST_CLIENT, checkout, "outside")]
+    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
+        try:
+            writer = Writer(log.read_text, process.terminate)
+            writer.wait_for_writes()
+            yield writer
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize(("sync", "password"), [("no", ""), ("yes", "secret")])
+def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkout, engine, client_image, sync, password):
+    checkout.set_variables(HASHSLOT_SYNC=sync, HASHSLOT_PASSWORD=password)
+    checkout.client_options = {"password": password} if password else {}
+    checkout.run(COMMANDS["compose"])
+    checkout.write_data()
+    with write_on_host(checkout) as outside, write_in_container(checkout, engine, client_image) as inside:
+        checkout.paste_services()
+        checkout.run(COMMANDS["add-shard"])
+        checkout.assert_serves_data(shards=4)
+
+        checkout.edit('"--appendonly", "yes",', '"--appendonly", "yes", "--maxclients", "777",')
+        output = checkout.run(COMMANDS["upgrade"])
+        assert [checkout.call(port, "INFO", "clients")["maxclients"] for port in range(7000, 7008)] == [777] * 8, output
+
+        checkout.run(COMMANDS["del-shard"])
+        for writer in (outside, inside):
+            writer.assert_loses_nothing()
+            assert writer.list_events("error") == []
+    checkout.assert_serves_data(shards=3)
+    checkout.run("docker compose exec node-0 hashslot cluster check")
+
+
+def use_tls(checkout):
+    """Make every node use TLS on its port, and return the options with which the tool in a container does."""
+    certificates = create_certificates(checkout.directory / "tls")
+    certificates.directory.chmod(0o755)
+    for path in certificates.directory.iterdir():
+        path.chmod(0o644)
+    options = [*certificates.build_server_options(cluster=True), "--port", "0"]
+    text = checkout.file.read_text().replace('volumes: ["node-', f'volumes: ["./tls:{certificates.directory}:ro", "node-')
+    command = re.search(r"  command: \[\n(.*?)\n  \]", text, re.DOTALL)[1].replace("\n", "")
+    arguments = rf'{command} {json.dumps(options)[1:-1]}, "--tls-port", "\1"'
+    own_command = rf'HASHSLOT_PORT: "\1", HASHSLOT_TLS: "yes"}}\n    command: [{arguments}]'
+    checkout.file.write_text(re.sub(r'HASHSLOT_PORT: "(\d+)"}', own_command, text))
+    checkout.client_options = certificates.build_client_options()
+    return "--tls --insecure"
+
+
+@pytest.mark.parametrize(("sync", "has_tls"), [("no", False), ("yes", True)])
+def test_enlarged_cluster_survives_down_and_lost_volumes(checkout, sync, has_tls):
+    checkout.set_variables(HASHSLOT_SYNC=sync)
+    checkout.paste_services()
+    tool_options = use_tls(checkout) if has_tls else ""
+    checkout.run(COMMANDS["compose"])  # The added nodes start while the cluster forms.
+    checkout.write_data()
+    checkout.run(f"{COMMANDS['add-shard'].rstrip()} {tool_options}")
+    # The primary of the new shard, a founder, and with the others running, the node that has replaced that primary.
+    for stop, lost in [("down", None), ("down", 6), ("down", 1), ("rm --stop --force node-7", 7)]:
+        checkout.run(f"docker compose {stop}")
+        if lost is not None:
+            checkout.run(f"docker volume rm {checkout.project}_node-{lost}")
+        checkout.run("docker compose up --wait --no-build")
+        until(lambda: sum(checkout.call(port, "DBSIZE") for port in range(7000, 7008)) == 2 * len(DATA), "copied", 60)
+        checkout.assert_serves_data(shards=4)
+
+
+def test_client_in_a_container_finds_the_nodes_when_all_have_new_addresses(checkout, engine, client_image):
+    def list_addresses():
+        output = checkout.run(
+            "docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' $(docker compose ps -q)"
+        )
+        return set(output.split())
+
+    checkout.run(COMMANDS["compose"])
+    with write_in_container(checkout, engine, client_image) as writer, ExitStack() as held:
+        before = list_addresses()
+        checkout.run("docker compose stop")
+        exit_codes = checkout.run("docker inspect --format '{{.State.ExitCode}}' $(docker compose ps -aq)")
+        assert exit_codes.split() == ["0"] * 6, "no node was killed at the end of its grace period"
+        checkout.run("docker compose rm --force")
+        for _ in before:  # Other containers take the addresses.
+            other = engine.client.containers.run(
+                client_image, ["sleep", "600"], network=f"{checkout.project}_default", detach=True
+            )
+            held.callback(other.remove, force=True)
+        checkout.run("docker compose up --wait --no-build")
+        assert list_addresses().isdisjoint(before)
+        writer.assert_loses_nothing()
