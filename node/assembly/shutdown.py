@@ -6,6 +6,7 @@ save starts, so the file contains every acknowledged write.
 
 With the `failover` flag, a cluster primary first fails over to a replica and then stays up briefly to redirect its
 clients, so that they see no errors. If that replica does not take over, the primary asks the next (`successors.py`).
+It waits only for nodes that are still running, so stopping all nodes at once takes no longer than without the flag.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from hashslot.node.aof.append_only_file import AppendOnlyFile
-from hashslot.node.assembly.successors import Successors
+from hashslot.node.assembly.successors import Successors, is_connected
 from hashslot.node.base.logs import log
 from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.dataset.rdb_saver import RdbSaver
@@ -118,17 +119,26 @@ class ShutdownController:
         if self._is_failing_over and not self._has_failed_over and not self._core.flags.is_exiting:
             self._follow_failover(now_ms)
         is_awaiting_successor = self._is_failing_over and not self._has_failed_over
-        if now_ms >= self._deadline_ms and not is_awaiting_successor:
+        if (now_ms >= self._deadline_ms and not is_awaiting_successor) or self._has_successor_exited():
             self._finish()
 
+    def _has_successor_exited(self) -> bool:
+        """Return whether this node has failed over, but the node to which it redirects its clients is gone too."""
+        cluster = self._core.cluster
+        successor = cluster.myself.primary if self._has_failed_over and cluster is not None else None
+        return successor is not None and not is_connected(successor)
+
     def _follow_failover(self, now_ms: int) -> None:
-        """Check on the failover that precedes a shutdown, and ask the next replica if the current attempt has timed out.
+        """Check on the failover that precedes a shutdown, and ask the next replica if the current attempt cannot succeed.
 
         Once a replica has taken over, the node stays up for `_LINGER_AFTER_FAILOVER_MS` to redirect its clients.
         """
-        assert self._core.cluster is not None
+        assert self._core.cluster is not None and self._successors is not None
         if not self._is_voter:
             self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
+        elif self._cancel_failover_request is not None and not self._successors.can_chosen_take_over():
+            log.warning("The failover cannot finish: the replica or a majority of the primaries has disconnected.")
+            self._ask_next_replica()
         elif now_ms >= self._deadline_ms and not self._core.cluster.is_failing_over:
             if self._cancel_failover_request is not None:
                 log.warning("The failover has timed out.")
@@ -155,7 +165,7 @@ class ShutdownController:
         self._replication.flush()
         successors = Successors(cluster, self._replication, now_ms)
         if not successors.list_candidates():
-            log.warning("No connected replica is available for a failover before shutting down.")
+            log.warning("No failover before shutting down: it needs a connected replica and a majority of the primaries.")
             return
         self._successors = successors
         if successors.is_choice_clear():

@@ -8,9 +8,15 @@ from __future__ import annotations
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member
 from hashslot.node.replication.state import Replication
+
+
+def is_connected(member: Member) -> bool:
+    """Return whether the bus link to `member` is open. It closes as soon as that node's process exits."""
+    return member.link is not None and member.link.opened
 
 
 class Successors:
@@ -24,11 +30,27 @@ class Successors:
         self._cluster, self._replication = cluster, replication
         self._offset, self._since_ms = replication.offset, now_ms
         self._asked: set[NodeId] = set()
+        self._chosen: Member | None = None
 
     def list_candidates(self) -> list[Member]:
-        """Return the replicas that could still take over before shutdown: connected, not failed, and not yet asked."""
-        connected = [replica for replica in self._cluster.myself.replicas if replica.link is not None]
+        """Return the replicas that could still take over before shutdown: connected, not failed, and not yet asked.
+
+        There are none if too few voters are connected to elect one, as when the whole cluster is shutting down.
+        """
+        if not self._is_majority_connected():
+            return []
+        connected = [replica for replica in self._cluster.myself.replicas if is_connected(replica)]
         return [replica for replica in connected if not replica.is_failed and replica.id not in self._asked]
+
+    def can_chosen_take_over(self) -> bool:
+        """Return whether the replica that was asked last, and enough voters to elect it, are still connected."""
+        return self._chosen is not None and is_connected(self._chosen) and self._is_majority_connected()
+
+    def _is_majority_connected(self) -> bool:
+        """Return whether this node and the voters that it is connected to are a majority."""
+        cluster = self._cluster
+        connected = sum(voter is cluster.myself or is_connected(voter) for voter in cluster.list_voters())
+        return connected >= quorum(cluster.voter_count)
 
     def is_choice_clear(self) -> bool:
         """Return whether a replica can be chosen for the failover now, without waiting for more acknowledgements.
@@ -45,6 +67,7 @@ class Successors:
         best = max(self.list_candidates(), key=self._rank, default=None)
         if best is not None:
             self._asked.add(best.id)
+            self._chosen = best
         return best
 
     def _rank(self, replica: Member) -> tuple[bool, bool, int]:

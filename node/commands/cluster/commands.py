@@ -454,6 +454,8 @@ def failover(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX) from None
     if len(args) == 3 and mode is FailoverMode.DEFAULT:
         raise CommandError(SYNTAX)
+    if mode is FailoverMode.DEFAULT and cluster.myself.is_replica and ctx.node.shutdown.is_pending:
+        raise CommandError("ERR This replica is shutting down. Choose another one, or run SHUTDOWN ABORT first")
     return run_cluster_operation(ctx, lambda now_ms: cluster.operations.failover(mode, now_ms))
 
 

@@ -6,12 +6,14 @@ from random import Random
 
 import pytest
 
+from hashslot.cluster import roles
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.gossip.members import BusLink
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities
-from tests.support.fakes.machines import ME, NOW, SETTINGS, C, D, make_saved_state, primary, replica
+from tests.support.fakes.machines import ME, NOW, SETTINGS, B, C, D, make_saved_state, primary, replica
 from tests.support.harness import Harness
 
 REPLICA = 7
@@ -22,6 +24,11 @@ def make_primary_with_lagging_replica():
     redis.node.replication.offset = 100
     redis.node.reply_gate.acknowledge(REPLICA, 50)
     return redis
+
+
+def connect(cluster, node_id):
+    member = cluster.members[node_id]
+    member.link = BusLink(cluster.new_link_id(), False, NOW, member, opened=True)
 
 
 def assert_writes_wait(redis):
@@ -60,7 +67,7 @@ def test_shutdown_waits_for_the_writes_made_during_a_failover_that_fails(is_refu
     cluster = ClusterMachine.from_saved(
         make_saved_state(primary(ME, 1, NodeFlag.MYSELF), replica(D, ME)), SETTINGS, Random(1), now_ms=NOW
     )
-    cluster.members[D].link = 1
+    connect(cluster, D)
     redis = Harness(cluster=cluster, settings={"save": ""})
     node = redis.node
     node.reply_gate.acknowledge(REPLICA, 0)
@@ -100,7 +107,7 @@ def start_failover_with_two_replicas():
     redis, links = Harness(cluster=cluster, settings={"save": ""}), {}
     for number, node_id in enumerate((C, D), REPLICA):
         member = cluster.members[node_id]
-        member.link = number
+        connect(cluster, node_id)
         capabilities = ReplicaCapabilities(port=member.address.port, ip=member.address.ip)
         links[node_id] = ConnectedReplica(redis.client, capabilities, None, redis.io.monotonic_ms() - 1)
         redis.node.replication.primary_side.replicas[number] = links[node_id]
@@ -152,3 +159,54 @@ def test_no_replica_is_asked_after_shutdown_abort():
     redis.io.timers.pop()()
     pass_time(redis, 1000)
     assert not list_failover_requests(redis) and not redis.node.flags.is_exiting
+
+
+def start_failover_in_three_shards(disconnected=()):
+    """Return a primary that has received SHUTDOWN FAILOVER. D is its replica, and B and C are the other voters."""
+    saved = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME))
+    cluster = ClusterMachine.from_saved(saved, SETTINGS, Random(1), now_ms=NOW)
+    for node_id in {B, C, D} - set(disconnected):
+        connect(cluster, node_id)
+    redis = Harness(cluster=cluster, settings={"save": ""})
+    redis.run("SHUTDOWN", "FAILOVER")
+    return redis, cluster
+
+
+def test_no_failover_is_started_without_a_connected_majority():
+    redis, _ = start_failover_in_three_shards(disconnected=[B, C])
+    assert not list_failover_requests(redis) and redis.node.flags.is_exiting
+
+
+@pytest.mark.parametrize(("exited", "gives_up"), [([D], True), ([B, C], True), ([B], False)])
+def test_failover_is_given_up_when_the_replica_or_a_majority_has_exited(exited, gives_up):
+    redis, cluster = start_failover_in_three_shards()
+    list_failover_requests(redis)[D](b"OK")
+    for node_id in exited:
+        cluster.members[node_id].link = None
+    pass_time(redis, 100)
+    for action in list(redis.io.timers):
+        action()
+    assert redis.node.flags.is_exiting == gives_up
+
+
+def hand_over(redis, cluster):
+    successor = cluster.members[D]
+    roles.set_primary_role(cluster, successor)
+    cluster.assign_slots(cluster.slotmap.bits(ME), successor)
+    roles.replicate(cluster, successor)
+    pass_time(redis, 100)
+
+
+def test_former_primary_redirects_clients_only_while_its_successor_runs():
+    redis, cluster = start_failover_in_three_shards()
+    hand_over(redis, cluster)
+    assert not redis.node.flags.is_exiting
+    cluster.members[D].link = None
+    pass_time(redis, 100)
+    assert redis.node.flags.is_exiting
+
+
+def test_former_primary_does_not_take_its_shard_back_while_it_shuts_down():
+    redis, cluster = start_failover_in_three_shards()
+    hand_over(redis, cluster)
+    assert "is shutting down" in redis.error("CLUSTER", "FAILOVER")
