@@ -11,6 +11,7 @@ from tests.bench import (
     applications,
     backups,
     cluster,
+    disruption,
     durability,
     encrypted,
     eviction,
@@ -118,6 +119,11 @@ def _measure_lost_writes(plan: BenchPlan) -> list[ResultTable]:
     return [table]
 
 
+def _measure_disruption(plan: BenchPlan) -> list[ResultTable]:
+    programs = _select_servers(plan, "valkey", OURS)
+    return [disruption.measure(programs, list(disruption.EVENTS), plan.rounds, disruption.KEYS, plan.show_status)]
+
+
 def _measure_persistence(plan: BenchPlan) -> list[ResultTable]:
     return persistence.measure(_select_servers(plan, "redis", "valkey", OURS), 1_000_000, plan.show_status).tables()
 
@@ -147,6 +153,7 @@ SECTIONS = {
     "cluster-sync": Section(partial(_measure_apps, "cluster-sync"), rounds=3, share=0.3),
     "sync-throughput": Section(_measure_synchronous_throughput, rounds=3),
     "lost-writes": Section(_measure_lost_writes, page=ROOT / "docs" / "durability.md"),
+    "disruption": Section(_measure_disruption, rounds=5),
     "migration": Section(partial(_measure_pauses, "migration")),
     "discard": Section(partial(_measure_pauses, "discard")),
     "backups": Section(lambda plan: [backups.measure(OURS, keys=1_000_000, list_mib=0)]),
