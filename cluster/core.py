@@ -384,6 +384,9 @@ class ClusterCore:
             extra_flags |= MessageFlag.PAUSED
         if self.recovery.wants_successor or (self.loading and self.myself.is_replica):
             extra_flags |= MessageFlag.RECOVERING
+        is_standing = self.election.primary is not None or self.manual_failover.deadline_ms > 0
+        if self.rejoining and self.myself.is_replica and not is_standing:
+            extra_flags |= MessageFlag.NOT_STANDING
         if self.lease.withholds_leases:
             extra_flags |= MessageFlag.NO_LEASE
         if self.lease.is_isolated:

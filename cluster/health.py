@@ -10,15 +10,13 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
-from hashslot.cluster.failover import lease, restarts
+from hashslot.cluster.failover import lease, rejoining, restarts
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.members import HANDSHAKE, MYSELF, NOADDR
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
 REJOIN_DELAY_MIN_MS = 500
 REJOIN_DELAY_MAX_MS = 5000
-BOOT_DELAY_MS = 2000
 
 
 def rejoin_delay_ms(timeout_ms: int) -> int:
@@ -27,23 +25,6 @@ def rejoin_delay_ms(timeout_ms: int) -> int:
     This is the node timeout `timeout_ms`, clamped to between 0.5 and 5 s.
     """
     return min(max(timeout_ms, REJOIN_DELAY_MIN_MS), REJOIN_DELAY_MAX_MS)
-
-
-def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this restarted primary must still wait before serving. Clears `core.rejoining` once it need not.
-
-    The delay is two seconds, as in Redis. A primary that has never known another node skips it. So does one without
-    replicas once all members have answered, since no node is left that could have replaced it. A primary with replicas
-    always waits, because a replica may be about to take over even while it answers.
-    """
-    if not core.rejoining:
-        return False
-    if now_ms - core.started_ms < BOOT_DELAY_MS:
-        others = [other for other in core.gossip.members if not other.flags & (MYSELF | HANDSHAKE | NOADDR)]
-        if core.myself.replicas or not all(member.has_answered for member in others):
-            return True
-    core.rejoining = False
-    return False
 
 
 def _is_meeting_voters(core: ClusterCore) -> bool:
@@ -74,7 +55,8 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     a delay.
     """
     is_primary = core.myself.is_primary
-    if is_primary and not core.ok and (restarts.should_wait_for_replica(core, now_ms) or _is_in_boot_delay(core, now_ms)):
+    may_wait = is_primary and not core.ok
+    if may_wait and (restarts.should_wait_for_replica(core, now_ms) or rejoining.is_in_boot_delay(core, now_ms)):
         return
     ok = _evaluate_state(core, now_ms)
     if ok == core.ok:

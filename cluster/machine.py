@@ -19,6 +19,7 @@ from hashslot.cluster.failover import (
     lease_lengths,
     manual_failover,
     primary_link,
+    rejoining,
     replica_migration,
     restarts,
     voting,
@@ -627,8 +628,10 @@ class ClusterMachine(ClusterCore):
             self.sync.must_announce |= sender.verified_header is None  # It has not been sent a status yet.
             if self.outbox.needs_persist:
                 voter_list.refresh(self)  # Votes that were held for this ping are counted next.
+        voting.record_lost_election(self, sender, header)
         if self.votes:
             voting.resolve_votes(self, sender, now_ms)
+        rejoining.on_verified_ping(self, now_ms)
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
         """Send UPDATEs on `link` if the `header` of a PING or MEET claims slots that have a newer owner.

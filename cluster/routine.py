@@ -22,7 +22,7 @@ from hashslot.gossip.events import LinkId
 from hashslot.gossip.gossip_section import has_changed_extensions
 from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.members import BusLink, Member
-from hashslot.gossip.messages import MessageType, Ping, is_repeated_header, is_repeated_ping
+from hashslot.gossip.messages import MessageFlag, MessageType, Ping, is_repeated_header, is_repeated_ping
 
 _PING, _PONG = MessageType.PING, MessageType.PONG
 
@@ -51,7 +51,9 @@ def can_begin(core: ClusterCore) -> bool:
 def _is_settled(core: ClusterCore, member: Member) -> bool:
     """Return whether `member` is a healthy hashslot node that agrees with this one, and has nothing to be verified."""
     header = member.verified_header
-    if header is None or not member.is_hashslot or header.message_flags != core.capabilities or not header.cluster_ok:
+    if header is None or not member.is_hashslot or not header.cluster_ok:
+        return False
+    if int(header.message_flags) & ~int(MessageFlag.NOT_STANDING) != core.capabilities:
         return False
     if member.meet_sent_ms or member.verify_sent_ms or member.verify_again or member.unverified_messages:
         return False

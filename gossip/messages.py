@@ -72,11 +72,15 @@ class MessageFlag(IntFlag):
     status and RECOVERING, and NUMBERED one that has handover numbers.
     In `cluster/failover/`, `restarts.py` explains RECOVERING, `hidden_majority.py` NO_LEASE, and
     `isolated_primary.py` NO_MAJORITY.
+
+    All eight bits are taken, so one has two meanings: FORCE_VOTE in a vote request, and NOT_STANDING in a ping, where other
+    servers ignore it. `voting.record_lost_election` explains the latter.
     """
 
     NONE = 0
     PAUSED = 1
     FORCE_VOTE = 2
+    NOT_STANDING = FORCE_VOTE
     EXTENSIONS = 4
     NUMBERED = 8
     NO_MAJORITY = 16

@@ -220,6 +220,10 @@ class RestartRecovery(Struct):
 
     lacks_answers: bool = False
     """It has lost data, and a node of its shard has yet to say how much it has."""
+    round_started_ms: int = 0
+    """When the second round of pings after the restart began (`rejoining.py`), or 0."""
+    replica_offsets: dict[NodeId, int] = field(default_factory=dict)
+    """The offsets that its replicas had advertised by then."""
 
     @property
     def wants_successor(self) -> bool:
@@ -298,3 +302,5 @@ class Vote(Struct, frozen=True):
     """The vote is in this node's own manual failover, whose outcome it awaits. It blocks no lease at first."""
     is_extended: bool = False
     """The vote binds for longer than usual, because the candidate may have a majority beyond a partition."""
+    is_lost: bool = False
+    """The candidate has restarted, and has reported that it no longer stands."""

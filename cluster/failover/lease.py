@@ -363,6 +363,11 @@ def _start_ping_round(core: ClusterCore, now_ms: int) -> None:
     After this primary's process was suspended, their answers show whether it still owns its slots.
     """
     core.lease.round_started_ms = now_ms
+    ping_voters_and_replicas(core, now_ms)
+
+
+def ping_voters_and_replicas(core: ClusterCore, now_ms: int) -> None:
+    """Ping every other voter and this primary's replicas, even those that have yet to answer an earlier ping."""
     for member in [*other_voters(core), *core.myself.replicas]:
         if member.link is not None and member.link.opened:
             core.gossip.ping_now(member, member.link, now_ms)

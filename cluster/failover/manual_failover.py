@@ -141,10 +141,16 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
             "synchronous replication, sync-eligible yes, and files that hold its data.",
         )
         return
-    core.end_manual_failover()
+    # A request arrives on both links. The repetition only extends the pause, because starting again would cost more saves.
+    if core.manual_failover.replica != replica.id:
+        core.end_manual_failover()
+        core.manual_failover = ManualFailover(replica=replica.id)
+    manual = core.manual_failover
     timeout_ms = core.settings.manual_failover_timeout_ms
-    core.manual_failover = ManualFailover(deadline_ms=now_ms + timeout_ms, replica=replica.id)
-    write_confirmation.request_final_acks(core, now_ms)
+    manual.deadline_ms = now_ms + timeout_ms
+    manual.outcome_deadline_ms = 0
+    if not manual.paused:
+        write_confirmation.request_final_acks(core, now_ms)
     core.outbox.put(PauseWrites(now_ms + PAUSE_FACTOR * timeout_ms))
     core.outbox.log(Level.NOTICE, f"Manual failover requested by replica {replica.display_name}.")
 
@@ -162,8 +168,9 @@ def announce_pause_if_drained(core: ClusterCore, now_ms: int) -> None:
     manual = core.manual_failover
     if manual.is_draining and write_confirmation.reply_deadline_ms(core) is None:
         manual.is_draining = False
+        if not manual.paused:
+            core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
         manual.paused = True
-        core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
         _send_offset_to_replica(core, now_ms)
 
 

@@ -102,7 +102,7 @@ def _find_replica_ahead(core: ClusterCore) -> Member | None:
     return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
 
 
-def _is_loading(member: Member) -> bool:
+def is_loading(member: Member) -> bool:
     """Return whether the replica `member` is reachable and reports that it is still loading its data file."""
     return (
         member.verified_header is not None
@@ -137,7 +137,7 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     if recovery.stage is RecoveryStage.CHECKING:
         reason = f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset})"
         _start_waiting(core, f"{reason}: waiting for it to take over", now_ms)
-    elif _is_loading(ahead):
+    elif is_loading(ahead):
         recovery.since_ms = now_ms
     if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
         core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
@@ -166,7 +166,7 @@ def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
     may_serve = not core.loading and sync_queries.is_in_sync(core, core.myself)
     if ahead is not None:
         _mute_if_needed(core, ahead, now_ms)
-    elif may_serve and all(peer.has_answered and not _is_loading(peer) for peer in peers):
+    elif may_serve and all(peer.has_answered and not is_loading(peer) for peer in peers):
         core.outbox.log(Level.WARNING, "No other node of this shard has more data; serving what this node has loaded")
         stop_waiting(core, now_ms)
     return core.recovery.lacks_data

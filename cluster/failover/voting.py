@@ -11,9 +11,9 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   answered every member when it took over, because its predecessor may have.
 - A vote is binding until its outcome is known, even across a restart. The replica may have won and served writes, and
   then been suspended or partitioned before any node heard of it. So this node neither answers the old primary nor
-  counts its answers until the replica reports that it has won, or answers too late to still win, or the primary has a
-  higher epoch than the vote. If none of that happens within `restarts.max_wait_ms`, the old primary may serve the data
-  it has.
+  counts its answers until the replica reports that it has won, or answers too late to still win, or has restarted without
+  winning, or the primary has a higher epoch than the vote. If none of that happens within `restarts.max_wait_ms`, the old
+  primary may serve the data it has.
 - While the candidate may have a majority beyond a partition (`hidden_majority.py`), the vote binds without a time limit,
   and this node votes for no other replica and renews no lease.
 - A primary that no majority has answered for two node timeouts votes only on its own replacement, unless all its replicas
@@ -57,6 +57,7 @@ GRACE_TIMEOUTS = 2
 MIN_GRACE_MS = 3000
 EXTENSION_MS = 1000
 """A vote still binds for this long after a hidden majority is ruled out, so that the candidate can reconnect."""
+_NOT_STANDING = int(MessageFlag.NOT_STANDING)
 
 
 def grace_period_ms(timeout_ms: int) -> int:
@@ -185,6 +186,22 @@ def block_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
     core.outbox.needs_state_update = core.outbox.needs_state_update or primary is core.myself
 
 
+def record_lost_election(core: ClusterCore, sender: Member, header: BusHeader) -> None:
+    """Mark the votes for `sender` as lost if the trusted `header` of its ping shows that it can no longer win with them.
+
+    A restarted replica sets NOT_STANDING while it has neither an election nor a manual failover. It saves an election's
+    epoch before it requests votes, and its victory before it serves. So if it has reached the epoch of a vote and still
+    follows the same primary, that election is over. Without this, a cluster that was stopped during a failover would wait
+    for the votes to expire after its restart.
+    """
+    if header.primary is None or not int(header.message_flags) & _NOT_STANDING:
+        return
+    for votes in (core.votes, core.inherited_votes):
+        vote = votes.get(header.primary)
+        if vote is not None and vote.candidate == sender.id and header.current_epoch >= vote.epoch:
+            votes[header.primary] = replace(vote, is_lost=True)
+
+
 def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
     """Resume answering the pings of a primary that this node voted to replace, if the election is now known to be over.
 
@@ -208,9 +225,10 @@ def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
 def _is_outcome_known(candidate: Member, vote: Vote) -> bool:
     """Return whether the election in which `candidate` got `vote` is known to be over.
 
-    It is if the candidate has announced that it won, or has answered a ping sent after the vote expired.
+    It is if the candidate has announced that it won or lost, or has answered a ping sent after the vote expired.
     """
-    return (candidate.is_primary and candidate.config_epoch >= vote.epoch) or candidate.acked_ping_ms > vote.expires_ms
+    has_won = candidate.is_primary and candidate.config_epoch >= vote.epoch
+    return has_won or vote.is_lost or candidate.acked_ping_ms > vote.expires_ms
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:

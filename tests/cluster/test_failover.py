@@ -204,6 +204,17 @@ def test_vote_blocks_the_old_primary_until_the_candidate_cannot_have_won() -> No
     assert answers(NOW + 3 * T) == 1 and cluster.members[B].last_pong_sent_ms == NOW + 3 * T
 
 
+def test_vote_binds_until_its_restarted_candidate_has_given_up_that_election() -> None:
+    cluster, answers = make_voter_after_vote()
+    epoch = cluster.votes[B].epoch
+    deliver_pong(cluster, D, NOW + 1, NOW + 2, current_epoch=epoch - 1, message_flags=MessageFlag.NOT_STANDING)
+    assert not answers(NOW + 2), "the replica sent that before it stood"
+    deliver_pong(cluster, D, NOW + 3, NOW + 4, current_epoch=epoch, message_flags=MessageFlag.NONE)
+    assert not answers(NOW + 4), "the replica is still standing"
+    deliver_pong(cluster, D, NOW + 5, NOW + 6, current_epoch=epoch, message_flags=MessageFlag.NOT_STANDING)
+    assert answers(NOW + 6)
+
+
 def test_ping_left_unanswered_after_a_vote_is_answered_later() -> None:
     """Otherwise the primary would consider the voter dead for as long as the connection lasts."""
     cluster, answers = make_voter_after_vote()

@@ -516,6 +516,7 @@ def test_replica_with_a_file_of_another_shard_requests_no_failover() -> None:
     for node in (primary, replica):
         node.kill()
     replica.durable, replica.file_shard = True, nodes[1].cluster.shard_name
+    replicas_of(nodes, nodes[2])[0].pause()  # With a silent member, the primary waits for the whole boot delay.
     replica.start()
     primary.start()
     assert replica.cluster.history.origin is DataOrigin.FOREIGN

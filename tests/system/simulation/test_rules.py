@@ -17,6 +17,7 @@ from hashslot.cluster.failover import (
     lease,
     lease_lengths,
     manual_failover,
+    rejoining,
     replica_migration,
     restarts,
     voting,
@@ -79,6 +80,13 @@ DISABLED = {
         granting("not forced and now_ms", "_premature_failover_reason")
     ],
     "test_a_vote_binds_across_a_restart": [returning(voting, "block_lease", None)],
+    "test_vote_binds_until_its_restarted_candidate_has_given_up_that_election": [
+        without(voting, "record_lost_election", "header.current_epoch >= vote.epoch", "True")
+    ],
+    "test_restarted_primary_keeps_the_delay_while_its_replica_loads": [returning(rejoining, "_can_revalidate", True)],
+    "test_restarted_primary_yields_to_a_replica_whose_offset_still_rises": [
+        returning(rejoining, "_advance_second_round", True)
+    ],
     "test_promoted_replica_inherits_the_votes_of_its_primary": [returning(voting, "inherit_votes", None)],
     "test_possibly_replaced_primary_does_not_vote_in_other_shards": [granting("primary is not core.myself and")],
     "test_vote_keeps_binding_while_its_candidate_may_have_a_majority": [returning(voting, "_extend_open_votes", None)],
