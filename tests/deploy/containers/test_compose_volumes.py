@@ -82,6 +82,8 @@ def test_removing_one_volume_loses_no_key(engine: Engine, base: str, sync: str) 
         with redis.RedisCluster(host=HOST, port=7000) as cluster:
             cluster.mset_nonatomic(expected)
         for index, do_others_run in removals:
+            with nodes.node(index) as client:  # After a handover, only a replica would lose its volume.
+                client.config_set("shutdown-on-sigterm", "default")
             if do_others_run:
                 nodes.compose.run("rm", "--stop", "--force", f"node-{index}")
             else:
