@@ -23,6 +23,8 @@ from hashslot.gossip.messages import SLOT_COUNT
 
 _REPLICA_MIGRATION = "cluster-allow-replica-migration"
 _POLL_S = 0.1
+_VOTERS_TIMEOUT_S = 120.0
+"""The voter list drops one shard at a time, and a busy machine can need several attempts for each."""
 
 
 def find_joined_node(cluster: RemoteCluster, address: HostPort) -> ObservedNode | None:
@@ -119,7 +121,7 @@ def remove_nodes(cluster: RemoteCluster, leaving: Collection[NodeId], *, checks_
 
     Raises: AdminError if a step fails or, with `checks_copies`, if a node may have the only copy of some keys.
     """
-    cluster.wait_until(_do_only_owners_vote, "the emptied shards to stop voting")
+    cluster.wait_until(_do_only_owners_vote, "the emptied shards to stop voting", _VOTERS_TIMEOUT_S)
     lines = []
     for node in sorted(leaving, key=lambda node: cluster.observed.members[node].is_primary):  # Replicas first.
         lines += membership.remove_member(cluster, cluster.observed.members[node], checks_copies=checks_copies)

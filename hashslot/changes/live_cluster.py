@@ -24,7 +24,7 @@ from hashslot.admin.planning.verdict import judge_cluster
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.formats.host_port import HostPort
-from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.local import ports
 from hashslot.local.children import ChildNode
 from hashslot.local.cluster_setup import ClusterSetup
@@ -87,7 +87,9 @@ class LiveCluster:
         settings = self.setup.settings
         files = get_client_files(settings)
         tls = TlsOptions(files, "authority", settings.tls_key_file_pass) if files else None
-        return RemoteCluster(get_host_port(self.setup.children[0]), ConnectOptions(*self.setup.credentials, tls=tls))
+        options = ConnectOptions(*self.setup.credentials, tls=tls)
+        addresses = {NodeId(child.id): get_host_port(child) for child in self.setup.children}
+        return RemoteCluster(get_host_port(self.setup.children[0]), options, own_addresses=addresses)
 
     def confirm(self, *, yes: bool, dry_run: bool) -> bool:
         """Return whether to run the plan that has been printed, as `confirm_plan` does, and note that in `is_changing`."""
