@@ -28,9 +28,12 @@ def parse_value(given: Any) -> int | float | str:
 
 
 def has_time_unit(text: str) -> bool:
-    """Return whether `text` is a number with a unit of time, such as "500ms"."""
-    match = _NUMBER.fullmatch(text.strip())
-    return match is not None and match[2] not in ("", "%")
+    """Return whether `text` is a duration with a unit, such as "500ms", as opposed to a bare number or any other text."""
+    try:
+        duration_ms = parse_duration(text, "ms")
+    except ValueError:
+        return False
+    return isfinite(duration_ms) and text.strip()[-1].isalpha()
 
 
 def parse_duration(text: str, unit: str) -> float:

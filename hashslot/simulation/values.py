@@ -84,6 +84,8 @@ def coerce_parameter(name: str, given: Any, default: Any) -> Any:
     if isinstance(default, str):
         return str(given).strip()
     value = parse_value(given)
+    if isinstance(value, str) and name in _DURATIONS and has_time_unit(value):  # Such as "1m", which only durations take.
+        value = parse_exact_duration_ms(value)
     if default is None:
         return value
     if isinstance(value, str) or not isfinite(value):
