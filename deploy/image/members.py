@@ -33,6 +33,7 @@ from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse
 from hashslot.cluster.saved_state import SavedNode
 from hashslot.cluster.synchronous.sync_state import UNKNOWN_STORAGE
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
+from hashslot.formats.host_port import split_host_port
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, random_id
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 from hashslot.node.base.files import write_atomically
@@ -79,10 +80,14 @@ def parse_members(text: str) -> tuple[ContainerMember, ...]:
     """
     members = []
     for index, entry in enumerate(text.replace(",", " ").split()):
-        host, _, port = entry.rpartition(":")
-        if not host or not _is_port(port):
-            raise ContainerConfigError(f"HASHSLOT_MEMBERS: {entry!r} is not host:port, or its port is above 55535")
-        members.append(ContainerMember(index, host, int(port)))
+        invalid = ContainerConfigError(f"HASHSLOT_MEMBERS: {entry!r} is not host:port, or its port is above 55535")
+        try:
+            host, port = split_host_port(entry)
+        except ValueError:
+            raise invalid from None
+        if not host or not _is_port(str(port)):
+            raise invalid
+        members.append(ContainerMember(index, host, port))
     if len({member.host for member in members}) != len(members):
         raise ContainerConfigError("HASHSLOT_MEMBERS: a host is listed twice")
     return tuple(members)

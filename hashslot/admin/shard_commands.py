@@ -93,11 +93,14 @@ def run_del_shard(
         for member in leaving.values():
             membership.check_removable(cluster, member, evacuate=True)
             _require_whole_shard(cluster, member, list(leaving.values()))
-            display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         owners = [node for node in leaving if cluster.observed.slots.get(node)]
         if owners:
-            moves = plan_evacuation(cluster.observed.slots, *owners)
+            # An empty primary that leaves too must not receive slots.
+            primaries = [node for node in leaving if node in cluster.observed.slots]
+            moves = plan_evacuation(cluster.observed.slots, *primaries)
             keys = resharding.print_moves(cluster, moves, move_options, dry_run=dry_run)
+        for member in leaving.values():
+            display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         if leaving and not confirm_plan(yes, dry_run):
             return
         if owners:

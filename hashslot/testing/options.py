@@ -56,6 +56,8 @@ def resolve_cluster_size(shards: int | None, nodes: int | None, replicas: int | 
 
     Raises: ValueError if both `shards` and `nodes` are given, or the target is invalid or has another number of shards.
     """
+    if shards is not None and not isinstance(shards, int):
+        raise ValueError(f"The number of shards must be a whole number, not {shards!r}.")
     if target:
         from hashslot.local.target_options import fit_to_target  # Imported late, because they delay the start.
         from hashslot.node.settings.target_file import load_target

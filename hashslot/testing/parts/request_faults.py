@@ -9,6 +9,7 @@ from typing import Literal, get_args
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.local.messages import NodeHandle
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.state.adjustable_clock import seconds_to_ms
 from hashslot.testing.parts.group import Key, NodeGroup
 from hashslot.testing.parts.history import FaultHistory
 from hashslot.testing.parts.topology import GroupTopology, NodeName
@@ -79,7 +80,7 @@ class RequestFaults:
 
     def delay(self, key: Key, seconds: float, times: int, command: str) -> RequestFault:
         """Make the next matching requests wait for `seconds`, but at least 1 ms."""
-        arguments = ["DELAY", str(max(1, round(seconds * 1000)))]
+        arguments = ["DELAY", str(max(1, seconds_to_ms(seconds)))]
         if command:
             arguments += ["COMMAND", command]
         return self.inject(key, times, arguments)
