@@ -104,6 +104,8 @@ class LiveCluster:
         self.launcher.fetch_pids()
         missing = [child for child in self.setup.children if not child.pid or child.is_lost]
         if not missing:
+            if any(map(self._is_starting, self.setup.children)):  # An interrupted restart has just stopped it.
+                self.launcher.wait_until_ready(display.print_line)
             return True
         names = ", ".join(child.name for child in missing)
         display.print_line(f"These nodes are not running, and are started before the rest is planned: {names}.")
@@ -113,6 +115,18 @@ class LiveCluster:
         for child in missing:
             self.launcher.send_order("ready", child)
         return True
+
+    def _is_starting(self, child: ChildNode) -> bool:
+        """Return whether the running `child` does not answer yet, or is loading its data."""
+        with closing(self.setup.open_probe(child.address)) as probe:
+            status = probe.fetch_status()
+        return not status.get("nodes") or status.get("loading") == "1"
+
+    def store_options(self) -> None:
+        """Write the present options to cluster.json, and have the launcher use them for any node that it starts again."""
+        self.setup.save_manifest()
+        for child in self.setup.children:
+            self.launcher.send_order("ready", child)
 
     # Adding and removing processes ------------------------------------------------------------------------------------
 

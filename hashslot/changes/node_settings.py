@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from hashslot.admin.connection import AdminConnection
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.changes.live_cluster import get_host_port
@@ -34,6 +36,18 @@ def fetch_users(connection: AdminConnection) -> dict[bytes, list[bytes]]:
     """Return the rules of each ACL user of a node, by name."""
     lines = [line.split(b" ") for line in connection.execute("ACL", "LIST")]  # SETUSER joins the parts of a selector.
     return {name: rules for _, name, *rules in lines}
+
+
+def read_stored_users(settings: Config) -> set[bytes]:
+    """Return the names of the ACL users that a node with `settings` has after its start.
+
+    Raises: OSError if the `aclfile` cannot be read.
+    """
+    names = {b"default", *(name.encode() for name, *_ in settings.user_lines)}
+    if settings.aclfile:
+        lines = map(bytes.split, Path(settings.aclfile).read_bytes().splitlines())
+        names.update(arguments[1] for arguments in lines if len(arguments) > 1)
+    return names
 
 
 def copy_runtime_changes(setup: ClusterSetup, remote: RemoteCluster, model: ChildNode, address: HostPort) -> None:

@@ -17,8 +17,9 @@ from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.memory_usage import query_memory
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.resizing import wait_for_migrations
+from hashslot.changes.aof_switch import is_aof_on, save_snapshot, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy
-from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_users
+from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_users, read_stored_users
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, order_restarts
 from hashslot.changes.setting_changes import SettingChange, explain_refusal
 from hashslot.client.replies import parse_info_fields
@@ -46,7 +47,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         Interrupted on Ctrl-C.
     """
     setup = cluster.setup
-    stored_options = setup.manifest.options
+    stored_options: Sequence[str] = setup.manifest.options
     options = _merge_options(stored_options, settings)
     _adopt_options(cluster, options)
     _adopt_options(cluster, stored_options)  # A missing node starts as the others run. The new options are only checked.
@@ -55,7 +56,6 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     with cluster.connect() as remote:
         wait_for_migrations(remote)
         wait_until_healthy(remote)
-        had_aof = build_node_config(setup, setup.children[0]).appendonly
         _adopt_options(cluster, options)
         children = {NodeId(child.id): child for child in setup.children if child.id in remote.observed.members}
         requested = {BY_NAME[name].name for name in settings if name in BY_NAME}
@@ -67,7 +67,9 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     if not cluster.confirm(yes=yes, dry_run=dry_run):
         return
     try:
-        _restart_nodes(cluster, children, stored_options, had_aof=had_aof)
+        if "appendonly" in requested:
+            stored_options = _switch_aof(cluster, list(children.values()), stored_options)
+        _restart_nodes(cluster, children, stored_options)
     finally:
         cluster.publish_nodes()
     _check_result(cluster, list(children.values()), requested)
@@ -120,13 +122,15 @@ def _check_changes(
             yield f"Warning: {change}, because the stored options differ from a running node's. --setting chooses the value."
     if any(change.name in ("maxmemory", "maxmemory-policy") for change in changes):
         yield from _check_memory(cluster, remote, children)
+    is_becoming_synchronous = any(change.name == "sync-eligible" and change.new == "yes" for change in changes)
+    if is_becoming_synchronous and setup.is_persistent and setup.settings.format_value("appendfsync") != "always":
+        yield "Warning: a power loss can still lose acknowledged writes. To prevent that, add --setting appendfsync=always."
     if warning := describe_ineffective_settings(setup.settings):
         yield warning
-    if not setup.settings.aclfile:
-        stored_users = {b"default", *(name.encode() for name, *_ in setup.settings.user_lines)}
-        if lost := fetch_users(remote.connection_to_address(remote.seed)).keys() - stored_users:
-            names = ", ".join(sorted(name.decode(errors="replace") for name in lost))
-            yield f"Warning: these ACL users are not in the stored options, and will be gone: {names}."
+    if lost := fetch_users(remote.connection_to_address(remote.seed)).keys() - read_stored_users(setup.settings):
+        names = ", ".join(sorted(name.decode(errors="replace") for name in lost))
+        source = setup.settings.aclfile or "the stored options"
+        yield f"Warning: these ACL users are not in {source}, and will be gone: {names}."
     for version in sorted({remote.observed.members[NodeId(child.id)].server for child in children}):
         if version != f"hashslot {HASHSLOT_VERSION}":
             yield f"{version} is replaced by hashslot {HASHSLOT_VERSION}."
@@ -147,13 +151,32 @@ def _check_memory(cluster: LiveCluster, remote: RemoteCluster, children: Sequenc
 # Restarting -----------------------------------------------------------------------------------------------------------
 
 
-def _restart_nodes(
-    cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str], *, had_aof: bool
-) -> None:
-    """Restart `children`. The options are stored as soon as one node has returned with them.
+def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_options: Sequence[str]) -> Sequence[str]:
+    """Store the new value of `appendonly` once all `children` have the file that it loads. Return the stored options.
 
-    `had_aof` is whether a node with the `previous_options` loads an AOF.
+    Raises: AdminError if a node cannot write that file.
     """
+    setup = cluster.setup
+    new_options = setup.manifest.options
+    has_aof = build_node_config(setup, children[0]).appendonly
+    value = "yes" if has_aof else "no"
+    with cluster.connect() as remote:
+        for child in children:
+            connection = remote.connection_to_address(get_host_port(child))
+            if has_aof:
+                turn_aof_on(connection, child)
+            elif setup.is_persistent and is_aof_on(connection):
+                save_snapshot(connection, child)
+    switched_options = _merge_options(stored_options, {"appendonly": value})
+    setup.set_node_options(switched_options)
+    cluster.store_options()
+    setup.set_node_options(new_options)
+    display.print_line(f"All nodes are ready to start with appendonly {value}, and that value is stored.")
+    return switched_options
+
+
+def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str]) -> None:
+    """Restart `children`. The options are stored as soon as one node has returned with them."""
     remaining = set(children)
     with InterruptHandler(display.print_line) as interrupt:
         while remaining:
@@ -166,48 +189,32 @@ def _restart_nodes(
                     promote_replica(remote, successor)
                     display.print_line(f"{successor.name} has taken over from {node.name}.")
                     time.sleep(_REDIRECT_S)
-                _stop_node(cluster, remote.connection_to(node.id), children[node.id], had_aof=had_aof)
+                    continue  # It is now the next replica, and stops only if its successor is still healthy.
+                _stop_node(cluster, remote.connection_to(node.id), children[node.id], previous_options)
             _await_return(cluster, children[node.id], previous_options)
-            cluster.setup.save_manifest()
+            if len(remaining) == len(children):
+                cluster.store_options()
             remaining.remove(node.id)
             display.print_line(f"{node.name} has restarted ({len(children) - len(remaining)} of {len(children)}).")
 
 
-def _stop_node(cluster: LiveCluster, connection: AdminConnection, child: ChildNode, *, had_aof: bool) -> None:
+def _stop_node(cluster: LiveCluster, connection: AdminConnection, child: ChildNode, previous_options: Sequence[str]) -> None:
     """Shut `child` down, and have the launcher start it again.
 
-    Its data is then complete in the files of both its new and its previous options, since it may start with either.
-
-    Raises: AdminError if it cannot save its data, and keeps running.
+    Raises: AdminError if it cannot save its data, and keeps running. After a crash it then gets the `previous_options`.
     """
     has_aof = build_node_config(cluster.setup, child).appendonly
-    if has_aof or had_aof:
-        _turn_aof_on(connection, child)
+    if has_aof and not is_aof_on(connection):  # CONFIG SET has turned it off, or the node has crashed during the switch.
+        turn_aof_on(connection, child)
     pid = cluster.launcher.send_order("restart", child)[child.name]
     try:
         with suppress(NodeUnreachable):  # The node closes the connection when it exits. A large save may take longer.
-            connection.execute("SHUTDOWN", *([] if has_aof and had_aof else ["SAVE"]))
+            connection.execute("SHUTDOWN", *([] if has_aof else ["SAVE"]))
         _wait_for_exit(connection, child, pid)
     except AdminError:
+        cluster.setup.set_node_options(previous_options)
         cluster.launcher.send_order("ready", child)
         raise
-
-
-def _turn_aof_on(connection: AdminConnection, child: ChildNode) -> None:
-    """Turn on the AOF of the running `child` if it is off, and wait until it is complete.
-
-    Raises: AdminError if the AOF cannot be written.
-    """
-    if parse_info_fields(connection.execute("INFO", "persistence"))["aof_enabled"] == "1":
-        return  # If its first rewrite is still running, the shutdown completes it.
-    connection.execute("CONFIG", "SET", "appendonly", "yes")
-    while True:
-        fields = parse_info_fields(connection.execute("INFO", "persistence"))
-        if fields["aof_last_bgrewrite_status"] != "ok" and fields["aof_rewrite_in_progress"] == "0":
-            raise AdminError(f"{child.name} cannot write a new append-only file, and keeps running. See {child.log_path}")
-        if fields["aof_rewrite_in_progress"] == "0" and fields["aof_rewrite_scheduled"] == "0":
-            return
-        time.sleep(_POLL_S)
 
 
 def _wait_for_exit(connection: AdminConnection, child: ChildNode, pid: int) -> None:

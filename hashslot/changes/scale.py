@@ -42,6 +42,8 @@ def run_scale(
         return
     with cluster.connect() as remote:
         resizing.wait_for_migrations(remote)
+        if not _stop_leftovers(cluster, remote, yes=yes, dry_run=dry_run):
+            return
         wait_until_healthy(remote)
         _require_local_members(cluster, remote)
         shard_count = shards or sum(bool(slots) for slots in remote.observed.slots.values())
@@ -51,8 +53,7 @@ def run_scale(
         for node in plan.removed_nodes:
             membership.check_removable(remote, node, evacuate=True)
         addresses = cluster.choose_addresses(plan.new_node_count)
-        leftovers = list(_find_leftovers(cluster, remote))
-        lines = [*(f"{child.name} is not a member, and stops." for child, _ in leftovers), *_describe(plan, addresses)]
+        lines = list(_describe(plan, addresses))
         for line in lines:
             display.print_line(line)
         moves_slots = shards is not None and _print_slot_plan(remote, plan, move_options)
@@ -66,8 +67,6 @@ def run_scale(
         # From here on, a repeated command without --replicas aims at the same number.
         setup.manifest = replace(setup.manifest, replicas=replica_count)
         try:
-            for child, is_empty in leftovers:
-                cluster.remove_node(child, keeps_files=not is_empty)
             _add_nodes(cluster, remote, plan, iter(addresses))
             if plan.promoted is not None:
                 promote_replica(remote, remote.refresh().members[plan.promoted.id])
@@ -99,6 +98,25 @@ def _close_open_slots(cluster: LiveCluster, *, yes: bool, dry_run: bool) -> bool
         migrate_timeout=transfer.timeout_s,
     )
     return not dry_run
+
+
+def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, *, yes: bool, dry_run: bool) -> bool:
+    """Stop the launcher's nodes that are not members, after asking the user. Return False if `dry_run` prevents that.
+
+    This precedes the health check, which fails while a forgotten node still replicates a member.
+    """
+    if not any(_find_leftovers(cluster, remote)):
+        return True
+    remote.wait_until_agreed()  # One of them may be about to join.
+    leftovers = list(_find_leftovers(cluster, remote))
+    for child, _ in leftovers:
+        display.print_line(f"{child.name} is not a member, and stops before the rest is planned.")
+    if leftovers and not confirm_plan(yes, dry_run):
+        return False
+    for child, is_empty in leftovers:
+        cluster.remove_node(child, keeps_files=not is_empty)
+    cluster.publish_nodes()
+    return True
 
 
 # Planning -------------------------------------------------------------------------------------------------------------

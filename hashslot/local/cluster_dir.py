@@ -144,7 +144,7 @@ def load_membership(directory: Path, manifest: ClusterManifest, settings: Config
     states = {path: state for path, state in _read_saved_states(directory) if not _is_set_aside(path, state, manifest)}
     if not states:
         return None
-    newest = max(states.values(), key=rank_state)
+    newest = _choose_newest(list(states.values()))
     node_dirs = {_find_myself(state).id: node_dir for node_dir, state in states.items()}
     recreated: list[Path] = []
     lost: list[Path] = []
@@ -204,7 +204,18 @@ def is_in_use(node_dir: Path) -> bool:
 
 def read_newest_state(directory: Path) -> SavedState | None:
     """Return the most up-to-date nodes.conf of the nodes in `directory`, or None if none is readable."""
-    return max((state for _, state in _read_saved_states(directory)), key=rank_state, default=None)
+    states = [state for _, state in _read_saved_states(directory)]
+    return _choose_newest(states) if states else None
+
+
+def _choose_newest(states: Sequence[SavedState]) -> SavedState:
+    """Return the most up-to-date of `states`.
+
+    Within an epoch, the file of a node that no other lists comes last. That node has been forgotten but not yet reset, so
+    its file is outdated although it has the most nodes.
+    """
+    listed = {node.id for state in states for node in state.nodes if not node.flags & NodeFlag.MYSELF}
+    return max(states, key=lambda state: (state.current_epoch, _find_myself(state).id in listed, rank_state(state)))
 
 
 def write_nodes_conf(node_dir: Path, state: SavedState, node: NodeId) -> None:

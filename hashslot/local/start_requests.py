@@ -29,7 +29,7 @@ from hashslot.local.supervisor import ORDER_FIELDS, START_REPLY_FILE, START_REQU
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, write_atomically
 
 OrderAction = Literal["start", "restart", "ready", "remove"]
-"""Start the node unless it runs; start it again once it has exited; note that it serves again; kill it and forget it."""
+"""Start the node unless it runs; start it again once it has exited; note only its command line; kill it and forget it."""
 
 _LOCK_FILE = "start.lock"
 _REPLY_TIMEOUT_S = 10.0

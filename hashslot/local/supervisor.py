@@ -260,6 +260,8 @@ class NodeSupervisor:
             self.remove_node(node)
             return [f"node {name} has left the cluster"]
         if action == "ready" and node is not None:
+            node.program = (arguments, variables)
+            node.command = command
             node.is_awaited = node.is_restarting = False
         if action not in ("start", "restart"):
             return []

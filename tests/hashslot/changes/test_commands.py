@@ -12,6 +12,9 @@ import pytest
 from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
+from hashslot.admin import membership
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.changes import restart
 from hashslot.cli.main import main
 from tests.support.processes.polling import until
 from tests.support.processes.ports import find_free_port_range
@@ -168,12 +171,64 @@ def test_refused_changes_leave_the_cluster_as_it_was(cluster, tmp_path):
 @pytest.mark.parametrize(("replicas", "aof", "new_aof"), [(0, "no", "yes"), (0, "yes", "no"), (1, "no", "no")])
 def test_node_that_does_not_start_with_a_setting_gets_its_previous_ones_back(cluster, tmp_path, replicas, aof, new_aof):
     cluster.start("--shards", 1, "--replicas", replicas, "--sync", "--appendonly", aof)
-    stored = (cluster.directory / "cluster.json").read_text()
     output = run("restart", "--logfile", tmp_path / "missing" / "node.log", "--appendonly", new_aof, "--yes", status=1)
     assert "runs with its previous settings again" in output and "has restarted" not in output
-    assert (cluster.directory / "cluster.json").read_text() == stored
+    options = json.loads((cluster.directory / "cluster.json").read_text())["options"]
+    assert "--logfile" not in options and options[-2:] == ["--appendonly", new_aof]
     run("status", cluster.port)
     cluster.assert_complete()
+
+
+@pytest.mark.parametrize(("aof", "new_aof"), [("no", "yes"), ("yes", "no")])
+@pytest.mark.parametrize("step", ["_stop_node", "wait_until_healthy"])
+def test_all_nodes_load_their_keys_after_an_interrupted_switch_of_the_aof(
+    cluster, tmp_path, monkeypatch, aof, new_aof, step
+):
+    cluster.start("--shards", 2, "--replicas", 0, "--dir", tmp_path / "data", "--appendonly", aof)
+    pid = cluster.execute(cluster.port, "INFO")["process_id"]
+    run_step = getattr(restart, step)
+
+    def interrupt_after_first_stop(*arguments):
+        run_step(*arguments)
+        if not is_alive(pid):
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(restart, step, interrupt_after_first_stop)
+    run("restart", "--appendonly", new_aof, "--yes", status=130)
+    run("scale", "--replicas", 0, "--yes")  # It waits for a node that is starting.
+    with cluster.connect() as client:
+        client.set("b", "on the restarted node")
+    os.kill(pid_of_other := cluster.execute(cluster.port + 1, "INFO")["process_id"], signal.SIGKILL)
+    until(lambda: not is_alive(pid_of_other), "killed")
+    run("up", "--dir", cluster.directory)
+    assert cluster.read_info("aof_enabled") == [new_aof == "yes"] * 2
+    run("down")
+    run("up", "--detach", "--dir", cluster.directory)
+    cluster.assert_complete()
+    assert cluster.execute(cluster.port, "GET", "b") == b"on the restarted node"
+
+
+def test_restart_warns_of_users_that_are_not_in_the_aclfile(cluster, tmp_path):
+    (aclfile := tmp_path / "users.acl").write_text("user saved on nopass +get\n")
+    cluster.start("--nodes", 1, "--aclfile", aclfile)
+    cluster.execute(cluster.port, "ACL", "SETUSER", "unsaved")
+    assert "will be gone: unsaved." in run("restart", "--dry-run")
+
+
+def test_replaced_primary_is_not_stopped_if_its_successor_has_died(cluster, tmp_path, monkeypatch):
+    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data")
+    assert "add --setting appendfsync=always" in run("restart", "--sync-eligible", "yes", "--dry-run")
+    pid = cluster.execute(cluster.port, "INFO")["process_id"]
+    promote_replica = restart.promote_replica
+
+    def promote_and_kill(remote, successor):
+        promote_replica(remote, successor)
+        os.kill(cluster.execute(successor.host.port, "INFO")["process_id"], signal.SIGKILL)
+        monkeypatch.setattr(RemoteCluster.wait_until, "__defaults__", (0.0, None))  # It will not become healthy.
+
+    monkeypatch.setattr(restart, "promote_replica", promote_and_kill)
+    assert "is not healthy" in run("restart", "--yes", status=1)
+    assert is_alive(pid)
 
 
 def test_node_that_cannot_save_is_not_stopped(cluster):
@@ -203,6 +258,28 @@ def test_repeated_command_finishes_the_job_after_a_kill(cluster, tmp_path, victi
         assert len(cluster.ports) == node_count
         cluster.assert_complete()
     assert cluster.read_info("maxclients") == [77, 77]
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped meanwhile"])
+def test_scale_finishes_after_an_interruption_between_forgetting_a_node_and_resetting_it(
+    cluster, tmp_path, monkeypatch, is_stopped
+):
+    cluster.start("--shards", 1, "--replicas", 1, "--sync", "--dir", tmp_path / "data")
+    forget_everywhere = membership.forget_everywhere
+
+    def forget_and_interrupt(*arguments):
+        forget_everywhere(*arguments)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(membership, "forget_everywhere", forget_and_interrupt)
+        run("scale", "--replicas", 0, "--yes", status=130)
+    if is_stopped:
+        run("down")
+        run("up", "--detach", "--dir", cluster.directory)
+    run("scale", "--replicas", 0, "--yes")
+    assert cluster.ports == [cluster.port]
+    cluster.assert_complete()
 
 
 def test_launcher_ignores_an_order_that_others_could_have_written(cluster, tmp_path):
