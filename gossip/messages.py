@@ -80,7 +80,7 @@ class MessageFlag(IntFlag):
     NONE = 0
     PAUSED = 1
     FORCE_VOTE = 2
-    NOT_STANDING = 2  # noqa: PIE796  mypyc cannot compile an alias by name.
+    NOT_STANDING = 2  # mypyc cannot compile an alias by name.
     EXTENSIONS = 4
     NUMBERED = 8
     NO_MAJORITY = 16
