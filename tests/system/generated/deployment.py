@@ -93,7 +93,7 @@ class Deployment:
         if is_kubernetes:
             environ["HASHSLOT_HOSTNAME"] = host.name
         with self._platform.edit_files(host):
-            return members.prepare_member(environ, host.name, host.directory)
+            return members.prepare_member(members.read_container_config(environ, host.name), host.name, host.directory)
 
     def start_in_any_order(self, hosts: Sequence[Host], random: Random) -> None:
         """Start `hosts`, either together or with pauses of up to a few node timeouts."""
