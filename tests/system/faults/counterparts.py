@@ -32,7 +32,7 @@ class InjectedFaults:
 
     def execute_locally(self, *request):
         """Run `request` on the affected node, bypassing the network's faults."""
-        return self._cluster._execute([self._node], request)[0][0]
+        return self._cluster._parts.group.execute([self._node], request)[0][0]
 
     def find_primary(self):
         return self._cluster.node(TAG).address

@@ -140,7 +140,7 @@ class FixtureRun:
     def _read_views(self) -> dict[NodeHandle, NodesReply]:
         """Return the CLUSTER NODES of each running node."""
         nodes = [node for node in self._cluster.nodes if node.pid]
-        replies = self._cluster._execute(nodes, ["CLUSTER", "NODES"])
+        replies = self._cluster._parts.group.execute(nodes, ["CLUSTER", "NODES"])
         return {node: parse_nodes_reply(text.decode()) for node, (text,) in zip(nodes, replies, strict=True)}
 
     def _read_layout(self) -> dict[str, tuple]:
