@@ -120,6 +120,7 @@ def take(core: ClusterCore, voters: VoterList, now_ms: int) -> None:
     state.current = voters
     state.ballot = NO_BALLOT
     state.taken_ms = now_ms
+    state.backoff = 1
     state.close_round()
     core.sync.must_announce = True
     core.outbox.mark_changed()

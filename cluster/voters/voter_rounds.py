@@ -30,6 +30,8 @@ TURN_MS = 300
 """Voters that see the same change propose it this far apart, in the order of their IDs."""
 RETRY_MS = 200
 """After losing a round, a voter waits for a random time up to this, beyond its turn."""
+MAX_BACKOFF = 32
+"""The largest factor by which lost rounds lengthen that wait."""
 
 
 # Every node's side ----------------------------------------------------------------------------------------------------
@@ -158,7 +160,7 @@ def _advance(core: ClusterCore, now_ms: int) -> bool:
         return _close_round(core)
     if state.ballot.promised > state.asked:
         _close_round(core)
-        state.due_ms = now_ms + _find_turn_ms(core) + 1 + int(core.random.random() * RETRY_MS)
+        _back_off(core, now_ms)
         return False
     if not _has_agreement(core):
         return False
@@ -173,6 +175,18 @@ def _close_round(core: ClusterCore) -> bool:
     core.sync.must_announce |= core.voters.phase is not RoundPhase.IDLE
     core.voters.close_round()
     return False
+
+
+def _back_off(core: ClusterCore, now_ms: int) -> None:
+    """Schedule this voter's next round after it has lost one, and double the wait for the round after that.
+
+    On slow disks or networks, a round takes longer than a turn. With a fixed wait, the voters would keep outbidding
+    each other, and no round would finish.
+    """
+    state = core.voters
+    wait_ms = _find_turn_ms(core) + 1 + int(core.random.random() * RETRY_MS)
+    state.due_ms = now_ms + state.backoff * wait_ms
+    state.backoff = min(2 * state.backoff, MAX_BACKOFF)
 
 
 def _open_round_if_due(core: ClusterCore, now_ms: int) -> bool:

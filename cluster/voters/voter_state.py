@@ -27,6 +27,8 @@ class VoterState(Struct):
     """The statuses that agree with the current phase."""
     due_ms: int = 0
     """When this voter opens a round for the change that it sees. 0 if it sees none."""
+    backoff: int = 1
+    """The factor for this voter's wait after a lost round. It grows with each loss, until the list changes."""
     abandoned: dict[str, int] = field(default_factory=dict)
     """When an operator gave up each of these listed shards, by forgetting its nodes or by assigning slots without a
     handover. A shard is taken off when its primary answers a later ping."""

@@ -20,7 +20,8 @@ from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.sync_status import Ballot, ShardRecord, VoterList, VoterStatus
 from tests.system.simulation.fault_nodes import SLOTS, FaultRunNode
-from tests.system.simulation.shards import LONG_MS, TIMEOUT_MS, Shard, add_primaries, move_slots
+from tests.system.simulation.shards import LONG_MS, LONG_TIMEOUT_MS, TIMEOUT_MS, Shard, add_primaries, move_slots
+from tests.system.simulation.sync_run import SyncFaultRun
 
 
 def take_last_slots(host: FaultRunNode, count: int) -> list[list[SlotRange]]:
@@ -288,6 +289,15 @@ def test_shard_whose_known_nodes_are_forgotten_stays_listed_while_another_node_h
 
 
 # Progress -------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("delay_ms", [(200, 300), (300, 900)])
+def test_voters_agree_on_a_list_although_a_round_takes_longer_than_a_turn(delay_ms: tuple[int, int]) -> None:
+    world = SyncFaultRun(1)
+    world.settings["node_timeout_ms"] = LONG_TIMEOUT_MS
+    world.network.faults.delay_ms = delay_ms
+    world.start_planned_cluster(10, 1)
+    world.run_until(world.has_listed_the_owners, 4 * LONG_TIMEOUT_MS)
 
 
 def test_list_follows_the_owners_and_every_shard_fails_over() -> None:
