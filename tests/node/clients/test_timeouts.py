@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -10,6 +11,8 @@ from tests.support.engines.connections import ClientConnection, ServedNode, Tran
 from tests.support.harness import START_MS
 
 HOUR_MS = 3_600_000
+MORE_THAN_BUFFERED = 5_000_000
+"""More bytes than the kernel holds for a connection with a small receive buffer. To read them, the node must write."""
 ENGINES = {"python": {"native": False}, "adapter": {"native": False, "front": True}, "sockets": {"native": True}}
 
 
@@ -45,14 +48,16 @@ def assert_closed_after_two_more_seconds(client: ClientConnection) -> None:
 
 
 def test_reply_is_not_cut_while_it_is_being_read(client: ClientConnection) -> None:
-    client.served.harness.run("SETRANGE", "k", 30_000_000, "v")
+    client.served.harness.run("SETRANGE", "k", 12 * MORE_THAN_BUFFERED, "v")
+    if not isinstance(client, TransportClient):
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 200_000)
     client.execute("GET k")
     for unread in range(4, 0, -1):
         pass_time(client, 1000)
         if isinstance(client, TransportClient):
             client.transport.unread = unread
         else:
-            assert client.take()
+            assert client.read_at_least(MORE_THAN_BUFFERED)
     assert_closed_after_two_more_seconds(client)
 
 
