@@ -198,8 +198,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         # Within a shard, open slots are kept: they mirror the primary's, which this node may replace later.
         core.slotmap.close_all_slots()
         core.handovers.pending.clear()
-    if myself.is_primary and lease.count_others_needed(core) > 0:
-        core.history.led_until_ms = max(lease.majority_acked_ms(core), core.lease.granted_ms)
+    core.history.current_until_ms = _find_current_until_ms(core)
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
     myself.lease_blocked_until_ms = 0
@@ -216,6 +215,19 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     core.start_replicating(primary)
     core.slotmap.news.receivers.add(primary.id)  # A successor outbids its predecessor until it knows of this.
     core.outbox.mark_changed()
+
+
+def _find_current_until_ms(core: ClusterCore) -> int | None:
+    """Return when this node, which is about to follow another primary, last had its shard's latest data. None if unknown.
+
+    Contact with its former primary is not enough, because both may have been partitioned from the majority.
+    """
+    times = [core.history.current_until_ms]
+    if core.myself.is_replica:
+        times.append(core.replication_link.last_io_ms)
+    if lease.count_others_needed(core) > 0:
+        times.append(max(lease.majority_acked_ms(core), core.lease.granted_ms))
+    return min((time_ms for time_ms in times if time_ms is not None), default=None)
 
 
 def follow_new_owner(core: ClusterCore, owner: Member) -> None:

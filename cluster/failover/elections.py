@@ -141,8 +141,8 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
         return None
     if core.history.origin is DataOrigin.FILE:
         return FailoverObstacle.NOT_SYNCED
-    if core.history.led_until_ms is not None:  # The link counts only from the moment at which it learned of its successor.
-        last_io_ms = min(last_io_ms, core.history.led_until_ms)
+    if core.history.current_until_ms is not None:  # The link counts only from the moment at which it learned of its primary.
+        last_io_ms = min(last_io_ms, core.history.current_until_ms)
     age_ms = now_ms - last_io_ms
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms

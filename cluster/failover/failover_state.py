@@ -96,8 +96,8 @@ class DataHistory(Struct):
     """The primary whose stream this replica has received since it was assigned to it. Invariant: None unless LIVE."""
     shared_end: int | None = None
     """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
-    led_until_ms: int | None = None
-    """On a replaced primary that has not synced since: when a majority last confirmed it. Its data is that old."""
+    current_until_ms: int | None = None
+    """On a node that has not synced with its new primary: when its data was last known to be up to date."""
     is_partial: bool = False
     """This node's files had lost data when it started, and it has neither synced nor led its shard since."""
 

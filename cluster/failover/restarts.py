@@ -470,7 +470,7 @@ def on_stream_started(core: ClusterCore) -> None:
         history.shard = primary.shard_id
         history.synced_with = primary.id
         history.shared_end = None
-        history.led_until_ms = None
+        history.current_until_ms = None
         core.sync.has_stream = True
         if history.is_partial:
             history.is_partial = False

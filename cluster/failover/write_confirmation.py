@@ -75,14 +75,23 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
 
 
 def list_present_and_future_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
-    """Return the failover candidates, and the replaced primaries of this shard that can become candidates.
+    """Return the failover candidates, and the other nodes of this shard that can become candidates.
 
-    A primary that has been replaced while it was suspended or partitioned is not a replica yet. When it returns, it can be
+    A node that was suspended or partitioned during a failover is not this node's replica yet. When it returns, it can be
     elected with the data and the slots that it had.
     """
-    shard = core.myself.shard_id
-    replaced = [member for member in core.gossip.members.others() if member.is_primary and member.shard_id == shard]
-    return _select_electable(core, [*core.myself.replicas, *replaced], now_ms)
+    myself = core.myself
+    peers = [
+        member
+        for member in core.gossip.members.others()
+        if member.primary is myself or (member.shard_id == myself.shard_id and not _has_left_with_shard_id(member))
+    ]
+    return _select_electable(core, peers, now_ms)
+
+
+def _has_left_with_shard_id(member: Member) -> bool:
+    """Return whether `member` is a reachable primary of the kind that keeps its shard ID after CLUSTER RESET."""
+    return member.is_primary and member.lacks_numbers and not member.is_down
 
 
 def _select_electable(core: ClusterCore, members: Iterable[Member], now_ms: int) -> list[Member]:

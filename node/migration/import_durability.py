@@ -73,4 +73,9 @@ class ImportDurability:
         candidates = write_confirmation.list_present_and_future_candidates(cluster, core.io.monotonic_ms())
         behind = {replica.address for replica in online if replica.acked_offset < offset or replica.is_fsyncing}
         is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
-        return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
+        # Links are counted, because a replica may announce another address than on the bus.
+        unelectable = {(member.address.ip, member.address.port) for member in cluster.myself.replicas}
+        unelectable -= {(member.address.ip, member.address.port) for member in candidates}
+        excluded = behind | unelectable
+        caught_up = [replica for replica in online if replica.address not in excluded]
+        return len(caught_up) >= len(candidates) and not is_candidate_behind
