@@ -1,20 +1,22 @@
-"""A primary that has been replaced can return and be elected, so its shard imports no slot without it until then."""
+"""A node that has missed a failover can return and be elected, so its shard imports no slot without it until then."""
 
 from __future__ import annotations
 
 import pytest
 
+from hashslot.cluster.failover.write_confirmation import list_present_and_future_candidates
 from hashslot.cluster.slots import key_slot
 from tests.support.fakes.machines import ME, C, D
-from tests.support.simulated.shards import Shards
+from tests.support.simulated.shards import PORTS, E, Shards
 
 TOO_OLD_MS = 24_000
 """More than the validity of a replica's data with the settings below."""
 
 
 def partition(shards, *isolated):
+    """Separate the `isolated` nodes from the others on the bus."""
     for node in shards.nodes:
-        unreachable = [other for other in shards.nodes if other != node and (node in isolated or other in isolated)]
+        unreachable = [other for other in shards.nodes if (node in isolated) != (other in isolated)]
         shards.nodes[node].run("REHEARSE", "CUT", "BUS", *unreachable)
 
 
@@ -49,3 +51,66 @@ def test_replaced_primary_succeeds_its_successor_only_while_its_data_is_recent(a
     assert is_primary(shards, ME) is (absence_ms == 0)
     partition(shards)
     shards.until(lambda: all(node.node.cluster.ok for node in shards.nodes.values()))
+
+
+def start_with_two_replicas(validity_factor):
+    shards = Shards(
+        enable_rehearse_command="yes", cluster_replica_validity_factor=validity_factor, repl_ping_replica_period="1"
+    )
+    shards.advance(3000)
+    shards.query(E, "CLUSTER", "REPLICATE", ME)
+    shards.advance(7000)
+    shards.query(C, "SET", "a", 1)
+    return shards
+
+
+def kill(shards, node):
+    del shards.members[PORTS[node]]
+    shards.nodes.pop(node).loop.close()
+
+
+def query(shards, node, *request):
+    """Like `Shards.query`, which needs the first primary to run."""
+    return shards.nodes[node].finish(shards.start(node, *request))
+
+
+def import_into_successor(shards, delay_ms):
+    shards.until(lambda: is_primary(shards, D))
+    shards.advance(delay_ms)
+    slot = key_slot(b"a")
+    query(shards, C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", D)
+    shards.advance(3000)
+
+
+@pytest.mark.parametrize("is_with_primary", [False, True])
+def test_replica_that_missed_a_failover_is_not_elected_without_a_later_import(is_with_primary):
+    shards = start_with_two_replicas("2")
+    if is_with_primary:
+        partition(shards, ME, E)
+    else:
+        partition(shards, E)
+        kill(shards, ME)
+    import_into_successor(shards, 9000)
+    assert query(shards, D, "GET", "a") == b"1"
+    kill(shards, D)
+    partition(shards)
+    shards.advance(10_000)
+    assert not any(is_primary(shards, node) for node in (ME, E) if node in shards.nodes)
+
+
+def test_replica_that_never_fails_over_does_not_stand_in_for_a_replaced_primary():
+    shards = start_with_two_replicas("10")
+    shards.query(E, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    shards.advance(1500)
+    partition(shards, ME)
+    import_into_successor(shards, 2000)
+    assert shards.query(C, "GET", "a") == b"1"
+
+
+def test_import_does_not_wait_for_a_redis_primary_that_has_kept_the_shard_id():
+    shards = Shards()
+    shards.advance(3000)
+    cluster = shards.nodes[ME].node.cluster
+    cluster.members[E].shard_id = cluster.myself.shard_id
+    cluster.members[E].lacks_numbers = True
+    assert [member.id for member in list_present_and_future_candidates(cluster, 0)] == [D]
