@@ -196,7 +196,7 @@ def test_restore_stops_before_the_owner_would_evict_live_keys(tmp_path):
         claimant.client.config_set("maxmemory-policy", "allkeys-lru")
         claimant.client.config_set("maxmemory", claimant.info("memory")["used_memory"] + 1_000_000)
         output = run("restore-discarded", loser.address, "--yes", status=1).output
-        assert "needs at least 5.1 MB" in output and "would evict keys" in output and "dismiss" not in output
+        assert "needs at least 5.14 MB" in output and "would evict keys" in output and "dismiss" not in output
         assert len(claimant.client.keys("{c}*")) == 3000
         claimant.client.config_set("maxmemory", 0)
         run("restore-discarded", loser.address, "--yes")

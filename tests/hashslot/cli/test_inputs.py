@@ -64,8 +64,9 @@ REQUIRED_OPTIONS = {
     "cluster reshard": "--slots 1",
     "cluster create": "--allow-few",
     "lab": "--json",
+    "scale": "--shards 1",
 }
-LOCAL_COMMANDS = ("down", "logs", "status")
+LOCAL_COMMANDS = ("down", "logs", "restart", "scale", "status")
 """Their address chooses among the user's own servers. Only `status` logs in, which test_running.py covers."""
 
 
@@ -190,6 +191,7 @@ USER = ("users.acl", "ann", "ACL USERS")
 TARGET = ("target.conf", "4321", "CONFIG GET timeout")
 NODE = "node --port $PORT"
 UP = "up --nodes 1 --port $PORT"
+STARTED = "up --nodes 1 --port $PORT --dir data --detach > /dev/null; hashslot "
 LAB = "lab --json --nodes 1 --port $PORT"
 TLS = "--tls --cacert cacert --cert cert --key key"
 FILES = {
@@ -206,6 +208,7 @@ FILES = {
         FileUse(UP + " --target {}", *TARGET),
     ],
     "up:settings": [FileUse(UP + " --setting include={}", *SETTING)],
+    "restart:settings": [FileUse(STARTED + "restart --dir data --yes --setting include={}", *SETTING)],
     "lab:settings": [FileUse(LAB + " --setting include={}", *SETTING)],
     "verify:settings": [FileUse("verify --setting include={}", "invalid.conf", "no-such-setting")],
     "aof check:path": [
@@ -243,12 +246,13 @@ OUTPUTS = {
     "plan:page": FileUse("plan monitor.log -o {}", "out.html", "<html"),
     "simulate:files": FileUse("simulate scenario.toml -o {}", "out.csv", "seed,"),
 }
-STARTED = "up --nodes 1 --port $PORT --dir data --detach > /dev/null; hashslot "
 DIRECTORIES = {
     "up:directory": FileUse(UP + " --dir {}", "data", "/data/", "CONFIG GET dir"),
     "cluster backup:directory": FileUse("cluster backup $URL {} && ls data", "data", "manifest.json"),
     "status:directory": FileUse(STARTED + "status --dir {}", "data", "healthy"),
     "logs:directory": FileUse(STARTED + "logs --dir {}", "data", "Ready to accept"),
+    "scale:directory": FileUse(STARTED + "scale --dir {} --shards 2 --dry-run", "data", "A new shard"),
+    "restart:directory": FileUse(STARTED + "restart --dir {} --dry-run", "data", "has no replica"),
     "down:directory": FileUse(STARTED + "down --dir {} && ! hashslot status $PORT", "data", "Stopped"),
     "cli:directory": FileUse(STARTED + "cli --dir {} PING", "data", "PONG"),
     "cli:cacertdir": FileUse("cli --tls --cert cert --key key --cacertdir {} $TLS_PORT PING", "trusted", "PONG"),

@@ -247,7 +247,7 @@ def test_restart_with_dir_keeps_the_topology(directory: Path) -> None:
     for options_of_another in (("--replicas", "2"), ("--replicas", "0")):
         output = assert_refused(*options, *options_of_another, port=port)
         assert "holds a cluster with different options" in output and "--replicas 1" in output and f"--port {port}" in output
-    assert "del-node" in assert_refused(*options, nodes=5, port=port)
+    assert "`hashslot scale`" in assert_refused(*options, nodes=5, port=port)
     assert "holds a cluster with different options" in assert_refused(*options)
 
 

@@ -97,4 +97,4 @@ def test_wheel_adds_one_ordinary_typed_package(tmp_path):
     program = "import inspect; from hashslot import simulate; print(inspect.getsource(simulate.Cluster))"
     environment = {**os.environ, "HASHSLOT_NATIVE": "0", "PYTHONPATH": sysconfig.get_path("purelib")}
     source = subprocess.check_output([python, "-c", program], cwd=tmp_path, env=environment, text=True, timeout=60)
-    assert "class SimulatedCluster(" in source
+    assert "class SimulatedCluster:" in source

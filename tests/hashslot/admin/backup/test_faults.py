@@ -258,7 +258,7 @@ def test_restore_evicts_nothing_and_continues_once_there_is_room(backup, single,
         target.client.config_set("maxmemory", target.info("memory")["used_memory"] + size)
 
     leave_room(1_000_000)
-    assert "needs at least 1.5 MB" in run(*restore, status=1).output and not target.client.dbsize()
+    assert "needs at least 1.54 MB" in run(*restore, status=1).output and not target.client.dbsize()
     leave_room(100_000_000)
     target.client.mset({f"live:{number}": os.urandom(1000) for number in range(1000)})
     leave_room(1_000_000)
