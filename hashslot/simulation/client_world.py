@@ -48,7 +48,7 @@ class ClientWorld(World):
         writes: int,
         wait: int,
         sync: int,
-        tells: bool,
+        record_timeline: bool,
     ) -> None:
         """Build a cluster of `nodes` hosts, run it until it has converged, and start its clients' writes.
 
@@ -80,7 +80,7 @@ class ClientWorld(World):
         """The hosts of each availability zone."""
         self._start_hosts(nodes, replicas, zones)
         self._started_ms = self.now_ms
-        self.recorder: TimelineRecorder | None = TimelineRecorder(self, writes) if tells else None
+        self.recorder: TimelineRecorder | None = TimelineRecorder(self, writes) if record_timeline else None
         self._client_random = Random(f"{seed} clients")
         self._wait_replicas = wait
         self._writes_per_second = writes * self.primary_count

@@ -120,7 +120,7 @@ class SimulatedCluster:
             writes=writes,
             wait=wait,
             sync=sync,
-            tells=tells,
+            record_timeline=tells,
         )
         self.random: Random = self._world.random
         self.timeout_ms: int = self._world.timeout_ms
