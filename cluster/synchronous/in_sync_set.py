@@ -18,7 +18,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease
 from hashslot.cluster.synchronous import sync_queries, sync_state
-from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, Membership, RoundPhase
+from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, LagProbe, Membership, RoundPhase
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, Member
@@ -26,6 +26,8 @@ from hashslot.gossip.sync_status import SyncStage, SyncStatus
 
 STALL_DIVISOR = 2
 """A replica is removed after it has made no progress for the node timeout divided by this."""
+MAX_JOINING_LAG_MS = 1000
+"""A replica with a longer lag does not join, because every write would wait that long."""
 _LINK_NAMES = 2**52
 
 
@@ -74,12 +76,12 @@ def _may_stay_electable(core: ClusterCore, node: NodeId, replica: CountedReplica
         return False
     has_stopped = member.sync.link == replica.link and replica.link not in core.sync.acks
     is_idle = replica.acked >= core.stream_end == core.sync.ticked_offset
-    return has_stopped and is_idle and not _is_stalled(core, replica)
+    return has_stopped and is_idle and not _is_stall(core, replica.stalled_ms)
 
 
-def _is_stalled(core: ClusterCore, replica: CountedReplica) -> bool:
-    """Return whether `replica` has made no progress for too long to stay in the set."""
-    return replica.stalled_ms * STALL_DIVISOR >= core.settings.node_timeout_ms
+def _is_stall(core: ClusterCore, waited_ms: int) -> bool:
+    """Return whether a replica that makes no progress for `waited_ms` cannot stay in the set."""
+    return waited_ms * STALL_DIVISOR >= core.settings.node_timeout_ms
 
 
 def has_too_few_replicas(core: ClusterCore) -> bool:
@@ -136,7 +138,41 @@ def tick(core: ClusterCore) -> None:
     for replica in core.sync.counted.values():
         if replica.acked < core.sync.ticked_offset or replica.membership is Membership.LEAVING:
             replica.stalled_ms += TICK_MS
+    _measure_lags(core)
     core.sync.ticked_offset = core.stream_end
+
+
+def _measure_lags(core: ClusterCore) -> None:
+    """Advance the lag probe of each replica that is behind and is not waited for, and drop all other probes."""
+    sync = core.sync
+    counted_links = {replica.link for replica in sync.counted.values()}
+    probes = {}
+    for link, acked in sync.acks.items():
+        if link in counted_links or acked >= core.stream_end:
+            continue
+        probe = sync.lag_probes.get(link) or LagProbe(sync.ticked_offset)
+        probe.waited_ms += TICK_MS
+        if acked >= probe.offset:
+            is_steady = 0 < probe.last_lag_ms <= probe.waited_ms
+            probe = LagProbe(core.stream_end, last_lag_ms=probe.waited_ms, is_steady=is_steady)
+        probes[link] = probe
+    sync.lag_probes = probes
+
+
+def _has_caught_up(core: ClusterCore, link: int) -> bool:
+    """Return whether the replica on `link` is close enough to be waited for.
+
+    It is if it lags by less than a tick. While clients write, a distant replica or one with a slow disk never does, so it is
+    also close enough once its lag has stopped shrinking, unless that lag is too long.
+    """
+    sync = core.sync
+    if sync.acks[link] >= sync.ticked_offset:
+        return True
+    probe = sync.lag_probes.get(link)
+    if probe is None or not probe.is_steady:
+        return False
+    lag_ms = max(probe.last_lag_ms, probe.waited_ms)
+    return lag_ms <= MAX_JOINING_LAG_MS and not _is_stall(core, lag_ms)
 
 
 def update_members(core: ClusterCore) -> None:
@@ -167,7 +203,7 @@ def _remove_unfit_replicas(core: ClusterCore) -> int:
         if replica.membership is Membership.LEAVING:
             continue
         member = core.members.get(node)
-        is_stalled = _is_stalled(core, replica)
+        is_stalled = _is_stall(core, replica.stalled_ms)
         has_place = free_places > 0 or node == core.manual_failover.replica
         if member is None or _get_usable_link(core, member) != replica.link or is_stalled or not has_place:
             _start_removal(core, node, replica)
@@ -182,7 +218,7 @@ def _count_new_replicas(core: ClusterCore, free_places: int) -> None:
     for member in core.myself.replicas:
         link = _get_usable_link(core, member)
         has_place = free_places > 0 or member.id == core.manual_failover.replica
-        if has_place and link and member.id not in sync.counted and sync.acks[link] >= sync.ticked_offset:
+        if has_place and link and member.id not in sync.counted and _has_caught_up(core, link):
             free_places -= 1
             if not sync.counted:
                 sync.committed = core.stream_end  # Includes what this primary inherited, and what it committed alone.

@@ -90,6 +90,18 @@ class CountedReplica(Struct):
     """How long it has been behind, or leaving, without making progress."""
 
 
+class LagProbe(Struct):
+    """A measurement of how long a replica outside the in-sync set takes to acknowledge a write."""
+
+    offset: int
+    """The end of the stream when this measurement began."""
+    waited_ms: int = 0
+    last_lag_ms: int = 0
+    """The result of the previous measurement, or 0 if there was none."""
+    is_steady: bool = False
+    """The previous measurement was no shorter than the one before it, so the replica will come no closer."""
+
+
 class SyncState(Struct):
     """A node's state in synchronous replication. The fields up to `storage` are in nodes.conf."""
 
@@ -131,6 +143,8 @@ class SyncState(Struct):
     """On a primary. Invariant: it includes every replica that could be elected in the sync epoch `confirmed` or later."""
     acks: dict[int, int] = field(default_factory=dict)
     """On a primary: the offset acknowledged on each open link."""
+    lag_probes: dict[int, LagProbe] = field(default_factory=dict)
+    """On a primary: by link, the lag of each replica that is behind and is not waited for."""
     committed: int = 0
     """The offset that the whole in-sync set has, as far as this node knows. A primary without one does not update it."""
     stored_offset: int = MAX_OFFSET

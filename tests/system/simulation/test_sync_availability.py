@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from unittest.mock import patch
 
 import pytest
@@ -200,6 +201,39 @@ def test_failover_to_a_replica_that_is_not_eligible_pauses_no_write(shard: Shard
     assert shard.write(shard.primary) and has_logged(shard.primary, "cannot join the in-sync set")
     with pytest.raises(ClusterError, match="not in the in-sync set"):
         shard.fail_over(shard.replica)
+
+
+# Replicas that lag ----------------------------------------------------------------------------------------------------
+
+
+def joins_under_writes(shard: Shard, find_lag_ms: Callable[[int], int]) -> int | None:
+    """Let the dropped replica return while clients write, and return its lag when the primary begins to wait for it.
+
+    `find_lag_ms` gives the delay of an acknowledgement from the time since the return.
+    """
+    shard.drop_replica()
+    started_ms, counted = shard.world.now_ms, shard.primary.cluster.sync.counted
+    with patch.object(shard.replica, "_draw_ack_delay_ms", lambda _: find_lag_ms(shard.world.now_ms - started_ms)):
+        shard.replica.resume()
+        while shard.world.now_ms < started_ms + 3 * TIMEOUT_MS:
+            shard.write(shard.primary, 20)
+            if shard.replica.id in counted:
+                return find_lag_ms(shard.world.now_ms - started_ms)
+    return None
+
+
+@pytest.mark.parametrize("lag_ms", [250, 700])
+def test_distant_replica_joins_while_clients_write(shard: Shard, lag_ms: int) -> None:
+    assert joins_under_writes(shard, lambda _: lag_ms) == lag_ms
+    assert shard.write(shard.primary, TIMEOUT_MS) and shard.world.are_all_replicas_in_sync()
+
+
+def test_replica_that_would_stall_every_write_does_not_join(shard: Shard) -> None:
+    assert joins_under_writes(shard, lambda _: in_sync_set.MAX_JOINING_LAG_MS + 200) is None
+
+
+def test_replica_that_is_catching_up_is_not_waited_for_until_it_is_close(shard: Shard) -> None:
+    assert joins_under_writes(shard, lambda elapsed_ms: max(1, 900 - elapsed_ms // 2)) < 200
 
 
 # Turning the mode on and off ------------------------------------------------------------------------------------------
