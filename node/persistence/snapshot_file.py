@@ -39,6 +39,8 @@ class SnapshotFile:
         self._path = path
         self._temporary = path.with_name(f"temp-{os.getpid()}-{next(_numbers)}.rdb")
         self._file = open(self._temporary, "wb", buffering=0)  # noqa: SIM115 - stays open while saving
+        self._started_ns = os.fstat(self._file.fileno()).st_mtime_ns
+        """When the save began, by the clock of the file system."""
         self._unsynced = 0
         self._thread: threading.Thread | None = None
         self._queue: SimpleQueue[bytes | None] = SimpleQueue()
@@ -65,8 +67,11 @@ class SnapshotFile:
     def commit(self) -> None:
         """Fsync the temporary file and rename it to the RDB file's path, blocking until the rename is durable.
 
-        The rename is skipped if `abort` was called.
+        The rename is skipped if `abort` was called. The file gets the time at which the save began, because it has no later
+        write. A restart compares that time with the AOF's.
         """
+        with suppress(OSError):  # Some network file systems do not allow it.
+            os.utime(self._temporary, ns=(self._started_ns, self._started_ns))
         sync_file(self._file.fileno())
         with self._lock:
             if self._aborted:

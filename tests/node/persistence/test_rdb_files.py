@@ -44,6 +44,34 @@ def test_background_save_is_a_point_in_time_snapshot(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["dump.rdb"]
 
 
+def wait_for_later_file_time(path: Path) -> None:
+    """Return once a file that is written now gets a later time than `path` has."""
+    probe = path.with_name("probe")
+    probe.touch()
+    while probe.stat().st_mtime_ns <= path.stat().st_mtime_ns:
+        probe.touch()
+
+
+@pytest.mark.parametrize("writes_meanwhile", [False, True])
+def test_aof_is_newer_than_a_snapshot_only_if_it_was_written_after_the_save_began(tmp_path: Path, writes_meanwhile) -> None:
+    world = World()
+    server = saving_node(world, tmp_path)
+    for number in range(3000):
+        server.run("SET", f"k{number}", number)
+    directory = server.node.aof.directory
+    directory.path.mkdir()
+    aof = directory.path / "appendonly.aof.1.incr.aof"
+    aof.touch()
+    wait_for_later_file_time(aof)
+    server.run("BGSAVE")
+    world.step()
+    if writes_meanwhile:
+        aof.touch()
+        wait_for_later_file_time(aof)
+    wait_for_save(world, server)
+    assert directory.is_newer_than(tmp_path / "dump.rdb") == writes_meanwhile
+
+
 def test_save_points(tmp_path: Path) -> None:
     world = World()
     server = saving_node(world, tmp_path, "10", "5")
