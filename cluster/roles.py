@@ -198,7 +198,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         # Within a shard, open slots are kept: they mirror the primary's, which this node may replace later.
         core.slotmap.close_all_slots()
         core.handovers.pending.clear()
-    core.history.current_until_ms = _find_current_until_ms(core)
+    core.history.current_until_ms = _find_current_until_ms(core, primary)
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
     myself.lease_blocked_until_ms = 0
@@ -217,12 +217,16 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     core.outbox.mark_changed()
 
 
-def _find_current_until_ms(core: ClusterCore) -> int | None:
-    """Return when this node, which is about to follow another primary, last had its shard's latest data. None if unknown.
+def _find_current_until_ms(core: ClusterCore, primary: Member) -> int | None:
+    """Return when this node, which is about to follow `primary`, last had its shard's latest data. None if unknown.
 
-    Contact with its former primary is not enough, because both may have been partitioned from the majority.
+    Contact with its former primary is not enough, because both may have been partitioned from the majority. Nor are the
+    answers of a majority, which can arrive before the news of a failover. Only `primary` can confirm that it had not been
+    elected yet.
     """
     times = [core.history.current_until_ms]
+    if primary is not core.myself.primary:
+        times.append(primary.acked_as_replica_ms)
     if core.myself.is_replica:
         times.append(core.replication_link.last_io_ms)
     if lease.count_others_needed(core) > 0:
