@@ -48,7 +48,8 @@ from hashslot.gossip.ids import NodeId
 CANNOT_CLAIM_ERROR = "A failover or slot handover may be in progress on this node: try again"
 REPLICAS_BEHIND_ERROR = (
     "A replica of the target did not receive the slots in time: wait until all nodes of its shard are in sync, "
-    "or remove the missing one with CLUSTER FORGET"
+    "or remove the missing one with CLUSTER FORGET. A failed former primary counts too, because it could return and be "
+    "elected until cluster-replica-validity-factor rules that out (never, if it is 0)"
 )
 _PAUSED_STAGES = frozenset((Stage.FAILOVER_PAUSED, Stage.FAILOVER_GRANTED))
 

@@ -6,15 +6,17 @@ target.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from hashslot.cluster.failover import write_confirmation
 from hashslot.cluster.resharding.migration import (
     ImportJob,
     MigrationJob,
 )
+from hashslot.gossip.members import Member
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.state import Replication
 from hashslot.node.replies.reply_tracker import ReplyPolicy
 from hashslot.node.state.client import SlowPathFlags
@@ -71,11 +73,44 @@ class ImportDurability:
             is_fsyncing = any(replica.is_fsyncing and replica.acked_offset >= offset for replica in online)
             return cluster.sync.stage is SyncStage.ACTIVE and not is_fsyncing
         candidates = write_confirmation.list_present_and_future_candidates(cluster, core.io.monotonic_ms())
-        behind = {replica.address for replica in online if replica.acked_offset < offset or replica.is_fsyncing}
-        is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
-        # Links are counted, because a replica may announce another address than on the bus.
-        unelectable = {(member.address.ip, member.address.port) for member in cluster.myself.replicas}
-        unelectable -= {(member.address.ip, member.address.port) for member in candidates}
-        excluded = behind | unelectable
-        caught_up = [replica for replica in online if replica.address not in excluded]
-        return len(caught_up) >= len(candidates) and not is_candidate_behind
+        return _have_all_acknowledged(cluster.myself, candidates, online, offset)
+
+
+def _have_all_acknowledged(myself: Member, candidates: list[Member], links: Sequence[ConnectedReplica], offset: int) -> bool:
+    """Return whether each of the `candidates` has acknowledged `offset` and finished its fsync, on a link of its own.
+
+    Redis and older versions of hashslot send no node ID, and may announce another address than on the bus. Such links can
+    only be counted, and only for the replicas that they could belong to.
+    """
+    anonymous = [
+        link
+        for link in links
+        if link.capabilities.node_id is None
+        and _has_stored(link, offset)
+        and not any(_is_link_of(link, member) for member in [*candidates, *myself.replicas])
+    ]
+    unmatched = []
+    for member in candidates:
+        own_links = [link for link in links if _is_link_of(link, member)]
+        if not all(_has_stored(link, offset) for link in own_links):
+            return False
+        if not own_links:
+            unmatched.append(member)
+    if any(member.primary is not myself or member.is_down for member in unmatched):
+        return False
+    # Every version that has handover numbers names its shard, which a client that is no member does not.
+    numbered_count = sum(not member.lacks_numbers for member in unmatched)
+    member_link_count = sum(link.capabilities.shard_id is not None for link in anonymous)
+    return len(anonymous) >= len(unmatched) and member_link_count >= numbered_count
+
+
+def _is_link_of(link: ConnectedReplica, member: Member) -> bool:
+    """Return whether the replica on `link` has sent the node ID of `member` or, if it has sent no ID, its address."""
+    if link.capabilities.node_id is not None:
+        return link.capabilities.node_id == member.id
+    return link.address == (member.address.ip, member.address.port)
+
+
+def _has_stored(link: ConnectedReplica, offset: int) -> bool:
+    """Return whether the replica on `link` has acknowledged `offset` and finished any requested fsync."""
+    return link.acked_offset >= offset and not link.is_fsyncing

@@ -34,6 +34,8 @@ UNINDEXED_CAPABILITY = b"unindexed"
 """The capability of having CLUSTER SYNCSLOTS UNINDEXED. Older hashslot replicas need none: they ignore it."""
 SHARD_CAPABILITY_PREFIX = b"shard:"
 """Precedes the ID of the shard that a replica expects its primary in. Unlike an option, it is no error on other servers."""
+NODE_CAPABILITY_PREFIX = b"node:"
+"""Precedes the replica's own node ID."""
 OPEN_SLOTS_CAPABILITY_PREFIX = b"open:"
 """Precedes the hexadecimal bitmask of the slots that a replica has marked as migrating or importing."""
 

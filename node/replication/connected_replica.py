@@ -40,6 +40,8 @@ class ReplicaCapabilities(Struct):
     """
     rdb_only: bool = False
     without_keys: bool = False
+    node_id: str | None = None
+    """The replica's ID in the cluster, if it has sent one."""
     shard_id: str | None = None
     """The shard that the replica expects this node in."""
     open_slots: int = 0

@@ -187,6 +187,7 @@ class ReplicaSide(ReplicaSideFields):
             failover=replication.failover.in_progress,
             relaxed=config.rdb_version_check == "relaxed",
             primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
+            node_id=None if cluster is None else cluster.myself.id,
             shard_id=None if primary is None else primary.shard_id,
             open_slots=0 if cluster is None else slots_to_bits(cluster.slotmap.list_open_slots()),
             database_count=len(self._core.databases) if self._lacks_database else 0,

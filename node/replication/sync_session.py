@@ -22,6 +22,7 @@ from hashslot.node.protocol import resp
 from hashslot.node.replication.compatibility import (
     CHUNKS_CAPABILITY,
     HASHSLOT_CAPABILITY,
+    NODE_CAPABILITY_PREFIX,
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
@@ -65,6 +66,8 @@ class HandshakeInfo(Struct, frozen=True):
     """Accept a payload with an RDB version newer than the known ones (`rdb-version-check`)."""
     primary_id: str = ""
     """If set, PSYNC is sent only to the cluster node with this ID. Another shard's primary may have taken its address."""
+    node_id: str | None = None
+    """This node's ID in the cluster, by which a hashslot primary recognizes it under any address."""
     shard_id: str | None = None
     """The shard that the primary is expected in. A hashslot node refuses PSYNC if it has left that shard."""
     open_slots: int = 0
@@ -260,6 +263,8 @@ class SyncSession:
         if info.ip:
             requests.append([b"REPLCONF", b"ip-address", info.ip.encode()])
         capabilities = [b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY, CHUNKS_CAPABILITY]
+        if info.node_id:
+            capabilities.append(NODE_CAPABILITY_PREFIX + info.node_id.encode())
         if info.shard_id:
             capabilities.append(SHARD_CAPABILITY_PREFIX + info.shard_id.encode())
         if info.open_slots:

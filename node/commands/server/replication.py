@@ -18,6 +18,7 @@ from hashslot.node.replication import failover
 from hashslot.node.replication.compatibility import (
     CHUNKS_CAPABILITY,
     HASHSLOT_CAPABILITY,
+    NODE_CAPABILITY_PREFIX,
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
@@ -239,7 +240,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
             raise CommandError(f"ERR Unsupported rdb-filter-only option: {unknown[0].decode('utf-8', 'replace')}")
         announced.without_keys = True
     elif option == b"set-cluster-node-id":
-        log.debug("Replica is cluster node %s", value.decode("utf-8", "replace"))
+        announced.node_id = value.decode("latin-1")
     else:
         name = option.decode("utf-8", "surrogateescape")
         raise CommandError(f"ERR Unrecognized REPLCONF option: {name}")
@@ -260,6 +261,8 @@ def _record_capability(announced: ReplicaCapabilities, value: bytes) -> None:
         announced.is_hashslot = True
     elif name == CHUNKS_CAPABILITY:
         announced.value_chunks = True
+    elif value.startswith(NODE_CAPABILITY_PREFIX):
+        announced.node_id = value.removeprefix(NODE_CAPABILITY_PREFIX).decode("latin-1")
     elif value.startswith(SHARD_CAPABILITY_PREFIX):
         announced.shard_id = value.removeprefix(SHARD_CAPABILITY_PREFIX).decode("latin-1")
     elif match := _OPEN_SLOTS.fullmatch(value):

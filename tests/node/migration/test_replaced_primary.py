@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from hashslot.cluster.failover.write_confirmation import list_present_and_future_candidates
+from hashslot.cluster.ownership import claims
 from hashslot.cluster.slots import key_slot
 from tests.support.fakes.machines import ME, C, D
 from tests.support.simulated.shards import PORTS, E, Shards
+from tests.support.simulated.world import IP
 
 TOO_OLD_MS = 24_000
 """More than the validity of a replica's data with the settings below."""
@@ -114,3 +118,78 @@ def test_import_does_not_wait_for_a_redis_primary_that_has_kept_the_shard_id():
     cluster.members[E].shard_id = cluster.myself.shard_id
     cluster.members[E].lacks_numbers = True
     assert [member.id for member in list_present_and_future_candidates(cluster, 0)] == [D]
+
+
+def test_answers_that_precede_the_news_of_a_failover_do_not_refresh_old_data(monkeypatch):
+    # Like Redis, the voters send UPDATEs only on the links that they have opened, after their PONGs.
+    monkeypatch.setattr(claims, "correct_unverified_claim", Mock())
+    shards = start_with_two_replicas("2")
+    partition(shards, ME, E)
+    import_into_successor(shards, 9000)
+    shards.make_unreachable(D)
+    kill(shards, ME)
+    partition(shards)
+    shards.nodes[E].run("REHEARSE", "CUT", "BUS", D)
+    shards.advance(1000)
+    partition(shards)
+    shards.until(lambda: shards.nodes[E].node.cluster.myself.primary.id == D)
+    partition(shards, D)
+    shards.advance(10_000)
+    assert not is_primary(shards, E)
+    shards.network.unreachable.clear()
+    partition(shards)
+    shards.advance(10_000)
+    owner = shards.nodes[C].node.cluster.slotmap.owner_of(key_slot(b"a"))
+    assert query(shards, owner, "GET", "a") == b"1"
+
+
+def import_key(shards, target):
+    """Try to move the slot of the key "a" from C to `target`, and return whether it has moved."""
+    slot = key_slot(b"a")
+    query(shards, C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target)
+    shards.advance(11_000)
+    return shards.nodes[C].node.cluster.slotmap.owner_of(slot) == target
+
+
+@pytest.mark.parametrize("stand_in", ["no member", "never fails over"])
+def test_other_link_does_not_stand_in_for_a_replica_that_announces_another_address(stand_in):
+    shards = Shards(replica_announce_ip="10.1.1.1")
+    shards.advance(3000)
+    if stand_in == "no member":
+        shards.node(7100).run("REPLICAOF", IP, PORTS[ME])
+    else:
+        shards.query(E, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+        shards.query(E, "CLUSTER", "REPLICATE", ME)
+    shards.advance(7000)
+    shards.query(C, "SET", "a", 1)
+    shards.query(D, "CONFIG", "SET", "masterauth", "wrong", "masteruser", "unknown")
+    shards.query(ME, "CLIENT", "KILL", "TYPE", "replica")
+    shards.advance(3000)
+    assert len(shards.nodes[ME].node.replication.primary_side.online_replicas) == 1
+    assert not import_key(shards, ME)
+    shards.query(D, "CONFIG", "SET", "masterauth", "", "masteruser", "")
+    shards.advance(7000)
+    assert import_key(shards, ME)
+
+
+def test_replica_without_a_node_id_counts_although_it_announces_another_address():
+    shards = Shards(replica_announce_ip="10.1.1.1")
+    shards.advance(7000)
+    (replica,) = shards.nodes[ME].node.replication.primary_side.online_replicas
+    replica.capabilities.node_id = None
+    assert import_key(shards, ME)
+
+
+def test_import_that_waits_for_a_dead_primary_without_a_limit_gives_advice_that_works():
+    shards = start_with_two_replicas("0")
+    kill(shards, ME)
+    shards.until(lambda: is_primary(shards, D) or is_primary(shards, E))
+    successor = D if is_primary(shards, D) else E
+    shards.advance(TOO_OLD_MS)
+    assert not import_key(shards, successor)
+    error = str(query(shards, successor, "CLUSTER", "GETSLOTMIGRATIONS"))
+    assert "former primary" in error and "CLUSTER FORGET" in error
+    query(shards, C, "CLUSTER", "FORGET", ME)
+    shards.advance(3000)
+    assert import_key(shards, successor)
+    assert query(shards, successor, "GET", "a") == b"1"
