@@ -38,7 +38,8 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
         start = f"hashslot node {format_options(settings)}"
         if error.reason == UNEXPECTED_PASSWORD:
             raise AdminError(f"{node} lacks the cluster's password. Restart it with that password: {start}") from None
-        raise AdminError(f"{error}. To start an empty node there: {start}") from None
+        problem = str(error) if str(error).endswith("?") else f"{error}."
+        raise AdminError(f"{problem} To start an empty node there: {start}") from None
     assert member.view is not None
     if member.id in cluster.observed.members:
         raise AdminError(f"{node} already belongs to this cluster ({member.id[:8]})")
