@@ -193,13 +193,19 @@ def list_saved_nodes(text: str) -> tuple[SavedNode, ...]:
     return ()
 
 
+def _find_added_host(node: SavedNode, config: ContainerConfig) -> str | None:
+    """Return the host name of the nodes.conf entry `node` if it is an added container, and otherwise None."""
+    host = node.human_nodename
+    return host if host and node.id == _derive_added_id(config.cluster, host) else None
+
+
 def map_hosts(text: str, config: ContainerConfig) -> dict[str, str]:
     """Return the host name of each member, and of each added container in the nodes.conf `text`, by node ID."""
     planned = plan_members(config, {})
     hosts: dict[str, str] = {node.id: member.host for node, member in zip(planned, config.members, strict=True)}
     for node in list_saved_nodes(text):
-        if node.human_nodename and node.id == _derive_added_id(config.cluster, node.human_nodename):
-            hosts[node.id] = node.human_nodename
+        if host := _find_added_host(node, config):
+            hosts[node.id] = host
     return hosts
 
 
@@ -258,6 +264,29 @@ def _require_unchanged_position(config: ContainerConfig, saved: tuple[SavedNode,
             )
 
 
+def _require_own_volume(config: ContainerConfig, saved: tuple[SavedNode, ...]) -> None:
+    """Check that the `saved` nodes are not the nodes.conf of another added container.
+
+    Raises: ContainerConfigError if they are. This container would take over that one's identity whenever it starts first.
+    """
+    for node in saved:
+        owner = _find_added_host(node, config)
+        if node.flags & NodeFlag.MYSELF and owner not in (None, config.me.host):
+            raise ContainerConfigError(
+                f"this volume belongs to {owner}, but this container is {config.me.host}. "
+                f"Mount the right volume. {_HOW_TO_ADD}"
+            )
+
+
+def _require_unique_host_name(config: ContainerConfig) -> None:
+    """Check that no other running container has this one's host name, from which its node ID derives.
+
+    Raises: ContainerConfigError if one has. This container would claim that node's role, without its data.
+    """
+    if namesakes := network.find_namesakes(config.me.host):
+        raise ContainerConfigError(f"the container at {namesakes[0]} has the host name {config.me.host} too. {_HOW_TO_ADD}")
+
+
 def _is_unused(saved: tuple[SavedNode, ...]) -> bool:
     """Return whether `saved` is the nodes.conf of a node that has not joined a cluster, or has been removed from one."""
     return len(saved) == 1 and saved[0].slots == NO_SLOTS
@@ -269,7 +298,7 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
     Returns this container's own IP address.
 
     Raises: ContainerConfigError if this container's host name does not resolve, or on the first start if any member's
-        does not, or if the volume is that of another member.
+        does not, or if the volume or the host name is that of another node.
     """
     path = directory / "nodes.conf"
     before = path.read_text(errors="surrogateescape") if path.exists() else ""
@@ -286,10 +315,12 @@ def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
             f"cannot resolve {' '.join(missing)}. On the first start, all members must be running on the same network."
         )
     if is_restart:
+        _require_own_volume(config, saved)
         after = update_member_addresses(before, config, addresses)
         if after != before:
             write_atomically(path, after.encode(errors="surrogateescape"))
     else:
+        _require_unique_host_name(config)
         write_atomically(path, build_initial_nodes_conf(config, addresses).encode())
     return addresses[config.me.host]
 

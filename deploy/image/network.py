@@ -96,6 +96,27 @@ def lookup_ipv4(host: str) -> str | None:
     return str(results[0][4][0])
 
 
+def list_dns_addresses(host: str) -> set[str]:
+    """Return all IPv4 addresses that DNS has for `host`.
+
+    The final dot bypasses /etc/hosts, which has only this container's address for its own host name.
+    """
+    try:
+        results = socket.getaddrinfo(f"{host}.", None, socket.AF_INET, socket.SOCK_STREAM)
+    except OSError:
+        return set()
+    return {str(result[4][0]) for result in results}
+
+
+def find_namesakes(host: str) -> list[str]:
+    """Return the addresses of the other running containers that have this container's host name, `host`."""
+    addresses = list_dns_addresses(host)
+    own = set(filter(is_own_address, addresses))
+    if not own:  # DNS has a virtual or translated address, which may lead to this container.
+        return []
+    return sorted(addresses - own)
+
+
 def resolve_hosts(
     hosts: Sequence[str],
     wait_s: float,

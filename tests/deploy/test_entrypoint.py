@@ -40,8 +40,9 @@ eth1\t0005A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
 
 @pytest.fixture(autouse=True)
 def outside_a_container(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Keep the entry point from changing the user of the tests, and from writing to the machine's shared memory."""
+    """Keep the entry point from changing the user of the tests, asking DNS, and writing to the machine's shared memory."""
     monkeypatch.setattr(entrypoint, "leave_root", lambda directory, arguments, environ: None)
+    monkeypatch.setattr(network, "list_dns_addresses", lambda host: set())
     record = tmp_path_factory.mktemp("shm") / "health"
     monkeypatch.setattr(healthcheck, "get_target_path", lambda: str(record))
 
@@ -256,6 +257,32 @@ def test_copied_service_that_keeps_its_host_name_is_refused(tmp_path: Path, monk
     environ = {"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "7006", "HASHSLOT_DIR": str(tmp_path)}
     with pytest.raises(ContainerConfigError, match=r"has node-5:7005.*its own `hostname:`"):
         entrypoint.prepare_command([], Variables(environ))
+
+
+@pytest.mark.parametrize("host", ["node-5", "node-6"])
+def test_new_container_with_the_host_name_of_a_running_one_is_refused(host, tmp_path, dns, monkeypatch):
+    monkeypatch.setattr(network, "is_own_address", lambda ip: ip == dns[host])
+    monkeypatch.setattr(network, "list_dns_addresses", lambda name: {dns[name], "172.18.0.77"})
+    with pytest.raises(ContainerConfigError, match=rf"172.18.0.77 has the host name {host} too.*its own `hostname:`"):
+        members.prepare_nodes_conf(make_config(host, HASHSLOT_PORT="7005"), tmp_path)
+    assert not members.has_nodes_conf(tmp_path)
+
+
+@pytest.mark.parametrize("answer", [set(), {"172.18.0.8"}, {"172.18.0.8", "172.19.0.8"}, {"10.0.0.2"}])
+def test_own_and_virtual_addresses_are_no_namesakes(answer, monkeypatch):
+    monkeypatch.setattr(network, "is_own_address", lambda ip: ip.endswith(".8"))
+    monkeypatch.setattr(network, "list_dns_addresses", lambda name: answer)
+    assert network.find_namesakes("node-6") == []
+
+
+def test_volume_of_another_added_container_is_refused(tmp_path: Path, dns: dict[str, str]) -> None:
+    owner, path = make_config("node-6", HASHSLOT_PORT="7006"), tmp_path / "nodes.conf"
+    before = members.build_initial_nodes_conf(owner, dns).replace("@17006,", "@17006,,nodename=node-6")
+    path.write_text(before)
+    with pytest.raises(ContainerConfigError, match="belongs to node-6, but this container is node-7"):
+        members.prepare_nodes_conf(make_config("node-7", HASHSLOT_PORT="7007"), tmp_path)
+    assert path.read_text() == before
+    assert members.prepare_nodes_conf(owner, tmp_path) == dns["node-6"]
 
 
 @pytest.mark.parametrize(("environ", "check"), [({}, "usable once joined"), ({"HASHSLOT_HOSTNAME": "node-6"}, "usable")])

@@ -177,6 +177,22 @@ def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkou
     checkout.run("docker compose exec node-0 hashslot cluster check")
 
 
+def test_copied_service_that_keeps_a_host_name_or_a_volume_is_refused(checkout):
+    def start_mistaken_copy(right, wrong):
+        checkout.edit(right, f"{wrong}  # Mistaken.")
+        output = checkout.run("docker compose run --rm node-7 || echo status $?")
+        checkout.edit(f"{wrong}  # Mistaken.", right)
+        assert "status 2" in output
+        return output
+
+    checkout.paste_services()
+    checkout.run(COMMANDS["compose"])
+    checkout.run(COMMANDS["add-shard"])
+    checkout.run(f"docker compose rm --stop --force node-7; docker volume rm {checkout.project}_node-7")
+    assert "has the host name node-6 too" in start_mistaken_copy("hostname: node-7", "hostname: node-6")
+    assert "belongs to node-6" in start_mistaken_copy('["node-7:/data"]', '["node-6:/data"]')
+
+
 def use_tls(checkout):
     """Make every node use TLS on its port, and return the options with which the tool in a container does."""
     certificates = create_certificates(checkout.directory / "tls")

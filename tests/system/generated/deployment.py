@@ -42,6 +42,7 @@ class Deployment:
         addresses = platform.network.names
         network.lookup_ipv4 = addresses.get
         network.resolve_hosts = lambda names, wait_s: {name: addresses[name] for name in names}
+        network.find_namesakes = lambda name: []
         network.read_routes = lambda: ""
 
     def begin_round(self, promises: RoundPromises) -> None:
