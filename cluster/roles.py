@@ -226,7 +226,7 @@ def _find_current_until_ms(core: ClusterCore, primary: Member) -> int | None:
     """
     times = [core.history.current_until_ms]
     if primary is not core.myself.primary:
-        times.append(primary.acked_as_replica_ms)
+        times.append(primary.acked_same_primary_ms)
     if core.myself.is_replica:
         times.append(core.replication_link.last_io_ms)
     if lease.count_others_needed(core) > 0:

@@ -239,8 +239,8 @@ class Gossip(GossipCore):
         member.acked_ping_ms = sent_ms
         member.lease_ms = min(self.timeout_ms, header.timeout_ms or self.timeout_ms)
         member.acked_list_number = header.voter_list_number
-        if header.primary == (self.myself.primary or self.myself).id:
-            member.acked_as_replica_ms = sent_ms
+        if (header.primary or member.id) == (self.myself.primary or self.myself).id:
+            member.acked_same_primary_ms = sent_ms
 
     def _process_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
         """Record that `sender` was just heard from, and take the current epoch and its replication offset from `header`.

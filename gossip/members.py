@@ -181,8 +181,8 @@ class Member(Struct, eq=False):
     """For how long that answer renews the lease: the shorter of the two nodes' timeouts. 0 before the first answer."""
     acked_list_number: int = 0
     """The `BusHeader.voter_list_number` of that answer."""
-    acked_as_replica_ms: int = 0
-    """The latest `acked_ping_ms` at which it replicated this node or this node's primary, and so had not been elected."""
+    acked_same_primary_ms: int = 0
+    """The latest `acked_ping_ms` at which it had the same primary as this node. A primary counts as its own."""
     timeout_ms: int = 0
     """Its node timeout, from its last verified header. 0 if it sends none."""
     honoured_lease_ms: int = 0
