@@ -262,7 +262,8 @@ class ClusterCore:
         """Make `epoch` the current epoch, and have it saved before another node learns of it."""
         assert epoch >= self.current_epoch, "the current epoch never decreases"
         self.current_epoch = epoch
-        self.outbox.mark_changed(update_state=False)
+        if epoch > self.manual_failover.reserved_epoch:  # Otherwise nodes.conf already has at least this epoch.
+            self.outbox.mark_changed(update_state=False)
 
     def raise_config_epoch(self, member: Member, epoch: int) -> None:
         """Make `epoch` the config epoch of `member`, and have it saved before another node learns of it."""

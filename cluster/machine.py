@@ -230,6 +230,7 @@ class ClusterMachine(ClusterCore):
             lease_lengths.end_longer_leases(self, now_ms)
         lease.after_event(self, now_ms)
         write_confirmation.after_event(self, now_ms)
+        manual_failover.pause_writes_if_due(self, now_ms)
         manual_failover.announce_pause_if_drained(self, now_ms)
         if self.sync.is_in_use:
             sync_epochs.after_event(self, now_ms)

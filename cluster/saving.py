@@ -14,7 +14,7 @@ def collect_state(core: ClusterCore) -> SavedState:
     """Return the state that nodes.conf must currently hold."""
     return SavedState(
         nodes=tuple([_build_saved_node(core, entry) for entry in core.members.values() if not entry.flags & HANDSHAKE]),
-        current_epoch=core.current_epoch,
+        current_epoch=max(core.current_epoch, core.manual_failover.reserved_epoch),
         last_vote_epoch=core.last_vote_epoch,
         migrating=dict(core.slotmap.migrating),
         importing=dict(core.slotmap.importing),

@@ -176,12 +176,18 @@ class ManualFailover(Struct):
 
     deadline_ms: int = 0
     """When the failover times out. 0 if none is in progress."""
+    reserved_epoch: int = 0
+    """On the replica: the epoch planned for its election, which nodes.conf has in advance. It is not sent until then."""
     primary_offset: int | None = None
     """On the replica: the paused primary's final offset. None until the primary has sent it."""
     can_start: bool = False
     """On the replica: it has caught up with `primary_offset`, or FORCE was given."""
     replica: NodeId | None = None
     """On the primary: the replica that requested the failover."""
+    agreed_ms: int = 0
+    """On the primary: when it accepted the request, and saved that."""
+    has_stopped_writes: bool = False
+    """On the primary: it has emitted `PauseWrites`."""
     is_draining: bool = False
     """On the primary: writes are paused, but the replica is not notified until the earlier ones are confirmed."""
     paused: bool = False

@@ -4,6 +4,9 @@ The replica sends MFSTART. The primary pauses writes and sends its final replica
 flag. When the replica has reached exactly that offset, it requests votes, which are granted even though the primary has
 not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the election. This corresponds to Redis's
 `clusterHandleManualFailover` and its callers.
+
+Paused clients wait for every save of nodes.conf, so two saves precede the pause: the replica's of the epoch for its election,
+and the primary's of its agreement.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from hashslot.cluster.failover.failover_state import ManualFailover
 from hashslot.cluster.synchronous import sync_epochs, sync_queries, sync_waits
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip import verification
+from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import BusHeader, MessageFlag, MessageType, MfStart
 from hashslot.gossip.sync_status import SyncStage
@@ -26,6 +30,8 @@ PAUSE_FACTOR = 2
 """Writes are paused for this multiple of the failover timeout: the primary must not resume while its
 replica can still win.
 """
+ROUND_TRIPS_BEFORE_PAUSE = 2
+"""How many pings in a row the replica answers before the pause. The first answer can be read ahead of waiting requests."""
 OUTCOME_WAIT_MS = 1000
 """How long a primary waits for its replica to report the outcome, once it notices that the deadline has passed."""
 
@@ -71,6 +77,8 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
         core.manual_failover.can_start = True
     else:
         core.outbox.log(Level.NOTICE, "Manual failover user request accepted.")
+        core.manual_failover.reserved_epoch = epochs.next_election_epoch(core)
+        core.outbox.mark_changed(update_state=False)
         assert link is not None
         core.outbox.send(link.id, MfStart(core.build_header()))
         if primary.inbound_link is not None:  # On the link that it opened itself, the primary can trust the message.
@@ -116,11 +124,11 @@ def _find_sync_refusal(core: ClusterCore, mode: FailoverMode) -> str:
 
 
 def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
-    """Pause writes on this primary because `replica` has requested a manual failover (an MFSTART message).
+    """Agree to the manual failover that `replica` has requested from this primary (an MFSTART message).
 
     Does nothing if `replica` does not replicate this node or cannot join its in-sync set, while a slot migration is being
-    finalized, or while this node waits for its predecessor. Once writes are paused, `announce_pause_if_drained` sends the
-    replica the offset that it must reach.
+    finalized, or while this node waits for its predecessor. Next, `pause_writes_if_due` pauses writes, and
+    `announce_pause_if_drained` sends the replica the offset that it must reach.
     """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
@@ -141,23 +149,49 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
             "synchronous replication, sync-eligible yes, and files that hold its data.",
         )
         return
+    has_stopped_writes = core.manual_failover.has_stopped_writes
     # A request arrives on both links. The repetition only extends the pause, because starting again would cost more saves.
     if core.manual_failover.replica != replica.id:
         core.end_manual_failover()
-        core.manual_failover = ManualFailover(replica=replica.id)
+        core.manual_failover = ManualFailover(replica=replica.id, agreed_ms=now_ms)
+        core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
+        for _ in range(ROUND_TRIPS_BEFORE_PAUSE):
+            verification.request_verification(core.gossip, replica, now_ms)
     manual = core.manual_failover
-    timeout_ms = core.settings.manual_failover_timeout_ms
-    manual.deadline_ms = now_ms + timeout_ms
+    manual.deadline_ms = now_ms + core.settings.manual_failover_timeout_ms
     manual.outcome_deadline_ms = 0
-    if not manual.paused:
-        write_confirmation.request_final_acks(core, now_ms)
-    core.outbox.put(PauseWrites(now_ms + PAUSE_FACTOR * timeout_ms))
+    if has_stopped_writes:  # Also if that was for another replica, which may still win with the offset that it was sent.
+        _pause_writes(core, now_ms)
     core.outbox.log(Level.NOTICE, f"Manual failover requested by replica {replica.display_name}.")
 
 
+def pause_writes_if_due(core: ClusterCore, now_ms: int) -> None:
+    """Pause writes for an agreed manual failover once the replica has answered its pings, or `TICK_MS` after the agreement.
+
+    Meanwhile, this primary serves the requests that arrived while it saved its agreement. Otherwise they would
+    wait for that save and then for the whole failover.
+    """
+    manual = core.manual_failover
+    if manual.replica is None or manual.has_stopped_writes:
+        return
+    replica = core.members.get(manual.replica)
+    is_awaiting_answer = replica is not None and replica.verify_sent_ms > 0
+    if not is_awaiting_answer or now_ms - manual.agreed_ms >= TICK_MS:
+        _pause_writes(core, now_ms)
+
+
+def _pause_writes(core: ClusterCore, now_ms: int) -> None:
+    """Begin or extend this primary's pause of writes for a manual failover."""
+    manual = core.manual_failover
+    manual.has_stopped_writes = True
+    if not manual.paused:
+        write_confirmation.request_final_acks(core, now_ms)
+    core.outbox.put(PauseWrites(now_ms + PAUSE_FACTOR * core.settings.manual_failover_timeout_ms))
+
+
 def on_writes_paused(core: ClusterCore) -> None:
-    """Record that this primary has paused writes, if a manual failover is still in progress."""
-    core.manual_failover.is_draining = core.manual_failover.replica is not None
+    """Record that this primary has paused writes, unless that pause has ended since."""
+    core.manual_failover.is_draining = core.manual_failover.has_stopped_writes
 
 
 def announce_pause_if_drained(core: ClusterCore, now_ms: int) -> None:
@@ -168,8 +202,6 @@ def announce_pause_if_drained(core: ClusterCore, now_ms: int) -> None:
     manual = core.manual_failover
     if manual.is_draining and write_confirmation.reply_deadline_ms(core) is None:
         manual.is_draining = False
-        if not manual.paused:
-            core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
         manual.paused = True
         _send_offset_to_replica(core, now_ms)
 

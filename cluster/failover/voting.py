@@ -163,7 +163,7 @@ def restore_vote(core: ClusterCore, primary: Member, vote: SavedVote, now_ms: in
 def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
     """Return this node's failover votes with an unknown outcome, for nodes.conf, keyed by the primary to be replaced.
 
-    A primary that has paused for a manual failover is saved as having voted for its replica in epoch 0, since the
+    A primary that has agreed to a manual failover is saved as having voted for its replica in epoch 0, since the
     actual request is still to come.
     """
     saved = {
@@ -171,7 +171,7 @@ def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
         for node, vote in core.votes.items()
         if core.members[node].lease_blocked_until_ms or (vote.is_handover and core.myself.is_owner_or_voter)
     }
-    if core.manual_failover.paused and core.manual_failover.replica is not None:
+    if core.manual_failover.replica is not None:
         saved[core.myself.id] = SavedVote(core.manual_failover.replica, 0)
     return saved
 

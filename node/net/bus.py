@@ -55,6 +55,8 @@ _SYNC_AFTER_MS = 1000
 _SILENT_LINK_GRACE_S = 0.1
 """A replica that was stalled may see its primary's failure before it has read the rest of that primary's stream."""
 _TICK = events.Tick()
+_POSTPONABLE = (events.Persist, events.SendMessage, events.Log)
+"""The effects that change nothing in the node, and so can wait as if the disk or the network were slower."""
 _LEVELS = {
     events.Level.DEBUG: logging.DEBUG,
     events.Level.VERBOSE: logging.INFO,
@@ -94,6 +96,8 @@ class ClusterBus:
         self._encoded: tuple[Message, bytes] | None = None
         self._unsynced_ms: int | None = None
         """Since when nodes.conf has had changes that are not fsynced."""
+        self._postponed_effects: list[events.Effect] = []
+        """The effects that wait while a replaced primary redirects its paused clients (`_redirect_paused_clients`)."""
         self._failed: OSError | None = None
         """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
         self.on_tick_needed: Callable[[], None] = lambda: None
@@ -157,7 +161,8 @@ class ClusterBus:
 
     def close(self) -> None:
         """Close all links and listeners, and save the changes of nodes.conf that have been postponed."""
-        if self._cluster.slotmap.news.unsaved_since_ms:
+        if self._cluster.slotmap.news.unsaved_since_ms or self._postponed_effects:
+            self._postponed_effects.clear()
             self._persist_if_possible()
         self._resolver.close()
         for listener in self._listeners:
@@ -183,6 +188,7 @@ class ClusterBus:
 
         Also fsync nodes.conf if that is due, and close the bus connections that exceed `cluster-link-sendbuf-limit`.
         """
+        self._apply_postponed_effects()
         if self._failed is not None:
             return
         effects = self._driver.report_state(monotonic_ms())
@@ -215,6 +221,12 @@ class ClusterBus:
         cluster = self._cluster
         had_unconfirmed_writes = cluster.confirmation.unconfirmed_since_ms is not None
         effects = self._driver.step(event, monotonic_ms())
+        if self._postponed_effects and all(isinstance(effect, _POSTPONABLE) for effect in effects):
+            self._postponed_effects.extend(effects)
+            return
+        if effects and self._can_redirect_before(effects):
+            self._redirect_paused_clients(effects)
+            return
         # A message that leaves the routine running has changed nothing that the node keeps a copy of.
         is_routine = cluster.routine is not None and event is not _TICK and not had_unconfirmed_writes
         updates_node = not is_routine or (not effects and self._can_extend_delegation())  # Only a PONG can extend it.
@@ -223,6 +235,36 @@ class ClusterBus:
                 self._apply_effects(effects, updates_node=updates_node)
         except OSError:  # The node has logged the error and is shutting down.
             return
+
+    def _can_redirect_before(self, effects: Sequence[events.Effect]) -> bool:
+        """Return whether `effects` only make this primary step down in a manual failover, and can wait for its redirects.
+
+        They cannot during a slot migration. In a synchronous shard, the successor would wait for them anyway.
+        """
+        node = self._node
+        if not node.pause.is_only_for_failover or not self._cluster.myself.is_replica or self._postponed_effects:
+            return False
+        if node.migrations.jobs or node.replication.held_replies.is_synchronous:
+            return False
+        changes = {type(effect) for effect in effects if not isinstance(effect, _POSTPONABLE)}
+        return changes == {events.ResumeWrites, events.RoleChanged}
+
+    def _redirect_paused_clients(self, effects: Sequence[events.Effect]) -> None:
+        """Send the paused clients to this node's successor, and only then apply `effects`, which begin with a save.
+
+        The redirects depend on nothing that this node could forget: the successor has saved its victory, and this node its
+        agreement. Until `effects` are applied, writes stay paused and no bus message is sent.
+        """
+        self._postponed_effects = list(effects)
+        self._node.pause.redirect_to_successor()
+        # The requests are retried in the next event-loop iteration, and their replies are sent at its end.
+        self._loop.call_soon(self._loop.call_soon, self._apply_postponed_effects)
+
+    def _apply_postponed_effects(self) -> None:
+        """Apply the effects that `_redirect_paused_clients` has postponed, if there are any."""
+        if self._postponed_effects:
+            with suppress(OSError):  # The node has logged the error and is shutting down.
+                self._apply_effects(())
 
     def check_lease(self) -> None:
         """Make the cluster state machine re-evaluate this primary's lease now, and apply the resulting effects.
@@ -247,11 +289,12 @@ class ClusterBus:
 
     def run(self, transition: Transition, *, is_batched: bool = False) -> None:
         """Run a `transition` of the cluster state machine, and apply its effects. See `NodeIO.run_cluster`."""
+        self._apply_postponed_effects()
         effects = self._driver.run(transition, monotonic_ms())
         self._apply_effects(effects, updates_node=bool(effects) or not is_batched)
 
     def _apply_effects(self, effects: Sequence[events.Effect], *, updates_node: bool = True) -> None:
-        """Perform the cluster state machine's `effects` (send, connect, save and so on) in order.
+        """Perform the cluster state machine's `effects` (send, connect, save and so on) in order, after any postponed ones.
 
         With `updates_node`, then bring the node up to date: which slots it serves, when its lease ends, and whether
         writes are paused for lack of write confirmation.
@@ -261,6 +304,9 @@ class ClusterBus:
         """
         if self._failed is not None:
             raise self._failed
+        if self._postponed_effects:
+            effects = [*self._postponed_effects, *effects]
+            self._postponed_effects = []
         try:
             for effect in effects:
                 self._handlers[type(effect)](effect)

@@ -50,6 +50,7 @@ class Pauses:
         self._ends_ms: dict[PausePurpose, int] = {}
         self.admitted_client_id = 0
         self.only_writes = False
+        self._is_successor_known = False
 
     @property
     def is_active(self) -> bool:
@@ -82,6 +83,11 @@ class Pauses:
         return self.is_waiting_for_fsync and len(self._ends_ms) == 1
 
     @property
+    def is_only_for_failover(self) -> bool:
+        """Whether a manual failover is the only reason why requests wait."""
+        return PausePurpose.FAILOVER in self._ends_ms and len(self._ends_ms) == 1
+
+    @property
     def pauses_replication(self) -> bool:
         """Whether a replica must stop applying its primary's stream: during any CLIENT PAUSE, and a shutdown."""
         return PausePurpose.CLIENT in self._ends_ms or PausePurpose.SHUTDOWN in self._ends_ms
@@ -90,8 +96,10 @@ class Pauses:
     def allows_redirects(self) -> bool:
         """Whether a paused request for another node gets its redirect at once, as during CLIENT PAUSE or a shutdown.
 
-        During a failover's pause it waits instead, because the slots' owner is about to change.
+        During a failover's pause it waits instead, until the slots' new owner is known.
         """
+        if self.is_only_for_failover:
+            return self._is_successor_known
         return self.is_only_for_fsync or (self.pauses_replication and not self.admitted_client_id)
 
     def get_remaining_ms(self, monotonic_ms: int) -> int:
@@ -117,7 +125,13 @@ class Pauses:
 
     def pause_for_failover(self, until_ms: int) -> None:
         """Pause writes until the monotonic time `until_ms`, so that a replica can catch up. 0 ends the pause."""
+        self._is_successor_known = False
         self._set_end(PausePurpose.FAILOVER, until_ms)
+
+    def redirect_to_successor(self) -> None:
+        """Retry the requests that a failover has paused, so that those with keys are redirected. The others wait on."""
+        self._is_successor_known = True
+        self._on_resumed()
 
     def pause_for_shutdown(self, is_shutting_down: bool) -> None:
         """Pause writes while the node `is_shutting_down`, so that its replicas and its files get every write."""

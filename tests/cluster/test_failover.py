@@ -28,6 +28,7 @@ from hashslot.cluster.failover.manual_failover import OUTCOME_WAIT_MS, FailoverM
 from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, BusLink, Member
 from hashslot.gossip.messages import (
@@ -729,6 +730,8 @@ def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> Non
     manual_failover.on_mfstart(cluster, member, NOW)
     assert not finish(cluster)
     manual_failover.on_mfstart(cluster, cluster.members[D], NOW)
+    assert finish(cluster)[0] == Persist()
+    manual_failover.pause_writes_if_due(cluster, NOW)
     assert finish(cluster)[0] == PauseWrites(NOW + 10_000)
     assert not cluster.build_header().message_flags & MessageFlag.PAUSED, "PAUSED is not set before writes are paused"
     cluster.on_writes_paused(77, NOW)
@@ -738,6 +741,61 @@ def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> Non
     manual_failover.tick(cluster, NOW + 5001)
     assert ResumeWrites() in finish(cluster)
     assert not cluster.build_header().message_flags & MessageFlag.PAUSED
+
+
+def test_replica_saves_the_epoch_of_its_election_before_it_asks_for_the_pause() -> None:
+    cluster = make_candidate()
+    known_epoch = cluster.current_epoch
+    assert cluster.operations.failover(FailoverMode.DEFAULT, NOW)[0] == Persist()
+    saved_epoch = cluster.saved_state().current_epoch
+    assert cluster.build_header().current_epoch == known_epoch < saved_epoch
+    paused = replace(header(B, 2, offset=120), message_flags=MessageFlag.PAUSED)
+    manual_failover.record_paused_offset(cluster, cluster.members[B], paused)
+    effects = cluster.set_offset(120, NOW, ReplicationLinkState(True, NOW))
+    assert {request.header.current_epoch for request in vote_requests(effects)} == {saved_epoch}
+    assert Persist() not in effects
+
+
+def test_replica_saves_again_if_its_election_needs_a_higher_epoch_than_it_reserved() -> None:
+    cluster = make_candidate()
+    cluster.operations.failover(FailoverMode.DEFAULT, NOW)
+    reserved_epoch = cluster.saved_state().current_epoch
+    cluster.raise_current_epoch(reserved_epoch)
+    finish(cluster)
+    paused = replace(header(B, 2, offset=120), message_flags=MessageFlag.PAUSED)
+    manual_failover.record_paused_offset(cluster, cluster.members[B], paused)
+    effects = cluster.set_offset(120, NOW, ReplicationLinkState(True, NOW))
+    assert effects[0] == Persist() and vote_requests(effects)
+    assert cluster.saved_state().current_epoch == cluster.election.epoch > reserved_epoch
+
+
+def make_primary_that_has_agreed() -> ClusterMachine:
+    """Return a primary that has saved its agreement to a failover to D, and waits for an answer. E is a replica too."""
+    state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), replica(D, ME), replica(E, ME))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    cluster.step(Tick(), NOW)
+    OutboundPeer(cluster, D)
+    OutboundPeer(cluster, E)
+    manual_failover.on_mfstart(cluster, cluster.members[D], NOW)
+    effects = finish(cluster)
+    assert effects[0] == Persist() and cluster.saved_state().votes[ME].candidate == D
+    assert not any(isinstance(effect, PauseWrites) for effect in effects)
+    return cluster
+
+
+def test_late_report_of_an_earlier_pause_announces_no_offset() -> None:
+    cluster = make_primary_that_has_agreed()
+    cluster.on_writes_paused(77, NOW)
+    assert not cluster.build_header().message_flags & MessageFlag.PAUSED
+
+
+def test_writes_stay_paused_when_another_replica_requests_the_failover() -> None:
+    cluster = make_primary_that_has_agreed()
+    later_ms = NOW + TICK_MS
+    assert PauseWrites(later_ms + 10_000) in cluster.step(Tick(), later_ms)
+    manual_failover.on_mfstart(cluster, cluster.members[E], later_ms)
+    changes = [effect for effect in cluster.outbox.finish() if isinstance(effect, PauseWrites | ResumeWrites)]
+    assert changes[-1] == PauseWrites(later_ms + 10_000)
 
 
 @pytest.mark.parametrize("word", ["won", "not won", "silent"])
@@ -750,7 +808,8 @@ def test_primary_suspended_past_the_deadline_asks_its_replica_before_resuming_wr
     peer = OutboundPeer(cluster, D)
     member = cluster.members[D]
     manual_failover.on_mfstart(cluster, member, NOW)
-    cluster.on_writes_paused(100, NOW)
+    manual_failover.pause_writes_if_due(cluster, NOW + TICK_MS)
+    cluster.on_writes_paused(100, NOW + TICK_MS)
     slept_ms = NOW + 20_000
     effects = cluster.step(Tick(), slept_ms)
     assert ResumeWrites() not in effects and [effect for effect in effects if isinstance(effect, PauseWrites)]
