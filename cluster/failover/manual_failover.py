@@ -5,8 +5,8 @@ flag. When the replica has reached exactly that offset, it requests votes, which
 not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the election. This corresponds to Redis's
 `clusterHandleManualFailover` and its callers.
 
-Paused clients wait for every save of nodes.conf, so two saves precede the pause: the replica's of the epoch for its election,
-and the primary's of its agreement.
+Paused clients wait for every save of nodes.conf, so two saves precede the pause: the replica's of the epoch for its
+election, and the primary's of its agreement.
 """
 
 from __future__ import annotations

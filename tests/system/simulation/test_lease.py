@@ -378,6 +378,9 @@ def test_all_shards_fail_over_at_once_without_a_long_pause_or_a_lost_reply(seed:
     world.run(130)
     for node in nodes[3:]:
         node.apply_effects(node.cluster.operations.failover(FailoverMode.DEFAULT, node.now_ms))
+    for _ in range(BAR_MS):
+        if not any(node.paused_writes for node in nodes):
+            world.run(1)
     world.run(450)
     assert all(node.cluster.myself.is_primary for node in nodes[3:])
     assert not any(client.unknown for client in clients)
