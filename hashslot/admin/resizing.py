@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from hashslot.admin import membership
 from hashslot.admin.connection import AdminError
-from hashslot.admin.planning.moves import Move, plan_reshard
+from hashslot.admin.planning.moves import Move, plan_reshard, plan_reshard_from_largest
 from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import has_running_migration
@@ -75,13 +75,18 @@ def _join(cluster: RemoteCluster, address: HostPort) -> ObservedNode:
 def plan_share(observed: ObservedCluster, primary: NodeId, count: int | None = None) -> list[Move]:
     """Return the moves after which `primary` has at least `count` slots, by default an equal share.
 
-    The other primaries give slots in proportion to their size.
+    The other primaries give slots in proportion to their size. If `primary` has some already, as after an interruption,
+    the largest give first, because the others may have given their part.
     """
     sources = [node for node, slots in observed.slots.items() if slots and node != primary]
     if count is None:
         count = SLOT_COUNT // (len(sources) + 1)
     missing = count - len(observed.slots[primary])
-    return plan_reshard(observed.slots, sources, primary, missing) if missing > 0 else []
+    if missing <= 0:
+        return []
+    if observed.slots[primary]:
+        return plan_reshard_from_largest(observed.slots, sources, primary, missing)
+    return plan_reshard(observed.slots, sources, primary, missing)
 
 
 def wait_for_migrations(cluster: RemoteCluster) -> None:

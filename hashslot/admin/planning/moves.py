@@ -149,6 +149,14 @@ def plan_reshard(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, 
     return [Move(node, target, tuple(_pick_slots_to_move(slots[node], part))) for node, part in parts.items() if part]
 
 
+def plan_reshard_from_largest(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, count: int) -> list[Move]:
+    """Return the moves that bring `count` slots to `target`, and leave the `sources` as even as possible."""
+    # Filling the emptiest of the negated sizes takes from the largest.
+    negated_sizes = level_slot_counts({node: -len(slots[node]) for node in sources}, count)
+    parts = {node: len(slots[node]) + negated_sizes[node] for node in sources}
+    return [Move(node, target, tuple(_pick_slots_to_move(slots[node], part))) for node, part in parts.items() if part]
+
+
 def plan_reshard_of_slots(slots: SlotsByNode, wanted: Iterable[int], target: NodeId) -> list[Move]:
     """Return the moves that bring the `wanted` slots to `target`, skipping those that `target` already owns.
 

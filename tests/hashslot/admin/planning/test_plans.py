@@ -39,6 +39,12 @@ A, B, C, D = NAMES[:4]
 # Moves ----------------------------------------------------------------------------------------------------------------
 
 
+def test_resumed_reshard_takes_only_from_the_sources_that_have_not_given_their_part() -> None:
+    slots = {A: list(range(30)), B: list(range(40, 80)), C: list(range(80, 120)), D: list(range(30, 40))}
+    planned = moves.plan_reshard_from_largest(slots, [A, B, C], D, 20)
+    assert [(move.source, len(move.slots)) for move in planned] == [(B, 10), (C, 10)]
+
+
 @st.composite
 def ownerships(draw: st.DrawFn, least: int = 1) -> dict[NodeId, list[int]]:
     """Draw a partition of all slots among at least `least` nodes, some of which may be empty."""
