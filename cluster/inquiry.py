@@ -12,6 +12,9 @@ see it as down. It only asks each member for its nodes.conf. `rebuilding.py` dec
 - The cluster lists this node. It takes over the newest nodes.conf, and continues as a restarted node that may lack data
   (`failover/restarts.py`). A single answer may be outdated, so it needs a majority, or a primary that is serving.
 - The cluster exists without this node. It becomes an empty node that an operator can add.
+
+All planned members may have left the cluster since. So the node also asks each *caller*: an unknown node that pings it. A
+caller may belong to another cluster, so it is never waited for, and only an answer that lists this node counts.
 """
 
 from __future__ import annotations
@@ -28,10 +31,12 @@ from hashslot.cluster.rebuilding import MemberReport, NodeOrigin
 from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.ids import NodeId, ShardId, random_id
+from hashslot.gossip.ids import Address, NodeId, ShardId, random_id
 from hashslot.gossip.inquiry_status import InquiryStatus
 from hashslot.gossip.members import FAIL, NOADDR, PFAIL, PRIMARY, Member
 from hashslot.gossip.messages import NO_SLOTS, BusHeader, NodeFlag
+
+_CALLERS_MAX = 1000
 
 
 def require_ended(core: ClusterCore) -> None:
@@ -51,11 +56,21 @@ def build_answer(core: ClusterCore, asker: NodeId) -> InquiryStatus:
     return InquiryStatus(founders=core.inquiry.founders, nodes_conf=nodes_conf)
 
 
+def add_caller(core: ClusterCore, node: NodeId, address: Address, now_ms: int) -> None:
+    """Get ready to ask the unknown `node`, which has pinged this node from `address`."""
+    if len(core.inquiry.callers) < _CALLERS_MAX:
+        core.inquiry.callers.add(node)
+        core.gossip.members.add(Member(node, address, PRIMARY, now_ms))
+
+
 def record_answer(core: ClusterCore, sender: Member, header: BusHeader, status: InquiryStatus | None, now_ms: int) -> None:
     """Record the answer of `sender`, and get ready to ask the members that it names. An older version sends no `status`."""
     answers = core.inquiry.answers
     is_serving = header.cluster_ok and header.primary is None and header.slots != NO_SLOTS
-    if status is None:
+    if sender.id in core.inquiry.callers:
+        if status is not None and (state := _parse_answer(core, status.nodes_conf)) is not None:
+            answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving, state=state)
+    elif status is None:
         answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving)
     elif core.gossip.inquiry_token in status.founders:
         core.inquiry.founders = status.founders
@@ -81,14 +96,16 @@ def _parse_answer(core: ClusterCore, nodes_conf: bytes) -> SavedState | None:
 def _add_unknown_members(core: ClusterCore, state: SavedState, now_ms: int) -> None:
     """Add the nodes of `state` that have joined since the cluster was founded, so that they are asked too."""
     for node in state.nodes:
+        core.inquiry.callers.discard(node.id)
         if node.id not in core.members:
             flags = PRIMARY if node.address.ip else PRIMARY | NOADDR
             core.gossip.members.add(Member(node.id, node.address, flags, now_ms, hostname=node.hostname))
 
 
 def list_silent_members(core: ClusterCore) -> list[Member]:
-    """Return the members that have not answered this node's inquiry."""
-    return [member for member in core.gossip.members.others() if member.id not in core.inquiry.answers]
+    """Return the members that have not answered this node's inquiry. Callers are not waited for."""
+    settled = core.inquiry.callers.union(core.inquiry.answers)
+    return [member for member in core.gossip.members.others() if member.id not in settled]
 
 
 # The outcome ----------------------------------------------------------------------------------------------------------
@@ -100,12 +117,23 @@ def end_if_answered(core: ClusterCore, now_ms: int) -> None:
         end(core, NodeOrigin.FOUNDER, now_ms)
         return
     silent = list_silent_members(core)
+    if not silent:  # Every planned member must reach the same verdict, whichever nodes have called it.
+        _drop_callers(core)
     reports = [answer.report for answer in core.inquiry.answers.values()]
     origin = rebuilding.judge_origin(reports + [MemberReport.SILENT for _ in silent])
     if not silent or (
         origin is not NodeOrigin.UNKNOWN and all(member.is_down for member in silent) and _are_answers_current(core)
     ):
         end(core, origin, now_ms)
+
+
+def _drop_callers(core: ClusterCore) -> None:
+    """Forget the callers that no member has named, and their answers."""
+    for node in sorted(core.inquiry.callers):
+        core.inquiry.answers.pop(node, None)
+        if node in core.members:
+            core.gossip.remove_member(core.members[node])
+    core.inquiry.callers.clear()
 
 
 def _are_answers_current(core: ClusterCore) -> bool:
@@ -154,12 +182,14 @@ def end(core: ClusterCore, origin: NodeOrigin, now_ms: int) -> None:
         _stay_outside(core)
     core.gossip.inquiry_token = 0
     core.inquiry.answers.clear()
+    core.inquiry.callers.clear()
     core.outbox.mark_changed()
     core.outbox.put(InquiryEnded())
 
 
 def _found_cluster(core: ClusterCore, now_ms: int) -> None:
     """Start with the planned role, as a node of a new cluster."""
+    _drop_callers(core)
     inquiry = core.inquiry
     tokens = [answer.token for answer in inquiry.answers.values() if answer.token]
     inquiry.founders = inquiry.founders or (core.gossip.inquiry_token, *tokens)

@@ -25,5 +25,7 @@ class Inquiry(Struct):
     """The answers to this node's inquiry, which is open while `Gossip.inquiry_token` is set."""
 
     answers: dict[NodeId, InquiryAnswer] = field(default_factory=dict)
+    callers: set[NodeId] = field(default_factory=set)
+    """The nodes that are asked only because they have pinged this node. No other member has named them."""
     founders: tuple[int, ...] = ()
     """See `InquiryStatus.founders`."""

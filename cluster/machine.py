@@ -40,7 +40,7 @@ from hashslot.gossip import hostnames, verification
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.handover_status import HandoverStatus
-from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
+from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.inquiry_status import InquiryStatus
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
@@ -671,6 +671,10 @@ class ClusterMachine(ClusterCore):
     def build_inquiry_answer(self, asker: NodeId) -> InquiryStatus:
         """Return this node's answer to the node `asker`, which has no nodes.conf of its own."""
         return inquiry.build_answer(self, asker)
+
+    def on_pinged_during_inquiry(self, node: NodeId, address: Address, now_ms: int) -> None:
+        """Extend this node's inquiry to the unknown `node` at `address`."""
+        inquiry.add_caller(self, node, address, now_ms)
 
     def on_inquiry_answered(self, sender: Member, header: BusHeader, status: InquiryStatus | None, now_ms: int) -> None:
         """Record the trusted answer of `sender` to this node's inquiry."""

@@ -12,8 +12,10 @@ from hashslot.gossip.messages import node_flags
 
 def collect_state(core: ClusterCore) -> SavedState:
     """Return the state that nodes.conf must currently hold."""
+    callers = core.inquiry.callers  # After a restart, they would be waited for like planned members.
+    members = [entry for entry in core.members.values() if not entry.flags & HANDSHAKE and entry.id not in callers]
     return SavedState(
-        nodes=tuple([_build_saved_node(core, entry) for entry in core.members.values() if not entry.flags & HANDSHAKE]),
+        nodes=tuple([_build_saved_node(core, entry) for entry in members]),
         current_epoch=max(core.current_epoch, core.manual_failover.reserved_epoch),
         last_vote_epoch=core.last_vote_epoch,
         migrating=dict(core.slotmap.migrating),

@@ -100,10 +100,14 @@ def _reports_change(gossip: GossipCore, sender: Member, message: Ping) -> bool:
 
 def check_address(gossip: GossipCore, link: BusLink, sender: Member, header: BusHeader, now_ms: int) -> None:
     """Have the address in the `header` of an unproven PING verified, if it is not the one that is known for `sender`."""
-    ip = header.ip or link.remote_ip
-    address = Address(ip, header.port, header.bus_port, header.secondary_port)
-    if ip and address != sender.address:
+    address = get_claimed_address(link, header)
+    if address.ip and address != sender.address:
         verification.on_unverified_address(gossip, sender, address, now_ms)
+
+
+def get_claimed_address(link: BusLink, header: BusHeader) -> Address:
+    """Return the address that the sender of `header` announces. Without an IP, it has the one that `link` comes from."""
+    return Address(header.ip or link.remote_ip, header.port, header.bus_port, header.secondary_port)
 
 
 def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms: int, *, with_gossip: bool = True) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from hashslot.gossip.handover_status import HandoverStatus
-from hashslot.gossip.ids import NodeId, ShardId
+from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.inquiry_status import InquiryStatus
 from hashslot.gossip.members import BusLink, Member
 from hashslot.gossip.messages import BusHeader, Message, MessageFlag, Update
@@ -74,6 +74,9 @@ class ClusterLayer(Protocol):
 
     def build_inquiry_answer(self, asker: NodeId) -> InquiryStatus:
         """Return this node's answer to the node `asker`, which has no nodes.conf of its own."""
+
+    def on_pinged_during_inquiry(self, node: NodeId, address: Address, now_ms: int) -> None:
+        """Record that the unknown `node` has pinged this node from `address`, and may know its configuration."""
 
     def on_inquiry_answered(self, sender: Member, header: BusHeader, status: InquiryStatus | None, now_ms: int) -> None:
         """Record the trusted answer of `sender` to this node's inquiry. `status` is None if it knows no inquiries."""

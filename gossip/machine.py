@@ -202,9 +202,12 @@ class Gossip(GossipCore):
         if ping.extensions.inquiry is not None:
             answer = Extensions(inquiry=self.cluster.build_inquiry_answer(ping.header.sender))
             self.outbox.send(link.id, Ping(MessageType.PONG, self.cluster.build_header(), (), answer))
-        sender = self.members.get(ping.header.sender)
-        if self.inquiry_token and sender is not None and sender is not self.myself:
+        if not self.inquiry_token or ping.header.sender == self.myself.id:
+            return
+        if (sender := self.members.get(ping.header.sender)) is not None:
             inbound.check_address(self, link, sender, ping.header, now_ms)
+        elif ping.extensions.inquiry is None and (address := inbound.get_claimed_address(link, ping.header)).ip:
+            self.cluster.on_pinged_during_inquiry(ping.header.sender, address, now_ms)
 
     def _on_verified_message(self, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
         """Apply a `message` that arrived on a link that this node opened, and whose `sender` is therefore trusted.

@@ -319,8 +319,12 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         return self.reachable_nodes[0]
 
     def is_outsider(self, member: ObservedNode) -> bool:
-        """Return whether `member` answers, but none of the other nodes that answer knows it."""
-        views = [other.view for other in self.reachable_nodes if other.view and other.id != member.id]
+        """Return whether `member` answers, but none of the other nodes that answer knows it.
+
+        A node without its own nodes.conf is no witness, because it knows only the members that were planned.
+        """
+        witnesses = [other for other in self.reachable_nodes if other.wait_reason is not Reason.INQUIRING]
+        views = [other.view for other in witnesses if other.view and other.id != member.id]
         return member.is_reachable and bool(views) and not any(member.id in view.nodes for view in views)
 
     def display_name(self, node: NodeId | None) -> str:

@@ -123,6 +123,41 @@ def test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name(is_s
     containers.assert_recovers(primary, added)
 
 
+@MODES
+@pytest.mark.parametrize("has_failed_over", [False, True])
+def test_empty_node_asks_a_later_member_if_all_planned_ones_have_left(is_synchronous, has_failed_over):
+    containers = Containers(is_synchronous, shards=1).found()
+    world, primary, departed = containers.world, containers.primary, containers.replica
+    (added,) = world.start_new_nodes(1)
+    world.meet([primary, added])
+    world.run(TIMEOUT_MS)
+    added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
+    departed.kill()
+    for node in (primary, added):
+        node.apply_effects(node.cluster.operations.forget(departed.id, node.now_ms))
+    world.run(TIMEOUT_MS)
+    if has_failed_over:
+        containers.fail_over(added)
+    containers.start_empty(primary)
+    containers.assert_recovers(primary, added)
+
+
+def test_cluster_is_founded_although_a_survivor_of_an_earlier_one_calls():
+    containers = Containers().found()
+    (survivor,) = containers.world.start_new_nodes(1)
+    containers.world.meet([containers.primary, survivor])
+    containers.world.run(TIMEOUT_MS)
+    *early, late = containers.nodes
+    late.kill()
+    containers.start_empty(*early)
+    containers.world.run(3 * TIMEOUT_MS)
+    assert all(survivor.id in node.cluster.inquiry.answers for node in early)
+    assert len(early[0].cluster.saved_state().nodes) == len(containers.nodes)
+    containers.start_empty(late)
+    containers.world.run(1000)
+    assert all(node.cluster.ok and node.cluster.inquiry.founders for node in containers.nodes)
+
+
 def test_empty_node_does_not_take_its_role_from_one_outdated_member():
     containers = Containers().found()
     outdated, promoted = containers.nodes[4], containers.replica
