@@ -282,9 +282,10 @@ def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
 def on_data_loaded(core: ClusterCore, shard: str) -> None:
     """Record whether the data file being loaded, which was saved in `shard`, is from this node's own shard.
 
-    A replica may use the data in a failover only if it is.
+    A replica may use the data in a failover only if it is. A file names the shard after its primary if the replica synced
+    before it had received the shard ID (`get_shard_name`).
     """
-    is_own_shard = shard == core.shard_name
+    is_own_shard = shard in (core.shard_name, core.shard_primary(core.myself).id)
     if core.myself.is_replica and not is_own_shard:
         core.history.set_origin(DataOrigin.FOREIGN)
     core.history.shard = core.shard_primary(core.myself).shard_id if is_own_shard else None
