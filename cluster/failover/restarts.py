@@ -248,6 +248,15 @@ def refuses_replica(core: ClusterCore, offset: int | None = None) -> bool:
     )
 
 
+def refuses_to_overwrite(core: ClusterCore, replica: str | None) -> bool:
+    """Return whether the node `replica`, which has data of another history, may not replace that with this node's.
+
+    It may not if it is no member. This node may have founded the cluster again after it lost its files, and a replica
+    that it does not know cannot be elected in its place. `replica` is None if the replica has sent no node ID.
+    """
+    return replica is not None and replica not in core.members
+
+
 # The replica ----------------------------------------------------------------------------------------------------------
 
 

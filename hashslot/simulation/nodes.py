@@ -324,6 +324,8 @@ class SimNode:
             return True
         if restarts.refuses_replica(primary.cluster, len(self.writes)):
             return False
+        if not self.behaves_like_redis and restarts.refuses_to_overwrite(primary.cluster, self.id):
+            return False
         if not self.behaves_like_redis and not self._driver.can_accept_full_sync(len(primary_writes)):
             self._run_machine(self.cluster.on_full_sync_refused)
             return False

@@ -118,7 +118,12 @@ def psync(ctx: Context, args: Args) -> Reply:
     cluster = ctx.node.cluster
     if cluster is not None and args[1] != b"?" and restarts.refuses_replica(cluster, first_missing - 1):
         raise CommandError("NOMASTERLINK Can't SYNC while a replica that may have more data can take over")
-    ctx.node.replication.primary_side.request_sync(ctx.client, (args[1], first_missing))
+    replication = ctx.node.replication
+    has_other_data = args[1] not in (b"?", replication.id.encode(), replication.second_id.encode())
+    node_id = replication.primary_side.get_capabilities(ctx.client).node_id
+    if cluster is not None and has_other_data and restarts.refuses_to_overwrite(cluster, node_id):
+        raise CommandError("NOMASTERLINK Can't SYNC because the replica is no member, and its data would be overwritten")
+    replication.primary_side.request_sync(ctx.client, (args[1], first_missing))
     return NO_REPLY
 
 

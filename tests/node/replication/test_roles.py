@@ -10,8 +10,10 @@ from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
 from hashslot.node.replication import full_sync
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession
+from tests.support.fakes.machines import ME, D
 from tests.support.harness import Harness
-from tests.support.simulated.world import World, follow, pair
+from tests.support.simulated.shards import PORTS, Shards
+from tests.support.simulated.world import IP, World, follow, pair
 
 
 def test_writes_are_refused_on_a_replica() -> None:
@@ -396,3 +398,18 @@ def test_psync_is_refused_if_the_replica_expects_another_shard() -> None:
     primary = Harness(clustered=True)
     primary.run("REPLCONF", "capa", "shard:" + "a" * 40)
     assert "not in the replica's shard" in primary.error("PSYNC", "?", -1)
+
+
+def test_replica_that_is_no_member_keeps_its_data_until_it_is_one_again():
+    shards = Shards()
+    shards.until(lambda: all(each.node.cluster.ok for each in shards.nodes.values()))
+    assert shards.pipeline(ME, "SET b old", "WAIT 1 0") == [b"OK", 1]
+    for node in shards.nodes.keys() - {D}:
+        shards.query(node, "CLUSTER", "FORGET", D)
+    shards.nodes[ME].node.replication.id = "f" * 40  # As after a start without files.
+    assert shards.pipeline(ME, "CLIENT KILL TYPE replica", "DEL b") == [1, 1]
+    shards.advance(61_000)
+    assert shards.pipeline(D, "INFO keyspace")[0].count(b"keys=1") == 1
+    assert not shards.nodes[ME].node.replication.primary_side.replicas
+    shards.query(ME, "CLUSTER", "MEET", IP, PORTS[D])
+    shards.until(lambda: shards.nodes[ME].node.replication.primary_side.online_replicas)

@@ -142,6 +142,24 @@ def test_empty_node_asks_a_later_member_if_all_planned_ones_have_left(is_synchro
     containers.assert_recovers(primary, added)
 
 
+@MODES
+def test_cluster_that_is_founded_again_does_not_overwrite_a_replica_outside_its_plan(is_synchronous):
+    containers = Containers(is_synchronous, shards=1).found()
+    world, primary = containers.world, containers.primary
+    (added,) = world.start_new_nodes(1)
+    world.meet([primary, added])
+    world.run(TIMEOUT_MS)
+    added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
+    world.run(TIMEOUT_MS)
+    containers.start_empty(*containers.nodes)
+    world.run(2 * LONG_MS)
+    assert added.writes == WRITES
+    containers.fail_over(added, FailoverMode.TAKEOVER)
+    world.meet([primary, added])
+    world.run(LONG_MS)
+    assert added.cluster.served_slots[0] and primary.writes == WRITES
+
+
 def test_cluster_is_founded_although_a_survivor_of_an_earlier_one_calls():
     containers = Containers().found()
     (survivor,) = containers.world.start_new_nodes(1)

@@ -283,6 +283,9 @@ DISABLED = {
     "test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecessor": [
         without(sync_epochs, "_wait_for_former_primary", "core.voters.taken_ms", "False")
     ],
+    "test_cluster_that_is_founded_again_does_not_overwrite_a_replica_outside_its_plan": [
+        returning(restarts, "refuses_to_overwrite", False)
+    ],
     "test_writes_stay_paused_when_another_replica_requests_the_failover": [
         without(manual_failover, "on_mfstart", "if has_stopped_writes:", "if manual.has_stopped_writes:")
     ],
