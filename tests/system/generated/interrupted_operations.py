@@ -91,6 +91,7 @@ class InterruptedOperations:
             return False
         if not self._world.features.sync and elections.find_data_obstacle(view, view.gossip.ticked_ms):
             return False
+        self._record.forced_failovers.append((self._world.now_s, pair[1].name))
         with self._faults.record_outage():
             return self.send(pair[0], "CLUSTER", "FAILOVER", "FORCE")
 

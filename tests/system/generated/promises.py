@@ -82,6 +82,8 @@ class FaultRecord:
     """The shards without slots, from each time on at which they changed."""
     splitting_growths_s: list[float] = field(default_factory=list)
     """When a partitioned primary began to give slots to so many empty shards that its side could become a majority."""
+    forced_failovers: list[tuple[float, str]] = field(default_factory=list)
+    """When a replica was sent CLUSTER FAILOVER FORCE, and the primary that it was to replace."""
     closed_to_writers: list[str] = field(default_factory=list)
     """The hosts that the clients' writes do not reach at present."""
     began_s: float = 0.0
@@ -137,7 +139,7 @@ class Promises:
             return self._may_lack_writes_that_return(operation) or self._may_have_two_primaries(operation)
         if violation.anomaly is not Anomaly.LOST or operation.value in self.history.values_on_all_nodes:
             return False
-        if self._may_have_two_primaries(operation):
+        if self._may_have_two_primaries(operation) or self._was_replaced_by_force(operation):
             return True
         shown = operation if operation.outcome is Outcome.OK else violation.evidence[1]
         return self._may_lose_write(self._find_shard(operation), operation.start_s, shown.end_s)
@@ -165,6 +167,15 @@ class Promises:
             operation.start_s < self.record.find_next_recovery_s(growth_s)
             and self._has_failed_over(self._find_shard(operation), growth_s, operation.end_s)
             for growth_s in self.record.splitting_growths_s
+        )
+
+    def _was_replaced_by_force(self, write: Operation) -> bool:
+        """Return whether an asynchronous primary acknowledged `write` before it had learned of a forced failover."""
+        return not self.features.sync and any(
+            primary == write.node
+            and write.start_s < self.record.find_next_recovery_s(forced_s)
+            and self._has_failed_over(self._find_shard(write), forced_s, write.end_s)
+            for forced_s, primary in self.record.forced_failovers
         )
 
     def may_wait_for_operator(self, primary: str) -> bool:
