@@ -76,6 +76,8 @@ class ClusterCore:
         self.handovers = Handovers()
         self.current_epoch = 0
         """The highest epoch seen. Only CLUSTER RESET HARD lowers it."""
+        self.reserved_epoch = 0
+        """The highest epoch that nodes.conf has in advance, for a manual failover. It is not sent before the election."""
         self.last_vote_epoch = 0
         """The last epoch in which this node voted. It is on disk before the vote is sent."""
         self.offset = 0
@@ -262,7 +264,7 @@ class ClusterCore:
         """Make `epoch` the current epoch, and have it saved before another node learns of it."""
         assert epoch >= self.current_epoch, "the current epoch never decreases"
         self.current_epoch = epoch
-        if epoch > self.manual_failover.reserved_epoch:  # Otherwise nodes.conf already has at least this epoch.
+        if epoch > self.reserved_epoch:  # Otherwise nodes.conf already has at least this epoch.
             self.outbox.mark_changed(update_state=False)
 
     def raise_config_epoch(self, member: Member, epoch: int) -> None:

@@ -242,7 +242,7 @@ class ClusterOperations:
         voter_list.forget(core)
         sync_epochs.on_role_changed(core, changes_shard=True)
         if hard:
-            core.current_epoch = core.last_vote_epoch = myself.config_epoch = 0
+            core.current_epoch = core.reserved_epoch = core.last_vote_epoch = myself.config_epoch = 0
             core.gossip.members.rename(myself, random_id(core.random))
             core.outbox.log(Level.NOTICE, f"Node hard reset, now I'm {myself.id}")
         core.outbox.mark_changed()

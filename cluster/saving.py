@@ -16,7 +16,7 @@ def collect_state(core: ClusterCore) -> SavedState:
     members = [entry for entry in core.members.values() if not entry.flags & HANDSHAKE and entry.id not in callers]
     return SavedState(
         nodes=tuple([_build_saved_node(core, entry) for entry in members]),
-        current_epoch=max(core.current_epoch, core.manual_failover.reserved_epoch),
+        current_epoch=max(core.current_epoch, core.reserved_epoch),
         last_vote_epoch=core.last_vote_epoch,
         migrating=dict(core.slotmap.migrating),
         importing=dict(core.slotmap.importing),

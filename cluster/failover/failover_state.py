@@ -176,8 +176,6 @@ class ManualFailover(Struct):
 
     deadline_ms: int = 0
     """When the failover times out. 0 if none is in progress."""
-    reserved_epoch: int = 0
-    """On the replica: the epoch planned for its election, which nodes.conf has in advance. It is not sent until then."""
     primary_offset: int | None = None
     """On the replica: the paused primary's final offset. None until the primary has sent it."""
     can_start: bool = False

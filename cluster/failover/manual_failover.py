@@ -77,7 +77,7 @@ def start_failover(core: ClusterCore, mode: FailoverMode, now_ms: int) -> None:
         core.manual_failover.can_start = True
     else:
         core.outbox.log(Level.NOTICE, "Manual failover user request accepted.")
-        core.manual_failover.reserved_epoch = epochs.next_election_epoch(core)
+        core.reserved_epoch = max(core.reserved_epoch, epochs.next_election_epoch(core))
         core.outbox.mark_changed(update_state=False)
         assert link is not None
         core.outbox.send(link.id, MfStart(core.build_header()))

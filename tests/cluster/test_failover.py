@@ -756,6 +756,14 @@ def test_replica_saves_the_epoch_of_its_election_before_it_asks_for_the_pause() 
     assert Persist() not in effects
 
 
+def test_saved_epoch_does_not_decrease_when_a_manual_failover_ends_without_an_election() -> None:
+    cluster = make_candidate()
+    cluster.operations.failover(FailoverMode.DEFAULT, NOW)
+    saved_epoch = cluster.saved_state().current_epoch
+    cluster.end_manual_failover()
+    assert cluster.saved_state().current_epoch == saved_epoch > cluster.current_epoch
+
+
 def test_replica_saves_again_if_its_election_needs_a_higher_epoch_than_it_reserved() -> None:
     cluster = make_candidate()
     cluster.operations.failover(FailoverMode.DEFAULT, NOW)
