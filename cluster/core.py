@@ -63,6 +63,8 @@ class ClusterCore:
     """See `SavedState.catalog_stamp`."""
     custody = KeyCustody()
     """See `SavedState.custody`."""
+    reserved_epoch: int = 0
+    """The highest epoch that nodes.conf has in advance, for a manual failover. It is not sent before the election."""
 
     def __init__(self, settings: MachineSettings, random: RandomSource, now_ms: int) -> None:
         """Create the cluster state of a node that started at `now_ms`: no slots, epoch 0 and `cluster_state` fail.
@@ -76,8 +78,6 @@ class ClusterCore:
         self.handovers = Handovers()
         self.current_epoch = 0
         """The highest epoch seen. Only CLUSTER RESET HARD lowers it."""
-        self.reserved_epoch = 0
-        """The highest epoch that nodes.conf has in advance, for a manual failover. It is not sent before the election."""
         self.last_vote_epoch = 0
         """The last epoch in which this node voted. It is on disk before the vote is sent."""
         self.offset = 0
