@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 from deploy.image import members, network
 from hashslot.cli.aof import aof as aof_command
+from hashslot.cluster.slots import key_slot
 from hashslot.formats.aof_files import list_aof_files
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
@@ -140,13 +141,25 @@ class Deployment:
     def _read_values(self, host: Host) -> set[int]:
         return {int(element) for key in KEYS for element in self._platform.read_list(host, key.encode())}
 
+    def _read_current_values(self, host: Host) -> set[int]:
+        """Return the values of `host`, except in slots that have moved while it was stopped. It will delete those."""
+        keys = [key for key in KEYS if not self._has_missed_move(host, key_slot(key.encode()))]
+        return {int(element) for key in keys for element in self._platform.read_list(host, key.encode())}
+
+    def _has_missed_move(self, host: Host, slot: int) -> bool:
+        if host.is_running:
+            return False
+        members = [other for other in self._world.hosts if other.is_member]
+        numbers = {other: self._platform.get_cluster_view(other).handovers.table.get_number(slot) for other in members}
+        return numbers[host] < max(numbers.values())
+
     def _destroy_copy(self, host: Host) -> None:
         self._without_copy.add(host)
         self.damaged.append(host)
         values = self._read_values(host)
         for other in self._world.hosts:
             if other.is_member and other not in (*self._without_copy, *self.forgotten):
-                values -= self._read_values(other)
+                values -= self._read_current_values(other)
         self.promises.on_last_copy_destroyed(values)
 
     def on_forgotten(self, host: Host) -> None:
