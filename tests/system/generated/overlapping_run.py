@@ -156,6 +156,9 @@ class OverlappingRun:
             if fenced and all(self._promises.may_wait_for_operator(host.name) for host in fenced):
                 return False
             operator.wait_until_healthy(RECOVERY_S - first_wait_s)
+        if self._checker.has_manual_failover():  # A node that was paused has only now received the command.
+            self._checker.wait_for_manual_failovers()
+            operator.wait_until_healthy()
         self._checker.check_redirects()
         if closes_slots and self._checker.has_open_slots():
             operator.run_tool("fix", world.hosts[0], "--on-conflict", "source")

@@ -160,6 +160,16 @@ class ProgressChecker:
         views = map(self._get_view, self._world.hosts)
         return any(view.myself.is_primary and (view.slotmap.migrating or view.slotmap.importing) for view in views)
 
+    def has_manual_failover(self) -> bool:
+        """Return whether a node takes part in a manual failover."""
+        return any(self._get_view(host).manual_failover.deadline_ms for host in self._world.hosts)
+
+    def wait_for_manual_failovers(self) -> None:
+        """Require that each manual failover ends within its timeout."""
+        limit_s = self._get_view(self._world.hosts[0]).settings.manual_failover_timeout_ms / 1000
+        if not self._world.actors.poll(lambda: not self.has_manual_failover(), limit_s):
+            raise Finding("no rest", "A manual failover has not timed out.")
+
     def check_redirects(self) -> None:
         """Require that the redirects from every node end at one and the same node, for each key.
 
@@ -218,10 +228,7 @@ class ProgressChecker:
         """Require that no slot is open or has strays, and that for several node timeouts no epoch grows and no node logs."""
         world, log = self._world, self._platform.read_log()
         world.actors.sleep(max(2 * world.node_timeout_s, 1))
-        views = [self._get_view(host) for host in world.hosts]
-        limit_s = views[0].settings.manual_failover_timeout_ms / 1000
-        if not world.actors.poll(lambda: not any(view.manual_failover.deadline_ms for view in views), limit_s):
-            raise Finding("no rest", "A manual failover has not timed out.")
+        self.wait_for_manual_failovers()
         if self.has_open_slots():
             raise Finding("open slot", "\n".join(repr(world.call(host, "CLUSTER", "NODES")) for host in world.hosts))
         self.check_strays()
