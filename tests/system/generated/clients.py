@@ -8,6 +8,7 @@ from typing import Any
 from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
+from tests.system.generated.corrections import find_omitted_commands
 from tests.system.generated.requests import Unit, build_single, generate_unit, list_keys
 from tests.system.generated.router import UNKNOWN, ComparingClient, Router, check_lost_connection
 from tests.system.generated.world import OUTPUT_LIMIT_BYTES, World
@@ -36,7 +37,8 @@ def run_commands(client: Client) -> None:
         elif random.random() < 0.02:
             client.execute(build_single("FCALL", "version", 1, key := list_keys(tag)[0], keys=[key]))
         else:
-            client.execute(*(generate_unit(random, tag) for _ in range(random.choice((1, 1, 1, 2, 6)))))
+            omitted = find_omitted_commands(client.world.hosts)
+            client.execute(*(generate_unit(random, tag, omitted) for _ in range(random.choice((1, 1, 1, 2, 6)))))
 
 
 def _copy_through_dump(client: Client, tag: bytes) -> None:

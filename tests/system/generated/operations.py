@@ -357,7 +357,9 @@ class Operations(Operator):
             self.start_stopped_nodes()
         return True
 
-    def _restart(self, hosts: list[Host], number: int = signal.SIGTERM, *, has_new_addresses: bool = False) -> bool:
+    def _restart(
+        self, hosts: list[Host], number: int = signal.SIGTERM, *, has_new_addresses: bool = False, is_upgrade: bool = False
+    ) -> bool:
         world, random = self.world, self.random
         self._stop(random.sample(hosts, len(hosts)), number, random.choice((0, 0.05, 0.3)))
         world.actors.sleep(random.choice((0.1, 1.0, 2.0 * world.node_timeout_s)))
@@ -365,6 +367,8 @@ class Operations(Operator):
         for host in random.sample(stopped, len(stopped)):
             if has_new_addresses:
                 host.ip, host.port = world.platform.assign_address(host.name)
+            if is_upgrade:
+                host.checkout = ""
             world.start(host)
             world.actors.sleep(random.choice((0, 0, 0.4)))
         return True
@@ -372,8 +376,7 @@ class Operations(Operator):
     def restart_each_node(self) -> bool:
         self.start_stopped_nodes()
         for host in self.world.list_members():
-            host.checkout = ""
-            self._restart([host])
+            self._restart([host], is_upgrade=True)
             self.wait_until_healthy()
         return True
 
