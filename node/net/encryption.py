@@ -18,6 +18,8 @@ from hashslot.node.net.handshakes import HandshakeTracker, explain_tls_error
 
 _RECORD_BYTES = 1 << 14
 """The maximum payload of a TLS record."""
+_ENCRYPT_MAX_BYTES = 1 << 18
+"""The bytes encrypted at a time. A `MemoryBIO` keeps its largest size, and `used_memory` does not count it."""
 
 
 class TlsSession:
@@ -67,9 +69,11 @@ class TlsSession:
     def encrypt(self, data: bytes | bytearray | memoryview[Any]) -> bytes:
         """Encrypt `data` and return the bytes to send, preceded by any pending protocol output."""
         view, offset = memoryview(data), 0
+        chunks: list[bytes] = []
         while offset < len(view):
-            offset += self.session.write(view[offset:])
-        return self.outgoing.read()
+            offset += self.session.write(view[offset : offset + _ENCRYPT_MAX_BYTES])
+            chunks.append(self.outgoing.read())
+        return b"".join(chunks) or self.take_pending_output()
 
     def take_pending_output(self) -> bytes:
         """Remove and return the bytes that TLS itself needs to send: handshake messages, key updates and alerts."""
