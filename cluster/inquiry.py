@@ -14,7 +14,12 @@ see it as down. It only asks each member for its nodes.conf. `rebuilding.py` dec
 - The cluster exists without this node. It becomes an empty node that an operator can add.
 
 All planned members may have left the cluster since. So the node also asks each *caller*: an unknown node that pings it. A
-caller may belong to another cluster, so it is never waited for, and only an answer that lists this node counts.
+caller may belong to another cluster, so it is waited for only briefly, and only an answer that lists this node counts.
+
+If all planned members are blank, a caller whose shard has slots is a *survivor*: it may have data, so the cluster is not
+new. All planned members must reach the same verdict, although not all may have been called. So a node that knows of a
+survivor passes its nodes.conf on and founds no cluster. It acts on that file once all the others know of a survivor too,
+unless one of them has already founded the cluster.
 """
 
 from __future__ import annotations
@@ -37,6 +42,8 @@ from hashslot.gossip.members import FAIL, NOADDR, PFAIL, PRIMARY, Member
 from hashslot.gossip.messages import NO_SLOTS, BusHeader, NodeFlag
 
 _CALLERS_MAX = 1000
+_LISTEN_MS = 300
+"""How long a node listens for callers before it founds a cluster. A survivor reconnects on each of its ticks."""
 
 
 def require_ended(core: ClusterCore) -> None:
@@ -51,7 +58,7 @@ def require_ended(core: ClusterCore) -> None:
 def build_answer(core: ClusterCore, asker: NodeId) -> InquiryStatus:
     """Return this node's answer to the inquiry of the node `asker`."""
     if core.is_inquiring or asker not in core.members:
-        return InquiryStatus(core.gossip.inquiry_token)
+        return InquiryStatus(core.gossip.inquiry_token, survivor_conf=core.inquiry.survivor_conf)
     nodes_conf = format_nodes_conf(saving.collect_state(core), tls_cluster=core.settings.tls_cluster)
     return InquiryStatus(founders=core.inquiry.founders, nodes_conf=nodes_conf)
 
@@ -65,26 +72,33 @@ def add_caller(core: ClusterCore, node: NodeId, address: Address, now_ms: int) -
 
 def record_answer(core: ClusterCore, sender: Member, header: BusHeader, status: InquiryStatus | None, now_ms: int) -> None:
     """Record the answer of `sender`, and get ready to ask the members that it names. An older version sends no `status`."""
-    answers = core.inquiry.answers
+    inquiry = core.inquiry
     is_serving = header.cluster_ok and header.primary is None and header.slots != NO_SLOTS
-    if sender.id in core.inquiry.callers:
-        if status is not None and (state := _parse_answer(core, status.nodes_conf)) is not None:
-            answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving, state=state)
+    is_caller = sender.id in inquiry.callers
+    if status is not None and not is_caller and core.gossip.inquiry_token in status.founders:
+        inquiry.founders = status.founders
+    elif status is not None and (state := _parse_answer(core, status.nodes_conf)) is not None:
+        inquiry.answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving, state=state)
+        if not is_caller:
+            _add_unknown_members(core, state, now_ms)
+        elif header.slots != NO_SLOTS:
+            inquiry.survivor_conf = status.nodes_conf
+    elif is_caller:
+        return
     elif status is None:
-        answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving)
-    elif core.gossip.inquiry_token in status.founders:
-        core.inquiry.founders = status.founders
+        inquiry.answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving)
     elif not status.nodes_conf:
         is_blank = status.token or header.slots == NO_SLOTS
         report = MemberReport.BLANK if is_blank else MemberReport.LACKS_NODE
-        answers[sender.id] = InquiryAnswer(report, is_serving, status.token)
-    elif (state := _parse_answer(core, status.nodes_conf)) is not None:
-        answers[sender.id] = InquiryAnswer(MemberReport.LISTS_NODE, is_serving, state=state)
-        _add_unknown_members(core, state, now_ms)
+        may_found = bool(status.token) and not status.survivor_conf
+        inquiry.answers[sender.id] = InquiryAnswer(report, is_serving, status.token, may_found=may_found)
+        inquiry.survivor_conf = inquiry.survivor_conf or status.survivor_conf
 
 
 def _parse_answer(core: ClusterCore, nodes_conf: bytes) -> SavedState | None:
     """Return the state in another member's `nodes_conf`, or None if that is malformed or does not list this node."""
+    if not nodes_conf:
+        return None
     try:
         state = parse_nodes_conf(nodes_conf)
     except NodesConfError:
@@ -117,14 +131,35 @@ def end_if_answered(core: ClusterCore, now_ms: int) -> None:
         end(core, NodeOrigin.FOUNDER, now_ms)
         return
     silent = list_silent_members(core)
-    if not silent:  # Every planned member must reach the same verdict, whichever nodes have called it.
-        _drop_callers(core)
+    if not silent:
+        _end_after_all_answers(core, now_ms)
+        return
     reports = [answer.report for answer in core.inquiry.answers.values()]
-    origin = rebuilding.judge_origin(reports + [MemberReport.SILENT for _ in silent])
-    if not silent or (
-        origin is not NodeOrigin.UNKNOWN and all(member.is_down for member in silent) and _are_answers_current(core)
-    ):
+    origin = rebuilding.judge_origin([*reports, MemberReport.SILENT])
+    if origin is not NodeOrigin.UNKNOWN and all(member.is_down for member in silent) and _are_answers_current(core):
         end(core, origin, now_ms)
+
+
+def _end_after_all_answers(core: ClusterCore, now_ms: int) -> None:
+    """End the inquiry, which every member has answered, unless they are all blank and a survivor may change the verdict."""
+    inquiry = core.inquiry
+    answers = [answer for node, answer in inquiry.answers.items() if node not in inquiry.callers]
+    origin = rebuilding.judge_origin([answer.report for answer in answers])
+    if origin is not NodeOrigin.FOUNDER:
+        _drop_callers(core)  # They may date from before the cluster was founded again.
+        end(core, origin, now_ms)
+    elif not inquiry.survivor_conf:
+        if not _may_find_survivor(core, now_ms):
+            end(core, origin, now_ms)
+    elif not any(answer.may_found for answer in answers):
+        end(core, NodeOrigin.MEMBER if _list_states(core) else NodeOrigin.OUTSIDER, now_ms)
+
+
+def _may_find_survivor(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether a survivor has had no time to call, or a caller has neither answered nor timed out."""
+    callers = [member for member in core.gossip.members.others() if member.id in core.inquiry.callers]
+    is_asking = any(not caller.pong_received_ms and not caller.is_down for caller in callers)
+    return is_asking or now_ms - core.started_ms < _LISTEN_MS
 
 
 def _drop_callers(core: ClusterCore) -> None:
@@ -147,8 +182,11 @@ def _are_answers_current(core: ClusterCore) -> bool:
 
 
 def _list_states(core: ClusterCore) -> list[SavedState]:
-    """Return the nodes.conf of each member that has sent one."""
-    return [answer.state for answer in core.inquiry.answers.values() if answer.state is not None]
+    """Return the nodes.conf of each member that has sent one. Without any, return a survivor's if it lists this node."""
+    states = [answer.state for answer in core.inquiry.answers.values() if answer.state is not None]
+    if not states and (state := _parse_answer(core, core.inquiry.survivor_conf)) is not None:
+        return [state]
+    return states
 
 
 def _find_newest_state(core: ClusterCore) -> SavedState:
@@ -183,6 +221,7 @@ def end(core: ClusterCore, origin: NodeOrigin, now_ms: int) -> None:
     core.gossip.inquiry_token = 0
     core.inquiry.answers.clear()
     core.inquiry.callers.clear()
+    core.inquiry.survivor_conf = b""
     core.outbox.mark_changed()
     core.outbox.put(InquiryEnded())
 

@@ -19,6 +19,8 @@ class InquiryAnswer(Struct, frozen=True):
     """See `InquiryStatus.token`."""
     state: SavedState | None = None
     """Its nodes.conf, if that lists this node. Version 0.5 and earlier send none."""
+    may_found: bool = False
+    """It is inquiring too and knows of no survivor, so it may still found the cluster."""
 
 
 class Inquiry(Struct):
@@ -29,3 +31,5 @@ class Inquiry(Struct):
     """The nodes that are asked only because they have pinged this node. No other member has named them."""
     founders: tuple[int, ...] = ()
     """See `InquiryStatus.founders`."""
+    survivor_conf: bytes = b""
+    """See `InquiryStatus.survivor_conf`."""

@@ -18,6 +18,8 @@ class InquiryStatus(Struct, frozen=True, array_like=True):
     founders: tuple[int, ...] = ()
     """The tokens of the inquiries that found the cluster to be new, if the sender's process took part in them."""
     nodes_conf: bytes = b""
+    survivor_conf: bytes = b""
+    """From a sender that is inquiring itself: the nodes.conf of a member outside the plan whose shard has slots."""
 
 
 def decode_inquiry_status(data: bytes) -> InquiryStatus:

@@ -11,11 +11,13 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.outage_advice import Reason
 from hashslot.cluster.outages import find_outage
+from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.cluster.synchronous.sync_state import PARTIAL_STORAGE, UNKNOWN_STORAGE
 from hashslot.cluster.synchronous.sync_waits import list_awaited_nodes
 from hashslot.cluster.topology import PlannedNode, build_saved_state, plan_topology
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.simulation.world import BUS_PORT, PORT, World
+from tests.support.fakes.setslot import run_setslot
 
 TIMEOUT_MS = 2000
 LONG_MS = 8 * TIMEOUT_MS
@@ -151,13 +153,108 @@ def test_cluster_that_is_founded_again_does_not_overwrite_a_replica_outside_its_
     world.run(TIMEOUT_MS)
     added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
     world.run(TIMEOUT_MS)
+    added.durable = True
+    added.kill()
     containers.start_empty(*containers.nodes)
+    world.run(TIMEOUT_MS)
+    added.start()
     world.run(2 * LONG_MS)
     assert added.writes == WRITES
     containers.fail_over(added, FailoverMode.TAKEOVER)
     world.meet([primary, added])
     world.run(LONG_MS)
     assert added.cluster.served_slots[0] and primary.writes == WRITES
+
+
+def add_shard(containers):
+    """Add a primary and its replica, move slot 0 to them, and write to it. Return both."""
+    world, source = containers.world, containers.primary
+    primary, replica = world.start_new_nodes(2)
+    primary.durable = replica.durable = True
+    world.meet([source, primary, replica])
+    world.run(TIMEOUT_MS)
+    replica.apply_effects(replica.cluster.operations.replicate(primary.id, False, replica.now_ms))
+    world.run(TIMEOUT_MS)
+    run_setslot(primary, 0, SlotAction.IMPORTING, source)
+    run_setslot(source, 0, SlotAction.MIGRATING, primary)
+    for node in (primary, source):
+        run_setslot(node, 0, SlotAction.NODE, primary)
+    world.run(2 * TIMEOUT_MS)
+    assert all(primary.write(0, value) for value in WRITES)
+    world.run(500)
+    return primary, replica
+
+
+@MODES
+@pytest.mark.parametrize("calls_all", [True, False])
+def test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files(is_synchronous, calls_all):
+    containers = Containers(is_synchronous).found()
+    added = add_shard(containers)
+    *early, late = containers.nodes
+    late.kill()
+    if calls_all:
+        containers.start_empty(*containers.nodes)
+    else:
+        containers.start_empty(*early)
+        containers.run(500)
+        for node in added:
+            node.kill()
+        containers.start_empty(late)
+        containers.run(2 * TIMEOUT_MS)
+        for node in added:
+            node.start()
+    containers.run(2 * TIMEOUT_MS)
+    assert not any(node.cluster.is_inquiring or node.cluster.inquiry.founders for node in containers.nodes)
+    if is_synchronous:
+        for node in containers.nodes[:3]:
+            assert describe_outage(node)[0] is Reason.LACKS_DATA
+            containers.fail_over(node, FailoverMode.TAKEOVER)
+    containers.assert_recovers(*added)
+    assert all(node.cluster.ok for node in containers.world.nodes)
+
+
+@MODES
+def test_added_replica_takes_over_if_all_planned_members_lose_their_files(is_synchronous):
+    containers = Containers(is_synchronous, shards=1).found()
+    world, primary = containers.world, containers.primary
+    (added,) = world.start_new_nodes(1)
+    world.meet([primary, added])
+    world.run(TIMEOUT_MS)
+    added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
+    world.run(TIMEOUT_MS)
+    containers.start_empty(*containers.nodes)
+    containers.assert_recovers(*containers.nodes, added)
+
+
+@pytest.mark.parametrize("delay_ms", range(0, 400, 50))
+def test_planned_members_reach_one_verdict_whenever_a_survivor_calls(delay_ms):
+    containers = Containers(shards=1, replicas=2).found()
+    survivor, replica = add_shard(containers)
+    survivor.kill()
+    replica.kill()
+    containers.world.network.partition([survivor.name], [node.name for node in containers.nodes[1:]])
+    containers.start_empty(*containers.nodes)
+    containers.world.run(delay_ms)
+    survivor.start()
+    containers.world.run(2 * TIMEOUT_MS)
+    assert not any(node.cluster.is_inquiring for node in containers.nodes)
+    assert len({bool(node.cluster.inquiry.founders) for node in containers.nodes}) == 1
+    assert survivor.writes == WRITES
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_cluster_is_founded_although_a_stranger_calls(answers):
+    containers = Containers(shards=1)
+    world = containers.world
+    (stranger,) = world.start_new_nodes(1)
+    stranger.apply_effects(stranger.cluster.operations.add_slots([0], stranger.now_ms))
+    if not answers:
+        stranger.kill()
+    containers.start_empty(*containers.nodes)
+    for node in containers.nodes:
+        node.cluster.on_pinged_during_inquiry(stranger.id, Address(stranger.ip, PORT, BUS_PORT), node.now_ms)
+    world.run(1000 if answers else 2 * TIMEOUT_MS)
+    assert all(node.cluster.ok and stranger.id not in node.cluster.members for node in containers.nodes)
 
 
 def test_cluster_is_founded_although_a_survivor_of_an_earlier_one_calls():

@@ -322,6 +322,15 @@ DISABLED = {
     "test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_has_answered": [
         without(restarts, "_should_wait_for_shard", "core.history.is_partial", "False")
     ],
+    "test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files": [
+        without(inquiry, "record_answer", "header.slots != NO_SLOTS:", "False:")
+    ],
+    "test_added_replica_takes_over_if_all_planned_members_lose_their_files": [
+        returning(inquiry, "_may_find_survivor", False)
+    ],
+    "test_planned_members_reach_one_verdict_whenever_a_survivor_calls": [
+        without(inquiry, "_end_after_all_answers", "answer.may_found", "False")
+    ],
     "test_empty_node_does_not_take_its_role_from_one_outdated_member": [returning(inquiry, "_are_answers_current", True)],
     "test_no_slot_moves_to_a_shard_that_would_not_keep_the_promise": [
         returning(slot_targets, "require_equal_promise", None)
