@@ -155,7 +155,12 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
 
 def _eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
     """Return the other replicas of `primary` that could be elected: in sync, and not FAIL or `nofailover`."""
-    excluded = NOFAILOVER | FAIL | HANDSHAKE
+    return [sibling for sibling in _list_possible_successors(core, primary) if not sibling.is_failed]
+
+
+def _list_possible_successors(core: ClusterCore, primary: Member) -> list[Member]:
+    """Return the other replicas of `primary` that are in sync and not `nofailover`, whether or not they are reachable."""
+    excluded = NOFAILOVER | HANDSHAKE
     others = [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
     return [replica for replica in others if sync_queries.is_in_sync(core, replica)]
 
@@ -215,11 +220,14 @@ def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) ->
     the result is false for a short time, so that their replicas request votes first.
 
     Unless `primary` has failed, an unreachable sibling counts too, because the voters protect it only once it has stood.
+    If this replica has only its file, so does a FAIL one. It may have just returned: a primary that lacks data asks for a
+    successor as soon as its last replica has answered.
     """
     election = core.election
     myself = core.myself
-    for sibling in _eligible_siblings(core, primary):
-        if sibling.flags & PFAIL and primary.is_failed:
+    has_synced = core.history.synced_with == primary.id
+    for sibling in _list_possible_successors(core, primary):
+        if (sibling.is_down and primary.is_failed) or (sibling.is_failed and has_synced):
             continue
         if sibling.offset_updated_ms < election.planned_ms or (-sibling.offset, sibling.id) < (
             -core.advertised_offset,

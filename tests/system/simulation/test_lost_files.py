@@ -368,7 +368,8 @@ def test_replica_with_shortened_files_leaves_the_election_to_a_late_sibling():
     containers.assert_recovers(containers.primary, containers.replica, sibling)
 
 
-def test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_has_answered():
+@pytest.mark.parametrize("delay_ms", [0, 300, 600])
+def test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_has_answered(delay_ms):
     containers = Containers(replicas=2).found()
     outdated, sibling = containers.replica, containers.nodes[6]
     outdated.kill()
@@ -376,7 +377,7 @@ def test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_h
     sibling.kill()
     containers.start_empty(containers.primary)
     outdated.start()
-    containers.world.run(LONG_MS)
+    containers.world.run(LONG_MS + delay_ms)
     sibling.start()
     containers.world.run(2 * TIMEOUT_MS)
     containers.assert_recovers(containers.primary, outdated, sibling)
