@@ -46,9 +46,9 @@ def on_meet_from_unknown(gossip: GossipCore, link: BusLink, header: BusHeader, n
     """Start a handshake with an unknown node that sent MEET, at the IP that it announces or else the one
     it connected from.
     """
-    ip = header.ip or link.remote_ip
-    if ip and header.bus_port:
-        start_handshake(gossip, Address(ip, header.port, header.bus_port, header.secondary_port), now_ms, send_meet=False)
+    address = verification.get_claimed_address(link, header)
+    if address.ip and address.bus_port:
+        start_handshake(gossip, address, now_ms, send_meet=False)
 
 
 def abandon_handshake(gossip: GossipCore, member: Member, now_ms: int) -> None:

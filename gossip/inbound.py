@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from hashslot.gossip import gossip_section, handshake, verification
 from hashslot.gossip.core import GossipCore
-from hashslot.gossip.ids import Address
 from hashslot.gossip.members import FAIL, PFAIL, BusLink, Member
 from hashslot.gossip.messages import (
     NO_EXTENSIONS,
@@ -100,14 +99,9 @@ def _reports_change(gossip: GossipCore, sender: Member, message: Ping) -> bool:
 
 def check_address(gossip: GossipCore, link: BusLink, sender: Member, header: BusHeader, now_ms: int) -> None:
     """Have the address in the `header` of an unproven PING verified, if it is not the one that is known for `sender`."""
-    address = get_claimed_address(link, header)
+    address = verification.get_claimed_address(link, header)
     if address.ip and address != sender.address:
         verification.on_unverified_address(gossip, sender, address, now_ms)
-
-
-def get_claimed_address(link: BusLink, header: BusHeader) -> Address:
-    """Return the address that the sender of `header` announces. Without an IP, it has the one that `link` comes from."""
-    return Address(header.ip or link.remote_ip, header.port, header.bus_port, header.secondary_port)
 
 
 def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms: int, *, with_gossip: bool = True) -> None:

@@ -206,7 +206,7 @@ class Gossip(GossipCore):
             return
         if (sender := self.members.get(ping.header.sender)) is not None:
             inbound.check_address(self, link, sender, ping.header, now_ms)
-        elif ping.extensions.inquiry is None and (address := inbound.get_claimed_address(link, ping.header)).ip:
+        elif ping.extensions.inquiry is None and (address := verification.get_claimed_address(link, ping.header)).ip:
             self.cluster.on_pinged_during_inquiry(ping.header.sender, address, now_ms)
 
     def _on_verified_message(self, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:

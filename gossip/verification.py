@@ -218,6 +218,11 @@ def tick(gossip: GossipCore, now_ms: int) -> None:
 # Address changes ------------------------------------------------------------------------------------------------------
 
 
+def get_claimed_address(link: BusLink, header: BusHeader) -> Address:
+    """Return the address that the sender of `header` announces. Without an IP, it has the one that `link` comes from."""
+    return Address(header.ip or link.remote_ip, header.port, header.bus_port, header.secondary_port)
+
+
 def on_unverified_address(gossip: GossipCore, member: Member, address: Address, now_ms: int) -> None:
     """Start verifying a report from an untrusted source that `member` has moved to `address`.
 

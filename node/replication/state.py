@@ -420,11 +420,15 @@ class Replication(ReplicationFields):
             replica_side.resume_from_disk(databases[db_index if db_index < len(databases) else 0], self._loaded_age_ms)
         self._core.io.connect_to_primary(replica_side.host, replica_side.port)
 
+    def shares_history(self, replid: bytes) -> bool:
+        """Return whether `replid` is this node's replication ID, or the one before it."""
+        return replid in (self.id.encode(), self.second_id.encode())
+
     def read_backlog(self, replid: bytes, offset: int) -> bytes | None:
         """Return the backlog's bytes from `offset` on, to answer PSYNC `replid` `offset`, or None if a
         full sync is needed.
         """
-        known = replid == self.id.encode() or (replid == self.second_id.encode() and offset <= self.second_offset)
+        known = self.shares_history(replid) and (replid == self.id.encode() or offset <= self.second_offset)
         if not known or self.backlog is None or not self.backlog.has_offset(offset):
             return None
         return self.backlog.read_from(offset)

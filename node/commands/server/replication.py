@@ -119,7 +119,7 @@ def psync(ctx: Context, args: Args) -> Reply:
     if cluster is not None and args[1] != b"?" and restarts.refuses_replica(cluster, first_missing - 1):
         raise CommandError("NOMASTERLINK Can't SYNC while a replica that may have more data can take over")
     replication = ctx.node.replication
-    has_other_data = args[1] not in (b"?", replication.id.encode(), replication.second_id.encode())
+    has_other_data = args[1] != b"?" and not replication.shares_history(args[1])
     node_id = replication.primary_side.get_capabilities(ctx.client).node_id
     if cluster is not None and has_other_data and restarts.refuses_to_overwrite(cluster, node_id):
         raise CommandError("NOMASTERLINK Can't SYNC because the replica is no member, and its data would be overwritten")
