@@ -94,10 +94,26 @@ def _stand_for_election(core: ClusterCore, primary: Member, is_manual: bool, now
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
-    elif not (is_manual or primary.is_failed) and _would_obstruct_sibling(core, primary):
+    elif not (is_manual or primary.is_failed) and _should_defer_to_sibling(core, primary):
         election.due_ms = max(election.due_ms, now_ms + DELAY_MS + election.rank * RANK_DELAY_MS)  # The delay starts later.
     else:
         _request_votes_when_due(core, primary, is_manual, now_ms)
+
+
+def _should_defer_to_sibling(core: ClusterCore, primary: Member) -> bool:
+    """Return whether this replica must not request votes yet, so that another replica of `primary` can."""
+    return _would_obstruct_sibling(core, primary) or _may_overwrite_loading_sibling(core, primary)
+
+
+def _may_overwrite_loading_sibling(core: ClusterCore, primary: Member) -> bool:
+    """Return whether this replica has only its file, while another replica of `primary` is still loading one.
+
+    That file may be newer, and loading it can outlast any election delay. In a synchronous shard, every candidate has all
+    acknowledged writes.
+    """
+    if core.history.synced_with == primary.id or sync_queries.get_required_epoch(core, core.myself):
+        return False
+    return any(restarts.is_loading(sibling) for sibling in _eligible_siblings(core, primary))
 
 
 def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:

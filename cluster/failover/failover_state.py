@@ -223,7 +223,7 @@ class RestartRecovery(Struct):
     """Its files have lost data, or never held it. Invariant: false once it is DONE."""
 
     lacks_answers: bool = False
-    """It has lost data, and a node of its shard has yet to say how much it has."""
+    """It has lost data, and a node of its shard has yet to say how much it has, or to load it."""
     round_started_ms: int = 0
     """When the second round of pings after the restart began (`rejoining.py`), or 0."""
     replica_offsets: dict[NodeId, int] = field(default_factory=dict)

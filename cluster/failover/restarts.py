@@ -137,7 +137,7 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     if recovery.stage is RecoveryStage.CHECKING:
         reason = f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset})"
         _start_waiting(core, f"{reason}: waiting for it to take over", now_ms)
-    elif is_loading(ahead):
+    elif any(is_loading(replica) for replica in _eligible_replicas(core)):  # The other replicas wait for it too.
         recovery.since_ms = now_ms
     if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
         core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
@@ -154,7 +154,8 @@ def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
     """
     peers = _eligible_replicas(core)
     ahead = _find_replica_ahead(core)
-    core.recovery.lacks_answers = core.history.is_partial and not all(peer.has_answered for peer in peers)
+    may_be_outrun = len(peers) > 1 and any(is_loading(peer) for peer in peers)  # A replica cannot stand while it loads.
+    core.recovery.lacks_answers = core.history.is_partial and (may_be_outrun or not all(peer.has_answered for peer in peers))
     if core.recovery.stage is RecoveryStage.CHECKING:
         names = ", ".join(peer.display_name for peer in peers) or "none"
         _start_waiting(

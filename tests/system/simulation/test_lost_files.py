@@ -383,6 +383,45 @@ def test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_h
     containers.assert_recovers(containers.primary, outdated, sibling)
 
 
+@pytest.mark.parametrize("has_lost_files", [True, False])
+@pytest.mark.parametrize("outdated_index", [1, 2])
+def test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading(has_lost_files, outdated_index):
+    containers = Containers(shards=1, replicas=2).found()
+    primary, outdated, sibling = containers.primary, containers.nodes[outdated_index], containers.nodes[3 - outdated_index]
+    for node in containers.nodes:
+        node.kill()
+    outdated.writes.pop()
+    sibling.load_ms = LONG_MS
+    outdated.start()
+    sibling.start()
+    if has_lost_files:
+        containers.start_empty(primary)
+    else:
+        del primary.writes[1:]
+        primary.start()
+    containers.world.run(LONG_MS + 2 * TIMEOUT_MS)
+    containers.assert_recovers(primary, outdated, sibling)
+
+
+def test_empty_primary_asks_for_no_successor_while_a_replica_is_loading():
+    containers = Containers(shards=1, replicas=2).found()
+    world = containers.world
+    primary, outdated, sibling = containers.nodes
+    outdated.kill()
+    outdated.writes.pop()
+    sibling.kill()
+    containers.start_empty(primary)
+    outdated.start()
+    world.run(3 * TIMEOUT_MS)
+    world.network.partition([outdated.name], [sibling.name])
+    sibling.load_ms = 4 * TIMEOUT_MS
+    sibling.start()
+    world.run(2 * TIMEOUT_MS)
+    world.network.heal()
+    world.run(4 * TIMEOUT_MS)
+    containers.assert_recovers(primary, outdated, sibling)
+
+
 def test_shard_serves_the_longest_of_its_shortened_files():
     containers = Containers().found()
     restart_shortened(containers.primary, 2)

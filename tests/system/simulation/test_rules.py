@@ -322,6 +322,12 @@ DISABLED = {
     "test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_has_answered": [
         without(restarts, "_should_wait_for_shard", "core.history.is_partial", "False")
     ],
+    "test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading": [
+        returning(elections, "_may_overwrite_loading_sibling", False)
+    ],
+    "test_empty_primary_asks_for_no_successor_while_a_replica_is_loading": [
+        without(restarts, "_should_wait_for_shard", "len(peers) > 1", "False")
+    ],
     "test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files": [
         without(inquiry, "record_answer", "header.slots != NO_SLOTS:", "False:")
     ],
