@@ -110,7 +110,7 @@ def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms:
     In that case the PONG is only counted in `link.pongs_owed`, and is sent with the next one or by `send_owed_pongs`.
     """
     if sender is not None:
-        if _is_being_replaced(sender, now_ms):
+        if _is_being_replaced(sender, now_ms, gossip.timeout_ms):
             link.pongs_owed += 1
             return
         # An impostor that pings from another address must not delay the member's failover.
@@ -121,17 +121,19 @@ def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms:
         gossip.send_ping(link, MessageType.PONG, now_ms, with_gossip=with_gossip)
 
 
-def _is_being_replaced(member: Member, now_ms: int) -> bool:
+def _is_being_replaced(member: Member, now_ms: int, timeout_ms: int) -> bool:
     """Return whether this node must not renew the lease of the primary `member`, because of an election to replace it.
 
     Either this node has already voted, or `member` has failed and a vote waits for its lease to expire. A failed primary
-    that accepts no connections can still open them, and would otherwise hold its lease for ever.
+    that accepts no connections can still open them, and would otherwise hold its lease for ever. One that has
+    answered since it failed is spared, but only for the node timeout `timeout_ms` after its last answer.
     """
     if not member.is_owner_or_voter:
         return False
     if member.lease_blocked_until_ms:  # Only a tick ends the block, since it may extend it.
         return True
-    return now_ms < member.vote_awaited_until_ms and member.is_failed and member.acked_ping_ms < member.fail_since_ms
+    is_answering = member.acked_ping_ms >= max(member.fail_since_ms, now_ms - timeout_ms)
+    return now_ms < member.vote_awaited_until_ms and member.is_failed and not is_answering
 
 
 def send_owed_pongs(gossip: GossipCore, link: BusLink, now_ms: int) -> None:

@@ -208,6 +208,21 @@ def test_replica_replaces_a_primary_that_accepts_no_connections(sync, spares_rep
     check_that_replica_takes_over(shard, 8)
 
 
+@BOTH_MODES
+def test_replica_replaces_a_failed_primary_that_answers_briefly_and_then_accepts_no_connections(sync, monkeypatch):
+    shard = Shard(sync_eligible=sync)
+    views = [voter.cluster.members[shard.primary.id] for voter in shard.voters]
+    shard.configure(shard.replica, replica_no_failover=True)
+    separate(shard, shard.primary, *shard.voters)
+    shard.world.run_until(lambda: all(view.is_failed for view in views), 3 * TIMEOUT_MS)
+    shard.world.network.heal()
+    shard.world.run_until(lambda: all(view.acked_ping_ms >= view.fail_since_ms for view in views), 2 * TIMEOUT_MS)
+    assert all(view.is_failed for view in views)
+    refuse_connections_to_primary(shard, monkeypatch, [*shard.others, shard.replica])
+    shard.configure(shard.replica, replica_no_failover=False)
+    check_that_replica_takes_over(shard, 8)
+
+
 def test_primary_that_accepts_connections_again_before_the_next_election_gets_its_lease_back(monkeypatch):
     shard = Shard(sync_eligible=False)
     refuse_connections_to_primary(shard, monkeypatch, shard.others)
