@@ -15,7 +15,7 @@ from msgspec import Struct
 from hashslot.admin.planning.checks import Problem, find_uncovered_slots, format_slots
 from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.cluster.outage_advice import ADVICE, Override, Reason
-from hashslot.cluster.slots import SlotRange, slots_to_ranges
+from hashslot.cluster.slots import SlotRange, expand_ranges, slots_to_ranges
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 
@@ -110,15 +110,21 @@ def _propose_commands(observed: ObservedCluster, kinds: set[str]) -> Iterator[Re
     for primary in observed.primaries:
         if primary.wait_reason and ADVICE[primary.wait_reason].override is Override.TAKEOVER:
             yield _build_end_of_wait(observed, primary, primary.wait_reason)
+    if "disagreement" in kinds:  # A handover may be waiting for an absent node, and its source refuses repairs meanwhile.
+        yield from _propose_removals(observed, owners)
     if kinds & _FIXABLE_KINDS:
         yield _build_repair(observed)
+    yield from _propose_removals(observed, owners)
+
+
+def _propose_removals(observed: ObservedCluster, owners: Sequence[ObservedNode]) -> Iterator[Remedy]:
+    """Yield the commands that forget the absent nodes, after those that give their replicas to one of the `owners`."""
     for replica in observed.reachable_nodes:
         followed = observed.members.get(replica.entry.primary or replica.id)
         if owners and (followed is None or not followed.is_reachable):
             yield _build_adoption(replica, min(owners, key=lambda owner: len(observed.replicas_of(owner.id))))
     for member in _list_absent(observed):
-        text = f"If {member.name} is gone for good, forget it."
-        yield Remedy(RemedyAction.RUN, text, (member.id,), _build_tool_command(observed, "forget", member.id))
+        yield _build_removal(observed, member)
 
 
 def _propose_new_owners(observed: ObservedCluster, owners: Sequence[ObservedNode]) -> Iterator[Remedy]:
@@ -191,6 +197,17 @@ def _build_adoption(replica: ObservedNode, primary: ObservedNode) -> Remedy:
     text = f"Let {replica.name} replicate {primary.name}. This gives up any keys that only that replica has."
     command = _build_request(replica, "CLUSTER", "REPLICATE", primary.id)
     return Remedy(RemedyAction.RUN, text, (replica.id,), command, gives_up_data=True)
+
+
+def _build_removal(observed: ObservedCluster, absent: ObservedNode) -> Remedy:
+    """Return the remedy that forgets the node `absent`, which may have slots that their former shard still claims."""
+    views = [member.view for member in observed.reachable_nodes if member.view and absent.id in member.view.nodes]
+    slots = sorted({slot for view in views for slot in expand_ranges(view.nodes[absent.id].slots)})
+    text = f"If {absent.name} is gone for good, forget it."
+    if slots:
+        text += f" This gives up any keys of {format_slots(slots)} that only that node has."
+    command = _build_tool_command(observed, "forget", absent.id)
+    return Remedy(RemedyAction.RUN, text, (absent.id,), command, bool(slots), tuple(slots_to_ranges(slots)))
 
 
 def _build_request(node: ObservedNode, *request: str) -> tuple[str, ...]:
