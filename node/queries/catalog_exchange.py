@@ -88,10 +88,11 @@ def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> S
     """
     cluster, keeper = shard.core.cluster, shard.catalog_keeper
     assert cluster is not None
-    own, is_spare = shard.search.catalog, cluster.myself.is_primary and not cluster.myself.owns_slots
+    own = shard.search.catalog
+    is_spare = not cluster.shard_primary(cluster.myself).owns_slots
     newest, _ = yield from _compare_catalogs(shard, Catalog() if is_spare else own, skips_foreign=skips_foreign)
-    if is_spare and shard.search.catalog is own and 0 < newest.version <= own.version and newest != own and keeper.can_write:
-        keeper.store(newest)  # All voters have lost the versions that this node has seen, and have made others.
+    if is_spare and 0 < newest.version <= own.version and newest != own:
+        yield from _replace_lost_catalog(shard, own, newest)
     began_ms, generation = shard.core.io.monotonic_ms(), keeper.generation
     while keeper.generation == generation and not keeper.adopt(newest):
         check_patience(cluster, shard.core.io.monotonic_ms() - began_ms)
@@ -100,6 +101,22 @@ def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> S
         yield from pause(shard.core.io, 5)
     if not skips_foreign:
         keeper.on_compared()
+
+
+def _replace_lost_catalog(shard: LocalShard, lost: Catalog, newest: Catalog) -> Steps[None]:
+    """Give this shard without slots the catalog `newest`. All voters have lost its own version `lost`, and made others.
+
+    Raises: CommandError if this node is a replica, and its primary does not pass the change on.
+    """
+    cluster, keeper = shard.core.cluster, shard.catalog_keeper
+    assert cluster is not None
+    began_ms = shard.core.io.monotonic_ms()
+    while shard.search.catalog is lost and (primary := cluster.myself.primary) is not None and not primary.owns_slots:
+        check_patience(cluster, shard.core.io.monotonic_ms() - began_ms)
+        keeper.announce([primary.id], newest)
+        yield from pause(shard.core.io, 5)
+    if shard.search.catalog is lost and keeper.can_write:
+        keeper.store(newest)
 
 
 def fetch_in_background(shard: LocalShard) -> None:
