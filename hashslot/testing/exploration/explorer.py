@@ -7,7 +7,7 @@ A finding counts only if it repeats, so that a test that fails by chance is not 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Generator, Hashable, Iterable, Iterator
+from collections.abc import Container, Generator, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -55,7 +55,7 @@ class KnownFindings:
     """
 
     sources: SourceIndex = field(default_factory=SourceIndex)
-    accepted: frozenset[FindingId] = frozenset()
+    accepted: Container[FindingId] = frozenset()
     accepts_all: bool = False
     confirmed: set[FindingId] = field(default_factory=set)
 
@@ -440,7 +440,7 @@ class BlockExplorer:
         everything = warnings if failure is None else warnings | {failure}
         # A wrong result that follows from a warning, such as a double write, is the same finding as that warning.
         is_explained = bool(warnings) and has_wrong_result(result)
-        is_accepted = failure in known.accepted or (is_explained and warnings <= known.accepted)
+        is_accepted = failure in known.accepted or (is_explained and all(each in known.accepted for each in warnings))
         if doubtful := {each for each in (warnings if is_accepted else everything) if not known.has(each)}:
             known.confirmed |= yield from self._confirm(result, doubtful)
         self._record_effects(effects)

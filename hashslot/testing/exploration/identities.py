@@ -2,6 +2,7 @@
 
 A line number changes with each edit above it, and a key may be random. So a finding is identified by the function and the
 text of the statement that has sent its request. Another statement of the same function is another finding.
+If the statement is unknown, as for a request of another process, the masked key takes its place.
 """
 
 from __future__ import annotations
@@ -20,13 +21,17 @@ from typing import NamedTuple
 from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.faults import REPLY_FAULTS, ExploreOptions, Fault
+from hashslot.testing.exploration.key_masks import mask_key
+from hashslot.testing.exploration.points import KeyGeneralizer
 from hashslot.testing.exploration.recording import Request, RunResult
 from hashslot.testing.exploration.time_limit import has_hung
 
 SEPARATOR = " | "
 _UNKNOWN_FUNCTION = "unknown"
 _FAULTS_OF_WARNINGS = {"double write": Fault.LOST_REPLY, "missing TTL": Fault.DOWNTIME}
-_KEY_PREFIX = re.compile(rb"[A-Za-z_.-]+:")
+_KEY_TEXT = re.compile(r"key (?P<prefix>[A-Za-z_.-]+:)?\S*")
+"""The text of an unknown statement. No Python statement has this form, and neither has an entry of version 0.5."""
+_SETTER_SEPARATOR = " from "
 _TEST_FILE = re.compile(r"(tests?(_.*)?|.*_tests?|conftest)\.py")
 
 
@@ -35,6 +40,10 @@ class Statement(NamedTuple):
 
     function: str
     text: str
+
+    def widen(self) -> Statement:
+        """Return this statement with only the prefix of its key, such as `shop:*`. A known statement is unchanged."""
+        return Statement(self.function, _widen_text(self.text))
 
 
 class FindingId(NamedTuple):
@@ -54,6 +63,11 @@ class FindingId(NamedTuple):
         """The statement that sends the request."""
         return Statement(self.function, self.text)
 
+    def widen(self) -> FindingId:
+        """Return the entry that version 0.5 wrote for this finding, which has only the prefixes of keys."""
+        kind, separator, setter = self.problem.partition(_SETTER_SEPARATOR)
+        return self._replace(problem=kind + separator + _widen_text(setter), text=_widen_text(self.text))
+
     def is_tested_by(self, options: ExploreOptions) -> bool:
         """Return whether an exploration with `options` injects the faults that show this problem."""
         for kind, fault in _FAULTS_OF_WARNINGS.items():
@@ -61,6 +75,17 @@ class FindingId(NamedTuple):
                 return fault in options.faults
         names = self.problem.rpartition(" after ")[2].split("+")
         return set(names) <= {fault.value for fault in options.faults} and (len(names) == 1 or options.pairs)
+
+
+def _widen_text(text: str) -> str:
+    """Return `shop:*` for the `text` of an unknown statement such as `key shop:views`, and any other text unchanged."""
+    found = _KEY_TEXT.fullmatch(text)
+    return f"{found['prefix'] or ''}*" if found else text
+
+
+def _compare_keys(request: Request, other: Request) -> bytes:
+    """Return the glob pattern for the key of `request`, given the request `other` for the same key in another run."""
+    return KeyGeneralizer([other.arrived.key or b""]).choose(request.arrived.key)
 
 
 def classify_fault(fault: Fault, request: Request) -> Fault:
@@ -101,8 +126,11 @@ class SourceIndex:
 
         For a missing TTL, the ID also names the statement that would have set the TTL.
         """
-        setters = (self.find_statement(request).text.replace("|", "/") for request in effect.causes[1:])
-        return self._identify(" from ".join((effect.kind, *setters)), effect.request)
+        if effect.kind != "missing TTL":
+            return self._identify(effect.kind, effect.request, effect.run.plan.injections[0].breakpoint.pattern)
+        setter = self.find_statement(effect.other, _compare_keys(effect.other, effect.request))
+        problem = effect.kind + _SETTER_SEPARATOR + setter.text.replace("|", "/")
+        return self._identify(problem, effect.request, _compare_keys(effect.request, effect.other))
 
     def identify_failure(self, run: RunResult) -> FindingId | None:
         """Return an ID for the failure in `run` that is stable across tests, made of its error, faults and statement.
@@ -115,24 +143,24 @@ class SourceIndex:
         # One test notices a lost message by an assertion, and another by waiting for ever.
         problem = "failure" if has_hung(run) or has_wrong_result(run) else run.error.kind
         faults = "+".join(classify_fault(each.fault, each.request).value for each in fired)
-        return self._identify(f"{problem} after {faults}", fired[-1].request)
+        pattern = run.plan.injections[len(fired) - 1].breakpoint.pattern
+        return self._identify(f"{problem} after {faults}", fired[-1].request, pattern)
 
-    def _identify(self, problem: str, request: Request) -> FindingId:
+    def _identify(self, problem: str, request: Request, pattern: bytes) -> FindingId:
         """Build the `FindingId` for `problem` from the command of `request` and the source statement that sent it."""
-        statement = self.find_statement(request)
+        statement = self.find_statement(request, pattern)
         return FindingId(statement.function, problem, request.arrived.command.upper().replace("|", " "), statement.text)
 
-    def find_statement(self, request: Request) -> Statement:
+    def find_statement(self, request: Request, pattern: bytes = b"") -> Statement:
         """Return the statement in the application's source code that sent `request`.
 
-        If that is unknown, return a placeholder named after the prefix of the request's key.
+        If that is unknown, return a placeholder named after the request's key. `pattern` is as for `mask_key`.
         """
         if request.call is not None and request.call.site:
             path, _, line = request.call.site.partition(LIBRARY_SEPARATOR)[0].rpartition(":")
             if line.isdecimal() and (statement := self._index_file(path).get(int(line))):
                 return statement
-        prefix = _KEY_PREFIX.match(request.arrived.key or b"")
-        return Statement(_UNKNOWN_FUNCTION, f"{prefix[0].decode() if prefix else ''}*")
+        return Statement(_UNKNOWN_FUNCTION, f"key {mask_key(request.arrived.key or b'', pattern)}")
 
     def is_removed(self, statement: Statement) -> bool:
         """Return whether `statement`, which a finding refers to, is no longer in its Python source file."""

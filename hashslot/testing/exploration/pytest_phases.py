@@ -101,9 +101,12 @@ class RepeatedTest:
                 self.exceptions[result.plan] = call.excinfo.value
 
     def list_statements(self, sources: SourceIndex) -> list[list[str]]:
-        """Return the distinct source code statements that sent Redis requests during the test's first run."""
+        """Return the distinct source code statements that sent Redis requests during the test's first run.
+
+        One run does not show which parts of a key are random, so unknown statements have only their keys' prefixes.
+        """
         requests = (request for block in self.first_run.result.blocks.values() for request in block.requests)
-        return [list(statement) for statement in set(map(sources.find_statement, requests))]
+        return [list(statement) for statement in {sources.find_statement(request).widen() for request in requests}]
 
     def describe_stop(self, reason: str) -> str:
         """Return the message that the current run has stopped for `reason`, with a replay command if the run has faults."""

@@ -44,7 +44,7 @@ class ExploredSuite:
         """
         self._config, self._explored, self._options = config, explored, read_suite_options(config)
         options, worker_input = self._options, getattr(config, "workerinput", {})
-        accepted = options.accepted.entries if options.accepted else frozenset()
+        accepted = options.accepted or frozenset[FindingId]()
         self.known = KnownFindings(SourceIndex(config.rootpath), accepted, accepts_all=options.updates)
         self._is_worker = bool(worker_input)
         self._workers = WorkerDirectory(worker_input[_DIRECTORY_INPUT]) if _DIRECTORY_INPUT in worker_input else None
@@ -201,21 +201,27 @@ class ExploredSuite:
         If the user has asked for an update and the exploration `is_complete`, the file is rewritten.
         """
         seen = {parse_entry(line) for outcome in self.outcomes.values() for line in outcome["identities"]}
-        gone = {entry for entry in file.entries - seen if is_complete and self._is_obsolete(entry)}
+        wide = file.entries & {finding.widen() for finding in seen} - seen
+        checked = {entry for entry in file.entries - seen if is_complete and self._is_obsolete(entry)}
+        gone = checked - wide
         self.lines += [f"No longer occurs: {entry}" for entry in sorted(gone)]
         if not self._options.updates:
+            occurred = file.entries & seen | wide
             self.lines.append(
-                f"Accepted findings in {file.path.name}: {len(file.entries & seen)} occurred, {len(gone)} gone, "
-                f"and {len(file.entries - seen - gone)} not fully checked."
+                f"Accepted findings in {file.path.name}: {len(occurred)} occurred, {len(gone)} gone, "
+                f"and {len(file.entries - occurred - gone)} not fully checked."
             )
-            self.lines += [f"Not accepted: {entry}" for entry in sorted(seen - file.entries)]
+            self.lines += [f"Covers a whole prefix, until --hashslot-explore-update: {entry}" for entry in sorted(wide)]
+            self.lines += [f"Not accepted: {finding}" for finding in sorted(seen) if finding not in file]
         elif not is_complete:
             self._errors.append(f"{file.path.name} was not written, because the exploration did not finish.")
         else:
+            self.lines += [f"Replaced by exact entries: {entry}" for entry in sorted(wide & checked)]
+            self.lines += [f"Kept, because it was not fully checked: {entry}" for entry in sorted(wide - checked)]
             try:
-                file.update(added := seen - file.entries, gone)
+                file.update(added := seen - file.entries, checked)
                 self.lines.append(
-                    f"Wrote {file.path.name}: {format_count(len(added), 'finding')} added, {len(gone)} removed."
+                    f"Wrote {file.path.name}: {format_count(len(added), 'finding')} added, {len(checked)} removed."
                 )
             except OSError as error:
                 self._errors.append(f"cannot write {file.path}: {error.strerror}.")
@@ -231,7 +237,7 @@ class ExploredSuite:
         options = read_options(self._config, None).body
         if _selects_tests(self._config) or (options is not None and not entry.is_tested_by(options)):
             return False
-        reaching = [outcome for outcome in self.outcomes.values() if list(entry.statement) in outcome["statements"]]
+        reaching = [outcome for outcome in self.outcomes.values() if list(entry.statement.widen()) in outcome["statements"]]
         return bool(reaching) and not self._lacks_tests and all(outcome["is_exhaustive"] for outcome in reaching)
 
 

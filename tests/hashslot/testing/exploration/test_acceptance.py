@@ -7,6 +7,8 @@ import pytest
 
 from hashslot.testing.exploration.acceptance import AcceptedFile, parse_entry
 from hashslot.testing.exploration.identities import FindingId, index_statements
+from hashslot.testing.exploration.key_masks import mask_key
+from hashslot.testing.exploration.points import KeyGeneralizer
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -45,3 +47,33 @@ def test_destructor_that_parses_does_not_disturb_the_index():
     garbage.cycle = garbage
     del garbage
     assert len(index_statements("a.py", "r.incr(1)\n" * 2000)) == 2000
+
+
+@pytest.mark.parametrize(
+    ("key", "other", "masked"),
+    [
+        (b"shop:balance:ann", b"shop:balance:ann", "shop:balance:ann"),
+        (b"shop:17:item:4", b"shop:17:item:4", "shop:*:item:*"),
+        (b"shop:17:item:4", b"shop:18:item:5", "shop:*:item:*"),
+        (b"cart:qwzx:total", b"cart:plmk:total", "cart:*:total"),
+        (b"job:12345678-abcd-4bcd-abcd-123456789abc", b"job:12345678-abcd-4bcd-abcd-123456789abc", "job:*"),
+        (b"[a] |\n\xff:qwzx", b"[a] |\n\xff:plmk", "[a]%20%7C%0A%FF:*"),
+    ],
+)
+def test_masked_key_keeps_its_fixed_parts(key, other, masked):
+    assert mask_key(key, KeyGeneralizer([other]).choose(key)) == masked
+
+
+@pytest.mark.parametrize(
+    ("entry", "finding", "is_accepted"),
+    [
+        ("double write | INCRBY | shop:*", "double write | INCRBY | key shop:views", True),
+        ("double write | INCRBY | *", "double write | INCRBY | key views", True),
+        ("missing TTL from shop:* | SET | shop:*", "missing TTL from key shop:a:* | SET | key shop:a:*", True),
+        ("double write | INCRBY | *", "double write | INCRBY | key shop:views", False),
+        ("double write | INCRBY | key shop:*", "double write | INCRBY | key shop:views", False),
+    ],
+)
+def test_only_a_released_entry_covers_a_prefix(tmp_path, entry, finding, is_accepted):
+    (tmp_path / "known").write_text(f"unknown | {entry}")
+    assert (parse_entry(f"unknown | {finding}") in AcceptedFile(tmp_path / "known", may_be_missing=False)) == is_accepted

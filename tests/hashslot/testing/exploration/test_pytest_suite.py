@@ -342,3 +342,31 @@ def test_hang_and_failed_assertion_after_one_fault_are_one_finding(run):
     assert run.runpytest_subprocess(*EXPLORE, ACCEPT, UPDATE, "-k", "asserts").ret == pytest.ExitCode.OK
     result = run.runpytest_subprocess(*EXPLORE, ACCEPT, "-k", "waits", "--hashslot-explore-run-timeout=3")
     assert result.ret == pytest.ExitCode.OK and "1 occurred" in result.stdout.str()
+
+
+def test_update_replaces_a_prefix_entry_with_ones_that_hide_no_other_key(run):
+    source = """
+        import random, socket, string
+
+        def send(server, request):
+            for _ in range(2):
+                with socket.create_connection((server.host, server.port)) as connection:
+                    connection.sendall(request.encode() + b"\\r\\n")
+                    if connection.recv(100):
+                        return
+
+        def test_shop(redis_node_proc):
+            send(redis_node_proc, "INCR shop:views:" + "".join(random.choices(string.ascii_lowercase, k=12)))
+        """
+    run.makepyfile(test_shop=source)
+    file = run.makefile(".txt", known="unknown | double write | INCR | shop:*")
+    released = run.runpytest_inprocess(*EXPLORE, ACCEPT)
+    assert released.ret == 0
+    released.stdout.fnmatch_lines(["Accepted findings *: 1 occurred, 0 gone*", "Covers a whole prefix*"])
+    run.runpytest_inprocess(*EXPLORE, ACCEPT, UPDATE)
+    assert file.read_text().splitlines() == ["unknown | double write | INCR | key shop:views:*"]
+
+    run.makepyfile(test_shop=source + '    send(redis_node_proc, "INCR shop:balance:ann")')
+    result = run.runpytest_inprocess(*EXPLORE, ACCEPT)
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    result.stdout.fnmatch_lines(["Accepted findings *: 1 occurred*", "Not accepted: * | INCR | key shop:balance:ann"])
