@@ -377,6 +377,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
     _CALLED.remove(item)
     RUN_GETTERS.pop()
     if item in _EXPLORED:
+        from hashslot.testing.exploration.forks import exit_if_forked
+
+        exit_if_forked(_EXPLORED[item].pid, outcome.excinfo[1] if outcome.excinfo else None)
         try:
             _EXPLORED[item].run.whole_body.close()
         except Exception as error:

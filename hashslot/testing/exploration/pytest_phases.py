@@ -5,6 +5,7 @@ from __future__ import annotations
 import bdb
 import copy
 import inspect
+import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
@@ -15,6 +16,7 @@ from typing import Any, Literal
 import pytest
 
 from hashslot.testing.exploration.faults import RunPlan
+from hashslot.testing.exploration.forks import exit_if_forked
 from hashslot.testing.exploration.identities import SourceIndex
 from hashslot.testing.exploration.injection import ExplorationTarget
 from hashslot.testing.exploration.leftovers import collect_garbage
@@ -57,6 +59,7 @@ class RepeatedTest:
         """
         self.item, self._options, self._timeout = item, read_options(item.config, item), timeout
         self.run = self.first_run = Run(plan)
+        self.pid = os.getpid()
         self.servers: SessionServers | None = None
         self.usual_s = 0.0
         """How long a run without faults takes, with its fixtures."""
@@ -88,6 +91,8 @@ class RepeatedTest:
             if self._options.body is not None and not self.run.has_own_blocks:
                 block = self.run.create_block(ExplorationTarget.from_servers(servers), self._options.body, fixture)
                 self.run.whole_body.enter_context(inject_in_background(block))
+        # A unittest case closes the stack itself. A forked child must end before it reaches the blocks.
+        self.run.whole_body.push(lambda kind, error, trace: exit_if_forked(self.pid, error))
         return self.run.whole_body
 
     def record(self, call: pytest.CallInfo[None]) -> None:
@@ -180,7 +185,8 @@ class RepeatedTest:
 
         def run_hook() -> None:
             """Call pytest's hook for the test phase `when` (setup, call or teardown), within the time limit."""
-            with limit_time(limit_s) if limit_s < inf else nullcontext():
+            with limit_time(limit_s) if limit_s < inf else nullcontext(), ExitStack() as guard:
+                guard.push(lambda kind, error, trace: exit_if_forked(self.pid, error))
                 getattr(item.ihook, f"pytest_runtest_{when}")(item=item, **arguments)
 
         call = pytest.CallInfo.from_call(run_hook, when, INTERRUPTS)

@@ -370,3 +370,23 @@ def test_update_replaces_a_prefix_entry_with_ones_that_hide_no_other_key(run):
     result = run.runpytest_inprocess(*EXPLORE, ACCEPT)
     assert result.ret == pytest.ExitCode.TESTS_FAILED
     result.stdout.fnmatch_lines(["Accepted findings *: 1 occurred*", "Not accepted: * | INCR | key shop:balance:ann"])
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+@with_and_without_budget
+def test_forked_child_that_an_injected_error_reaches_ends_with_status_1(run, options):
+    run.makepyfile(
+        """
+        import os, redis
+
+        def test_fork(redis_node_proc):
+            if not (pid := os.fork()):
+                redis.Redis(redis_node_proc.host, redis_node_proc.port, retry=None).set("a", 1)
+                os._exit(0)
+            with open("statuses", "a") as file:
+                print(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), file=file)
+        """
+    )
+    result = run.runpytest_subprocess(*options, timeout=120)
+    assert result.ret == 0 and result.stdout.str().count("= fault exploration =") == 1
+    assert set((run.path / "statuses").read_text().split()) == {"0", "1"}
