@@ -24,6 +24,7 @@ from hashslot.testing.exploration.identities import classify_fault
 from hashslot.testing.exploration.leftovers import contain_runs
 from hashslot.testing.exploration.pytest_options import format_replay
 from hashslot.testing.exploration.pytest_phases import RepeatedTest, tear_down_fixtures
+from hashslot.testing.exploration.pytest_progress import UpdateProgress
 from hashslot.testing.exploration.pytest_summary import ExplorationOutcome, build_outcome
 from hashslot.testing.exploration.recording import Request, RunResult
 from hashslot.testing.exploration.runs import ExplorationError, show_progress
@@ -57,13 +58,16 @@ class _Member:
 class BudgetedSuite:
     """The tests that share a budget."""
 
-    def __init__(self, budget_s: float, known: KnownFindings, claim: Callable[[LineFault], bool]) -> None:
+    def __init__(
+        self, budget_s: float, known: KnownFindings, claim: Callable[[LineFault], bool], progress: UpdateProgress | None
+    ) -> None:
         """Create an empty collection of tests to rerun with injected faults, within a total of `budget_s` seconds.
 
         `claim` reserves a combination of source line and fault for this process, and returns False if another pytest-xdist
         worker has it.
         """
         self._budget_s, self._known, self._schedule = budget_s, known, Schedule(budget_s, claim)
+        self._progress = progress
         self._members: dict[str, _Member] = {}
         self._attempted: set[LineFault] = set()
         self._tried: set[LineFault] = set()
@@ -120,6 +124,11 @@ class BudgetedSuite:
                 with suppress(ExplorationError):
                     member.test.end_run()
                 self._abandon(member, f"The exploration of the test stopped: {stop}")
+
+    @property
+    def runs_left(self) -> int:
+        """The number of planned runs with faults that have not been performed."""
+        return sum(len(member.remaining) for member in self._members.values())
 
     def build_result(self, *, is_finished: bool) -> BudgetResult:
         """Return each explored test's outcome so far, the faults that have been tried, and the number of runs left."""
@@ -214,6 +223,8 @@ class BudgetedSuite:
     def _run(self, member: _Member, plan: RunPlan, *, has_short_limit: bool = False) -> RunResult:
         """Run the test of `member` with the faults of `plan`, and return the result."""
         self._run_count += 1
+        if self._progress is not None:
+            self._progress.count_run(self.runs_left)
         show_progress(sys.stdout, self._run_count)
         member.test.begin_run(plan, is_first=self._run_count == 1, has_short_limit=has_short_limit)
         member.test.end_run()

@@ -36,6 +36,7 @@ class ExploredTest(RepeatedTest):
         `timeout` has the settings of pytest-timeout, or is None.
         """
         self._format_replay = partial(format_replay, item)
+        self._suite = suite
         self._budget = suite.budget if suite else None
         self._replay = item.config.getoption("hashslot_replay", None)
         self._known = replace(suite.known, confirmed=set()) if suite else KnownFindings()
@@ -114,6 +115,8 @@ class ExploredTest(RepeatedTest):
             raise ExplorationError(self.describe_stop(str(error))) from error
         finally:
             show_progress(sys.stdout, None)
+            if self._suite is not None:
+                self._suite.found |= self._explorer.findings.identities
         findings = self._explorer.findings
         if findings.has_failed:
             self._raise_expected_type()
@@ -154,5 +157,7 @@ class ExploredTest(RepeatedTest):
     def _begin_next_run(self, plan: RunPlan) -> None:
         """Show the next run's number, and rerun the test's setup and body with the faults of `plan`."""
         self._run_count += 1
+        if self._suite is not None and self._suite.progress is not None:
+            self._suite.progress.count_run()
         show_progress(sys.stdout, self._run_count)
         self.begin_run(plan, is_first=self._run_count == 2)

@@ -12,7 +12,6 @@ import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack
 from functools import partial
-from math import inf
 from typing import Any
 
 import pytest
@@ -25,6 +24,7 @@ from hashslot.testing.exploration.identities import FindingId, SourceIndex
 from hashslot.testing.exploration.pytest_budget import BudgetedSuite, BudgetResult
 from hashslot.testing.exploration.pytest_options import read_options, read_suite_options
 from hashslot.testing.exploration.pytest_phases import INTERRUPTS, tear_down_fixtures
+from hashslot.testing.exploration.pytest_progress import UpdateProgress
 from hashslot.testing.exploration.pytest_summary import ExplorationOutcome
 from hashslot.testing.exploration.pytest_workers import WorkerDirectory
 from hashslot.testing.exploration.termination import interrupt_on_sigterm
@@ -50,11 +50,14 @@ class ExploredSuite:
         self._workers = WorkerDirectory(worker_input[_DIRECTORY_INPUT]) if _DIRECTORY_INPUT in worker_input else None
         if self._workers is not None and not self._workers.path.is_dir():
             raise pytest.UsageError("--hashslot-explore-budget needs all workers on one machine. Start them with -n.")
+        self.progress = UpdateProgress(config, options.accepted.path.name) if options.accepted and options.updates else None
         self.budget: BudgetedSuite | None = None
         if options.budget_s is not None:
-            # A file that lacked the findings beyond today's budget would fail the next session that gets further.
-            budget_s = inf if options.updates else options.budget_s
-            self.budget = BudgetedSuite(budget_s, self.known, self._workers.claim if self._workers else lambda _: True)
+            claim = self._workers.claim if self._workers else lambda _: True
+            self.budget = BudgetedSuite(options.budget_s, self.known, claim, self.progress)
+        self.found: set[FindingId] = set()
+        """The findings of the tests explored without the budget. An interrupted test has no outcome to hold them."""
+        self._runs_left = 0
         self.outcomes: dict[str, ExplorationOutcome] = {}
         self.lines: list[str] = []
         """The end of the summary."""
@@ -154,12 +157,13 @@ class ExploredSuite:
                     self._log_failure(test, outcome)
         combinations = {each for result in results for each in result["combinations"]}
         untried = combinations.difference(*(result["tried"] for result in results))
-        tried, runs_left = len(combinations) - len(untried), sum(result["runs_left"] for result in results)
+        tried = len(combinations) - len(untried)
+        self._runs_left = sum(result["runs_left"] for result in results)
         if self._options.lists_untried:
             self.lines += [f"Not tried: {each}" for each in sorted(untried)]
         if combinations:
             share = f"{tried} of {len(combinations)} combinations of line, command and fault"
-            self.lines.append(f"Tried {share} ({100 * tried // len(combinations)} %). Runs left out: {runs_left}.")
+            self.lines.append(f"Tried {share} ({100 * tried // len(combinations)} %). Runs left out: {self._runs_left}.")
         if untried and not self._options.lists_untried:
             self.lines.append("To list the other combinations, add --hashslot-explore-untried.")
         if not all(result["is_finished"] for result in results):
@@ -190,41 +194,64 @@ class ExploredSuite:
             return
         if self._options.accepted is not None and (self.outcomes or self._options.updates):
             has_ended = session.exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED) and not session.shouldfail
-            self._report_accepted(self._options.accepted, is_complete=has_ended and not self._errors and bool(self.outcomes))
+            self._report_accepted(
+                self._options.accepted, has_finished=has_ended and not self._errors and bool(self.outcomes)
+            )
         self.lines += [f"Error: {error}" for error in self._errors]
         if self._errors and session.exitstatus == pytest.ExitCode.OK:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
-    def _report_accepted(self, file: AcceptedFile, *, is_complete: bool) -> None:
+    def _report_accepted(self, file: AcceptedFile, *, has_finished: bool) -> None:
         """Compare this session's findings with the `file` of accepted findings, and add the result to the summary.
 
-        If the user has asked for an update and the exploration `is_complete`, the file is rewritten.
+        If the user has asked for an update, the file is rewritten. It loses no entry unless the session `has_finished`.
         """
-        seen = {parse_entry(line) for outcome in self.outcomes.values() for line in outcome["identities"]}
-        wide = file.entries & {finding.widen() for finding in seen} - seen
-        checked = {entry for entry in file.entries - seen if is_complete and self._is_obsolete(entry)}
+        seen = self.found | {parse_entry(line) for outcome in self.outcomes.values() for line in outcome["identities"]}
+        wide = (file.entries & {finding.widen() for finding in seen}) - seen
+        checked = {entry for entry in file.entries - seen if has_finished and self._is_obsolete(entry)}
         gone = checked - wide
         self.lines += [f"No longer occurs: {entry}" for entry in sorted(gone)]
-        if not self._options.updates:
-            occurred = file.entries & seen | wide
-            self.lines.append(
-                f"Accepted findings in {file.path.name}: {len(occurred)} occurred, {len(gone)} gone, "
-                f"and {len(file.entries - occurred - gone)} not fully checked."
-            )
-            self.lines += [f"Covers a whole prefix, until --hashslot-explore-update: {entry}" for entry in sorted(wide)]
-            self.lines += [f"Not accepted: {finding}" for finding in sorted(seen) if finding not in file]
-        elif not is_complete:
-            self._errors.append(f"{file.path.name} was not written, because the exploration did not finish.")
-        else:
+        if self._options.updates:
             self.lines += [f"Replaced by exact entries: {entry}" for entry in sorted(wide & checked)]
             self.lines += [f"Kept, because it was not fully checked: {entry}" for entry in sorted(wide - checked)]
-            try:
-                file.update(added := seen - file.entries, checked)
-                self.lines.append(
-                    f"Wrote {file.path.name}: {format_count(len(added), 'finding')} added, {len(checked)} removed."
-                )
-            except OSError as error:
-                self._errors.append(f"cannot write {file.path}: {error.strerror}.")
+            self._update_file(file, seen - file.entries, checked, has_finished=has_finished)
+            return
+        occurred = (file.entries & seen) | wide
+        self.lines.append(
+            f"Accepted findings in {file.path.name}: {len(occurred)} occurred, {len(gone)} gone, "
+            f"and {len(file.entries - occurred - gone)} not fully checked."
+        )
+        self.lines += [f"Covers a whole prefix, until --hashslot-explore-update: {entry}" for entry in sorted(wide)]
+        self.lines += [f"Not accepted: {finding}" for finding in sorted(seen) if finding not in file]
+
+    def _update_file(
+        self, file: AcceptedFile, added: set[FindingId], removed: set[FindingId], *, has_finished: bool
+    ) -> None:
+        """Write the `file` of accepted findings, and say in the summary how complete it is."""
+        if not (has_finished or added):
+            self._errors.append(f"{file.path.name} was not written: the exploration did not finish, and found nothing new.")
+            return
+        try:
+            file.update(added, removed)
+        except OSError as error:
+            self._errors.append(f"cannot write {file.path}: {error.strerror}.")
+            return
+        self.lines.append(f"Wrote {file.path.name}: {format_count(len(added), 'finding')} added, {len(removed)} removed.")
+        if not has_finished:
+            self._errors.append("the file is partial, because the exploration did not finish. Update it again for the rest.")
+        elif shortfall := self._describe_shortfall():
+            self.lines.append(f"The file may lack findings, which would fail a later session: {shortfall}")
+
+    def _describe_shortfall(self) -> str:
+        """Return what a finished update has left out and what to do about it, or "" if it has performed every run."""
+        if self._runs_left:
+            runs = format_count(self._runs_left, "run")
+            return f"it left out {runs}. Update it again with a larger --hashslot-explore-budget than your CI job has."
+        if self._lacks_tests:
+            return "tests have failed without faults. Fix them, and update it again."
+        if count := sum(bool(outcome["gaps"]) for outcome in self.outcomes.values()):
+            return f"runs are missing in {format_count(count, 'test')}. Fix the causes named above, and update it again."
+        return ""
 
     def _is_obsolete(self, entry: FindingId) -> bool:
         """Return whether the accepted finding `entry`, which this session has not shown, can be removed from the file.

@@ -160,9 +160,32 @@ def test_budget_that_ends_lists_the_rest_and_calls_no_untried_entry_gone(run):
     result.stdout.fnmatch_lines(
         ["Not tried: shop.py:5 INCRBY lost-reply", "Tried 1 of 2 * (50 %)*", "*0 occurred, 0 gone, and 1 not fully checked."]
     )
-    file.unlink()
-    run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE)
-    assert ENTRY in file.read_text()
+    update = run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE)
+    assert update.ret == 0 and file.read_text().splitlines() == [ENTRY]
+    update.stdout.fnmatch_lines(
+        ["Updating known.txt: run 1, and at least 2 to go.*", "Tried 1 of 2 *", "The file may lack *left out 1 run. Update*"]
+    )
+
+
+@with_and_without_budget
+def test_interrupted_update_adds_the_findings_so_far_and_removes_nothing(run, options):
+    run.makepyfile(
+        shop=SHOP,
+        test_shop="""
+        from shop import order
+
+        def test_order(redis_node):
+            order(redis_node)
+            if not redis_node.set("lock", "me", nx=True):
+                raise KeyboardInterrupt
+        """,
+    )
+    removed = "shop.py::pay | missing TTL | SET | pay()"
+    file = run.makefile(".txt", known=removed)
+    result = run.runpytest_inprocess(*options, ACCEPT, UPDATE, no_reraise_ctrlc=True)
+    assert result.ret == pytest.ExitCode.INTERRUPTED
+    assert file.read_text().splitlines() == [removed, ENTRY]
+    result.stdout.fnmatch_lines(["Updating known.txt: run 1*", "Wrote *1 finding added, 0 removed.", "*file is partial*"])
 
 
 def test_budget_that_tries_no_fault_fails(run):
