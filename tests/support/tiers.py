@@ -43,7 +43,7 @@ TIERS = {
     "clients": ("deploy/test_metrics.py", "system/applications", "system/clients"),
     "containers": ("deploy/containers",),
     "faults": ("system/faults",),
-    "fixtures": ("hashslot/testing",),
+    "fixtures": ("bench/verdicts", "hashslot/testing"),
     "generated": (
         "node/persistence/test_boundary_values.py",
         "system/generated",

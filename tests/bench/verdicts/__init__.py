@@ -1,0 +1,1 @@
+"""Measures how often the recommended gate is right about small applications with and without a bug."""

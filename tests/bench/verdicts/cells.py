@@ -1,0 +1,62 @@
+"""The benchmark's cells, and the ways to select them. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from itertools import product
+from string import ascii_lowercase
+from typing import NamedTuple
+
+BUGS = (
+    "double-write",
+    "lost-ttl",
+    "swallowed-error",
+    "fail-open",
+    "dropped-job",
+    "leaked-lock",
+    "half-update",
+    "cached-error",
+)
+FORMS = ("broken", "correct")
+
+
+class Cell(NamedTuple):
+    """One form of an application, on one host and with one kind of client."""
+
+    bug: str
+    host: str
+    client: str
+    form: str
+
+    @property
+    def name(self) -> str:
+        """The name of the cell's package."""
+        return "__".join(self).replace("-", "_")
+
+    @property
+    def key_prefix(self) -> str:
+        """Seven letters that stand for the cell. Reports shorten long keys, and take digits for a part that varies."""
+        digest = hashlib.sha256(self.name.encode()).digest()
+        return "".join(ascii_lowercase[byte % len(ascii_lowercase)] for byte in digest[:7])
+
+
+def list_all_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequence[str]) -> list[Cell]:
+    """Return both forms of every combination."""
+    return [Cell(*parts) for parts in product(bugs, hosts, clients, FORMS)]
+
+
+def list_covering_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequence[str]) -> list[Cell]:
+    """Return both forms of each bug on each host, with the clients in rotation."""
+    cells = []
+    for (row, bug), (column, host) in product(enumerate(bugs), enumerate(hosts)):
+        # Odd steps, so that a row and a column both vary in every feature of the sixteen clients.
+        client = clients[(3 * row + 7 * column) % len(clients)]
+        cells += [Cell(bug, host, client, form) for form in FORMS]
+    return cells
+
+
+def list_sample_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequence[str]) -> list[Cell]:
+    """Return a diagonal of the covering set, which has each bug and each host at least once."""
+    diagonal = {(bugs[index % len(bugs)], hosts[index % len(hosts)]) for index in range(max(len(bugs), len(hosts)))}
+    return [cell for cell in list_covering_cells(bugs, hosts, clients) if (cell.bug, cell.host) in diagonal]
