@@ -530,7 +530,8 @@ def _run_servers(
     elif "valkey_version" not in given:  # A fixture's own version replaces either of the suite's.
         options = options | _resolve_options(request.config, "redis", version=None, valkey_version=None)
     servers = kind(**options, **_resolve_options(request.config, "redis", follow_time=follow_time))
-    with _get_session(request.config).run(servers, request.fixturename or ""):
+    has_target = bool(options.get("target") or options.get("settings", {}).get("target"))
+    with _get_session(request.config).run(servers, request.fixturename or "", has_target=has_target):
         yield servers
 
 

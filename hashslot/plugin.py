@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+from collections import Counter
 from collections.abc import Container, Generator, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -63,6 +64,9 @@ _TIMEOUT = pytest.StashKey[Any]()
 """The settings that pytest-timeout has for a test."""
 _INTERRUPTED = pytest.StashKey[str]()
 """The report of the exploration that an interrupt has ended."""
+_REFUSALS = pytest.StashKey[Counter[str]]()
+"""What the targets of the servers of pytest-xdist's workers have refused."""
+_REFUSALS_OUTPUT = "hashslot_refusals"
 _EXPLORED: dict[pytest.Item, ExploredTest] = {}
 """The tests whose exploration is in progress."""
 _CALLED: set[pytest.Item] = set()
@@ -425,27 +429,42 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
         tear_down_fixtures(session, None)  # Without their servers they may fail, and pytest would then print no summary.
     if _INTERRUPTED in config.stash and hasattr(config, "workeroutput"):
         config.workeroutput[__name__] = config.stash[_INTERRUPTED]
+    if hasattr(config, "workeroutput") and config in factories.SESSIONS:
+        config.workeroutput[_REFUSALS_OUTPUT] = dict(factories.SESSIONS[config].refusals)
     if _has_missed_replay(session.config) and session.exitstatus == pytest.ExitCode.OK:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """Copy the report of an interrupted fault exploration from the pytest-xdist worker `node`, for the summary."""
+    """Copy the refused requests and the report of an interrupted exploration from the pytest-xdist worker `node`."""
+    node.config.stash.setdefault(_REFUSALS, Counter()).update(getattr(node, "workeroutput", {}).pop(_REFUSALS_OUTPUT, {}))
     if report := getattr(node, "workeroutput", {}).get(__name__):
         node.config.stash[_INTERRUPTED] = report
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_terminal_summary(terminalreporter: Any) -> Iterator[None]:
-    """Print the "fault exploration" section of pytest's summary: each finding once, and what was not checked."""
+    """Print the sections of pytest's summary on refused requests, and on the findings and gaps of a fault exploration."""
     reports = _list_explored_reports(terminalreporter)
     for report in reports:
         _shorten_failure(report)
     yield
+    _print_refusals(terminalreporter)
     if lines := _list_summary_lines(terminalreporter.config, reports):
         terminalreporter.section("fault exploration")
         terminalreporter.line("\n".join(lines))
+
+
+def _print_refusals(terminalreporter: Any) -> None:
+    """Print the "target" section of pytest's summary, if a target has refused anything."""
+    config = terminalreporter.config
+    session = factories.SESSIONS.get(config)
+    if refusals := session.refusals if session else config.stash.get(_REFUSALS, None):
+        from hashslot.testing.target_summary import format_refusals
+
+        terminalreporter.section("target")
+        terminalreporter.line("\n".join(format_refusals(refusals)))
 
 
 def _shorten_failure(report: Any) -> None:

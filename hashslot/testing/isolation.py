@@ -6,8 +6,9 @@ fixture. What a session, module or class fixture writes becomes a seed layer, wh
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -31,15 +32,23 @@ class SessionServers:
         self._recorder = recorder
         self.running: dict[ManagedServers, str] = {}
         """The servers that the plugin's fixtures have started, each with the name of its fixture."""
+        self.refusals: Counter[str] = Counter()
+        """What the targets of the servers that have stopped have refused, by command and reason."""
         self._clean: list[Any] = []
         """The servers that have been started or reset for the current test."""
         self._requested: list[Any] = []
         """The servers for which the current test has a client fixture."""
 
     @contextmanager
-    def run(self, servers: ManagedServers, fixture: str) -> Iterator[None]:
+    def run(self, servers: ManagedServers, fixture: str, *, has_target: bool = False) -> Iterator[None]:
         """Start `servers` and register them under the name of their pytest `fixture`. Stop them when the context ends."""
-        with servers, self._recorder.record(servers) if self._recorder else nullcontext():
+        with servers, ExitStack() as observers:
+            if self._recorder:
+                observers.enter_context(self._recorder.record(servers))
+            if has_target:
+                from hashslot.testing.target_summary import collect_refusals
+
+                observers.enter_context(collect_refusals(servers, self.refusals))
             self.running[servers] = fixture
             if self.isolates:
                 self._clean.append(servers)

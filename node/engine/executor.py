@@ -24,6 +24,7 @@ from hashslot.node.engine.admission import (
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
 from hashslot.node.engine.failed_writes import repair_copies
 from hashslot.node.engine.metering import RequestMetering
+from hashslot.node.engine.refusal_log import log_if_refused
 from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.side_effects import call_without_waiting_for_aof
 from hashslot.node.engine.target_checks import check_request, close_if_replica_write
@@ -175,7 +176,7 @@ class Executor:
                 encode = client.encode
                 append(encode(reply) if transaction is None else self._label_in_multi(client, transaction, encode(reply)))
             except CommandError as error:
-                data = self._encode_error(client, error)
+                data = self._encode_error(client, args, error)
                 append(data if transaction is None else self._label_in_multi(client, transaction, data))
             except Postponed:
                 raise Postponed(args) from None  # As it was sent: the retry undoes `rename-command` again.
@@ -218,12 +219,14 @@ class Executor:
             repair_copies(self._context, client, command, args, error)
             return self._encode_internal_error(client, args, error)
         self.record_failure(command)
-        return self._encode_error(client, error)
+        return self._encode_error(client, args, error)
 
-    def _encode_error(self, client: Client, error: CommandError) -> bytes:
+    def _encode_error(self, client: Client, args: Args, error: CommandError) -> bytes:
         """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""
         text = error.args[0]
         self._node.stats.record_error(text.partition(" ")[0])
+        if client.slow_path_flags & _TARGETED:
+            log_if_refused(self._node.config, client, args, error)
         data = client.encode(error) if client.reply_skip or client.slow_path_flags else encode_error(text)
         return add_label(data, error.reveals) if self._replication.held_replies.is_synchronous else data
 
@@ -555,6 +558,8 @@ class Executor:
             return self._metering.call(client, command, args) if slow_path_flags & _MEASURED else self.call(command, args)
         except CommandError as error:
             self._node.stats.record_error(error.code)
+            if slow_path_flags & _TARGETED:
+                log_if_refused(self._node.config, client, args, error)
             return error
 
     def _call_buffering_pushes(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> Reply:

@@ -7,6 +7,7 @@ with testing, and is no access control. Without a target, no connection has the 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 from hashslot.cluster.slots import key_slot
@@ -20,6 +21,8 @@ from hashslot.node.settings.target import Target, find_refusal
 from hashslot.node.state.client import Client, SlowPathFlags
 
 _SCRIPT_WITHOUT_KEYS = "ERR Lua scripts without any input keys are not supported."
+_WHILE_WATCHING = "ERR command not supported during watch state"
+_CLUSTER_RESTRICTION = re.compile(r"not allowed in cluster mode|denied in Cluster mode|hash to the same slot|non local key")
 _HANDSHAKES = ((b"REPLCONF",), (b"CLUSTER", b"SYNCSLOTS"), (b"RESTORE-ASKING",), SET_ADMIN_NAME)
 """How a request begins that comes from a replica, the source of either kind of migration, or a tool."""
 _HANDSHAKE_BY_COMMAND = {start[0]: [arg.upper() for arg in start] for start in _HANDSHAKES}
@@ -61,6 +64,22 @@ def check_request(config: Config, table: CommandTable, monitors: Monitors, clien
     raise CommandError(f"{text} ({refusal.reason})")
 
 
+def explain_refusal(target: Target, error: CommandError) -> str:
+    """Return the restriction of `target` or of its cluster mode that `error` reports, or "" for any other error.
+
+    The result has none of the request's values.
+    """
+    if isinstance(error, errors.InjectedError):
+        return ""
+    text = error.text.partition(" script: ")[0]
+    name = re.escape(target.name)
+    if found := re.search(rf"\(([A-Z][^()]* on {name}|{name} (?:accepts|allows) [^()]*)\)", text):
+        return found[1]
+    if text in (_SCRIPT_WITHOUT_KEYS, _WHILE_WATCHING) or _CLUSTER_RESTRICTION.search(text):
+        return text.removeprefix("ERR ")
+    return ""
+
+
 def list_watched_keys(client: Client) -> list[bytes]:
     """Return the keys that `client` watches."""
     return [] if client.transaction is None else [key for _, key in client.transaction.watched]
@@ -72,7 +91,7 @@ def _check_watch_state(target: Target, client: Client, args: Args) -> None:
     if client.transaction is not None and client.transaction.watched:
         names = (name, b"|".join(arg[:64] for arg in args[:2]).lower())
         if not target.unavailable_while_watching.keys().isdisjoint(names):
-            raise CommandError("ERR command not supported during watch state")
+            raise CommandError(_WHILE_WATCHING)
     if name == b"watch" and not client.slow_path_flags & SlowPathFlags.QUEUEING:
         keys = {*list_watched_keys(client), *args[1:]}
         check_watched_slot(target, keys)

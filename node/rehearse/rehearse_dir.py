@@ -10,6 +10,7 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
     fault-HEX   one byte for each request that has matched an injected fault or a breakpoint
     trace       the requests of an explored block (`trace.py`)
     commands    all commands of applications, for `pytest --hashslot-plan`
+    refusals/   the requests that a target has refused (`engine/refusal_log.py`)
     lock        on Windows, locked by the node that is appending to one of these files
 """
 

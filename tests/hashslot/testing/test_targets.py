@@ -138,3 +138,25 @@ def test_examples_of_the_manual_work(tmp_path):
     (tmp_path / "example.conf").write_text(examples["text"], encoding="utf-8")
     assert "1 passed" in run_module("pytest", cwd=tmp_path)
     assert b"client|list" in load_target(tmp_path / "example.conf").unavailable
+
+
+@pytest.mark.parametrize("workers", ["-n0", "-n1"])
+def test_summary_counts_swallowed_refusals_across_resets_and_restarts(tmp_path, workers):
+    source = """
+import contextlib, pytest, redis
+
+REQUESTS = ["DEL a b", "DEL a b", "KEYS secret", "SELECT 1", "EVAL return 0", "EVAL redis.call('object','freq','a') 1 a"]
+
+@pytest.mark.parametrize("text", [*REQUESTS, "NOSUCH", "GET"])
+def test_swallowed(redis_node, text):
+    with contextlib.suppress(redis.ResponseError):
+        redis_node.execute_command(*text.split())
+
+def test_restart(redis_node_proc):
+    redis_node_proc.kill()
+    redis_node_proc.renew()
+"""
+    (tmp_path / "test_shop.py").write_text(source, encoding="utf-8")
+    output = run_module("pytest", "--hashslot-target", SERVERLESS, workers, cwd=tmp_path)
+    assert "The target refused 6 requests." in output and "secret" not in output, output
+    assert "2  DEL: CROSSSLOT" in output and f"1  EVAL: OBJECT is not available on {SERVERLESS}" in output
