@@ -1,0 +1,40 @@
+"""The option `retry` with old releases of redis-py. Outside CI, HASHSLOT_APPS=all installs them."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.processes.environments import ensure_python_environment, is_installed
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+
+SCRIPT = """
+import sys, hashslot, redis
+
+assert redis.__version__ == sys.argv[1]
+with hashslot.Server() as server:
+    client = redis.from_url(server.url)
+    for write in (
+        lambda: client.incr("n"),
+        lambda: client.pipeline(transaction=False).incr("n").execute(),
+        lambda: client.pipeline(transaction=True).incr("n").execute(),
+    ):
+        for run in server.explore_runs():
+            with run:
+                with server.explore(faults="lost-reply", retry=True):
+                    write()
+                assert client.get("n") == (b"2" if run.result.plan.injections else b"1")
+"""
+
+
+@pytest.mark.parametrize("version", ["3.5.3", "4.6.0", "5.0.1"])
+def test_command_pipeline_and_transaction_are_repeated(version: str) -> None:
+    packages = (f"redis=={version}",)
+    if not (os.environ.get("CI") or os.environ.get("HASHSLOT_APPS") or is_installed("python", packages)):
+        pytest.skip("its packages are not installed yet: HASHSLOT_APPS=all does that")
+    libraries = next(ensure_python_environment(packages).parents[1].glob("lib/*/site-packages"))
+    environment = os.environ | {"PYTHONPATH": str(libraries)}
+    result = subprocess.run([sys.executable, "-c", SCRIPT, version], env=environment, capture_output=True, text=True)
+    assert result.returncode == 0 and result.stderr.count("A write took effect twice") == 3, result.stderr
