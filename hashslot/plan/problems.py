@@ -80,6 +80,8 @@ KINDS = {
 }
 SLOT_KINDS = (CROSS_SLOT, UNDECLARED_KEYS, WATCH)
 """The kinds that hash tags can fix."""
+TARGET_KINDS = (UNAVAILABLE, UNAVAILABLE_IN_MULTI, TOO_MANY_ARGUMENTS, NO_SCRIPT_KEYS)
+"""The kinds that only a target has, and no other cluster."""
 CHECKED_WITH_ONE_KEY = frozenset(("move", "copy", "sort", "sort_ro", "multi", *SCRIPT_COMMANDS))
 """The only commands that can have a problem in database 0 although they name just one key."""
 SPLIT_BY_CLIENTS = frozenset(("MGET", "MSET", "DEL", "UNLINK", "EXISTS", "TOUCH"))

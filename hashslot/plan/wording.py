@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
-from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS
+from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS, TARGET_KINDS, UNAVAILABLE
 from hashslot.plan.records import EMPTY_KEY
 from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLoad, TagMatches, TagProposal
 from hashslot.plan.sources import AOF
@@ -95,6 +95,8 @@ def list_notes(report: PlanReport) -> list[str]:
 def state_verdict(report: PlanReport) -> str:
     """Return the sentence that states whether the workload of `report` will run on a cluster, such as "Not yet."."""
     requests = format_count(report.checked_requests, "request")
+    if report.verdict == "no" and all(problem.kind in TARGET_KINDS for problem in report.problems):
+        return "Not on this target. The only problems found are requests that the target refuses."
     if report.verdict == "no":
         return f"Not yet{', even with these tags' if report.tags else ''}."
     if report.verdict == "unknown":
@@ -169,7 +171,7 @@ def list_remedies(report: PlanReport) -> list[str]:
         remedies.append(
             f"Sending {_join_commands(split)} once per slot needs no tag. Many cluster clients can do that for you."
         )
-    for kind, problems in group_by_kind(report.problems).items():
+    for kind, problems in _group_for_remedies(report).items():
         if kind not in SLOT_KINDS or not report.proposals:
             remedies.append(KINDS[kind].remedy.format(commands=_join_commands(problems)))
     return remedies
@@ -181,7 +183,7 @@ def list_code_changes(report: PlanReport) -> list[str]:
     They name no keys.
     """
     remedies = []
-    for kind, problems in group_by_kind(report.problems).items():
+    for kind, problems in _group_for_remedies(report).items():
         split = [each for each in problems if kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]
         if split:
             remedies.append(f"Send {_join_commands(split)} once per slot. Many cluster clients can do that for you.")
@@ -189,6 +191,12 @@ def list_code_changes(report: PlanReport) -> list[str]:
             remedy = _SHARE_A_TAG if kind == CROSS_SLOT else KINDS[kind].remedy
             remedies.append(remedy.format(commands=_join_commands(others)))
     return remedies
+
+
+def _group_for_remedies(report: PlanReport) -> dict[str, list[ClusterProblem]]:
+    """Return the problems of `report` by kind. A command that the target lacks has only that kind, since it must go."""
+    lacking = {each.command for each in report.problems if each.kind == UNAVAILABLE}
+    return group_by_kind(each for each in report.problems if each.kind == UNAVAILABLE or each.command not in lacking)
 
 
 def _join_commands(problems: Iterable[ClusterProblem]) -> str:

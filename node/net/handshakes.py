@@ -14,6 +14,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.net import clock
 
 HANDSHAKE_TIMEOUT_S = 10.0
+PLAINTEXT_HINT = "the peer is not using TLS on this port"
 _MIN_HANDSHAKES = 16
 """This many pending handshakes are allowed even at `maxclients`, so that nodes can still connect."""
 _LOG_INTERVAL_S = 60.0
@@ -92,9 +93,9 @@ def explain_tls_error(error: BaseException | None) -> str:
 
 
 _HINTS = {
-    "HTTP_REQUEST": "the peer is not using TLS on this port",
-    "WRONG_VERSION_NUMBER": "the peer is not using TLS on this port",
-    "PACKET_LENGTH_TOO_LONG": "the peer is not using TLS on this port",
+    "HTTP_REQUEST": PLAINTEXT_HINT,
+    "WRONG_VERSION_NUMBER": PLAINTEXT_HINT,
+    "PACKET_LENGTH_TOO_LONG": PLAINTEXT_HINT,
     "UNSUPPORTED_PROTOCOL": "the peer supports none of the versions in tls-protocols",
     "NO_PROTOCOLS": "the peer supports none of the versions in tls-protocols",
     "ALERT_PROTOCOL_VERSION": "the peer accepts none of the versions in tls-protocols",

@@ -49,3 +49,15 @@ def test_misspelled_command_in_a_target_file_is_an_error_with_its_line(tmp_path)
     (tmp_path / "own.conf").write_text("unavailable KEYS\nunavailable CLIENT|LSIT\n")
     with pytest.raises(plan.PlanError, match="line 2"):
         plan.run(write_log(tmp_path), target=tmp_path / "own.conf")
+
+
+def test_command_that_the_target_lacks_has_one_remedy(tmp_path):
+    log = write_log(tmp_path, "KEYS *", "DBSIZE")
+    text = plan.run(log, target=SERVERLESS).text()
+    assert "Do without KEYS" in text and "Send DBSIZE to every primary" in text and "Not yet." in text
+    assert "Send DBSIZE and KEYS to every primary" in plan.run(log).text()
+
+
+def test_verdict_names_the_target_if_only_it_refuses_requests(tmp_path):
+    report = plan.run(write_log(tmp_path, "WAIT 1 0"), target=SERVERLESS)
+    assert report.verdict == "no" and "Not on this target." in report.text()

@@ -160,3 +160,16 @@ def test_restart(redis_node_proc):
     output = run_module("pytest", "--hashslot-target", SERVERLESS, workers, cwd=tmp_path)
     assert "The target refused 6 requests." in output and "secret" not in output, output
     assert "2  DEL: CROSSSLOT" in output and f"1  EVAL: OBJECT is not available on {SERVERLESS}" in output
+
+
+def test_summary_explains_the_closed_connection_of_a_client_without_tls(tmp_path):
+    source = """
+import pytest, redis
+
+def test_plain(redis_node_proc):
+    with pytest.raises(redis.ConnectionError):
+        redis.Redis(redis_node_proc.host, redis_node_proc.port, retry=None).ping()
+"""
+    (tmp_path / "test_shop.py").write_text(source, encoding="utf-8")
+    output = run_module("pytest", "--hashslot-target", SERVERLESS, cwd=tmp_path)
+    assert "A client connected without TLS" in output and "The target refused" not in output
