@@ -57,6 +57,9 @@ def list_covering_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequ
 
 
 def list_sample_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequence[str]) -> list[Cell]:
-    """Return a diagonal of the covering set, which has each bug and each host at least once."""
-    diagonal = {(bugs[index % len(bugs)], hosts[index % len(hosts)]) for index in range(max(len(bugs), len(hosts)))}
-    return [cell for cell in list_covering_cells(bugs, hosts, clients) if (cell.bug, cell.host) in diagonal]
+    """Return both forms of the fewest combinations that have each bug and each host, with the clients in rotation."""
+    return [
+        Cell(bugs[index % len(bugs)], hosts[index % len(hosts)], clients[7 * index % len(clients)], form)
+        for index in range(max(len(bugs), len(hosts)))
+        for form in FORMS
+    ]
