@@ -59,6 +59,7 @@ _SUITE_FLAGS = {
     "hashslot_explore_update": "Write the findings to the file of --hashslot-explore-accept, also after Ctrl-C.",
     "hashslot_explore_untried": "List the combinations of line, command and fault that the budget has left out.",
 }
+_GATE_BUDGET = "60s"
 _SUITE_PLUGIN = "hashslot-explored-suite"
 _TIMEOUT = pytest.StashKey[Any]()
 """The settings that pytest-timeout has for a test."""
@@ -85,6 +86,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             _add_ini(parser, dest, name, help_text)
     group = parser.getgroup(*_GROUP)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
+    help_text = f"Explore as recommended for CI: with retry, strict, and a budget of {_GATE_BUDGET} unless another is set."
+    group.addoption("--hashslot-gate", action="store_true", help=help_text)
     group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Inject only the faults of this run.")
     for name, help_text in _EXPLORE_OPTIONS.items():
         action = "append" if name == "ignore" else "store_true" if name in _EXPLORE_SWITCHES else "store"
@@ -146,6 +149,11 @@ def _check_target(config: pytest.Config) -> None:
 
 def _configure_exploration(config: pytest.Config) -> None:
     """Validate the `--hashslot-explore` options, and register the session-wide `ExploredSuite` plugin if it is needed."""
+    if config.getoption("hashslot_gate", False):
+        option = config.option
+        option.hashslot_explore_retry = option.hashslot_explore_strict = True
+        budget = option.hashslot_explore_budget or config.getini("hashslot_explore_budget")
+        option.hashslot_explore_budget = budget or _GATE_BUDGET
     if config.getoption("hashslot_explore_budget", None):
         config.option.hashslot_explore = True
     if config.getoption("hashslot_explore", False):

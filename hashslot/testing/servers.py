@@ -502,14 +502,14 @@ class ManagedServers(ABC):
                 Any other fails the run, except the client's error during "downtime", which only ends it.
             faults: The faults to try instead of the default ones, which are "closed", "lost-reply", "late-reply",
                 "crash-before", "crash-after", "slot-move" and "downtime".
-            also: Further faults: "lost-write", "stale-replica", "oom" or "outage".
+            also: Further faults: "failed-request", "lost-write", "stale-replica", "oom" or "outage".
             pairs: Whether each run that passes is extended by a second fault at each later request.
             timeout: The client's timeout, for "late-reply". The `socket_timeout` of redis-py is found anyway,
                 and its wait is then skipped if nothing else is due meanwhile.
             ignore: Glob patterns for keys whose requests get no faults and may differ between runs.
             max_runs: The limit on runs with faults, 500 by default, not counting the default "downtime". An exploration
                 that reaches it is incomplete.
-            strict: Whether warnings fail the test: a write that took effect twice, or a key left without its TTL.
+            strict: Whether warnings fail the test, such as a write that took effect twice, or a key left without its TTL.
             retry: Whether redis-py and valkey-py clients that never retry, such as those from `from_url`, repeat a command
                 once after a connection error or a timeout. "crash-after" still reaches the application as an error.
 

@@ -111,14 +111,14 @@ class RehearseDirectory:
         """Record the control port's `host:port`."""
         (self._path / "control").write_text(address)
 
-    def add_match(self, name: bytes) -> int:
-        """Count a request that matches the fault `name`, and return how many have matched on all nodes, including it.
+    def add_match(self, name: bytes, count: int = 1) -> int:
+        """Count `count` requests that match the fault `name`, and return how many have matched on all nodes, with them.
 
         Appending is atomic, so no two nodes get the same number.
 
         Raises: OSError if the file cannot be written.
         """
-        return _append(self._get_fault_path(name), b".", os.O_CREAT)
+        return _append(self._get_fault_path(name), b"." * count, os.O_CREAT)
 
     def count_matches(self, name: bytes) -> int:
         """Return how many requests have matched the fault `name` on all nodes."""

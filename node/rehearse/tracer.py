@@ -118,6 +118,8 @@ class RequestTracer:
         self._has_script, self._count_changes = has_script, count_changes
         self._digest_value = digest_value
         self._refusals_left = 0
+        self._failing: tuple[Arrived, bytes, int] | None = None
+        """The arguments of `fail_repeats`."""
         self._publishers = [command for name in (b"publish", b"spublish") if (command := core.commands.find(name))]
         self._numbers = itertools.count(1)
         self._breakpoint: Breakpoint | None = None
@@ -148,6 +150,21 @@ class RequestTracer:
         """Make each of the next `count` requests, whatever its command, close its client's connection instead of running."""
         self._refusals_left = count
 
+    def fail_repeats(self, request: Arrived, counter: bytes, count: int) -> None:
+        """Make each repeat of `request` close its connection, until all nodes have counted `count` under `counter`."""
+        self._failing = request, counter, count
+
+    def _must_fail(self, request: Arrived) -> bool:
+        """Count `request` if it repeats the one of `fail_repeats`, and return whether that fault still lasts."""
+        if self._failing is None:
+            return False
+        failed, counter, count = self._failing
+        if (request.command, request.args, request.queued) != (failed.command, failed.args, failed.queued):
+            return False
+        with suppress(OSError):  # The directory is being removed.
+            return self._directory.add_match(counter) <= count
+        return False
+
     def resume(self, client: Client) -> None:
         """Let `client` continue from the breakpoint: run its held request, or send its held reply."""
         if reply := self._stopped.pop(client, None):
@@ -163,7 +180,7 @@ class RequestTracer:
     def run(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
         """Add the request `args` to the trace, execute it by calling `run`, and return its reply.
 
-        Raises: Postponed if the request stops at the breakpoint; CommandError from `run`, or if `refuse` is in effect.
+        Raises: Postponed if the request stops at the breakpoint; CommandError from `run`, or for a refused request.
         """
         if self._refusals_left > 0:
             self._refusals_left -= 1
@@ -178,6 +195,9 @@ class RequestTracer:
                 if command.name == "script|load" and not isinstance(reply, CommandError):
                     self._report(ScriptLoaded(args[2]))
                 return reply
+            if self._must_fail(request):
+                client.close()
+                raise InjectedError("ERR The request has failed.")
             self._report(request)
             if self._stop_at_breakpoint(client, request, None, None):
                 self._postponed[client] = args, request

@@ -7,10 +7,11 @@ they see the stack on which the coroutine is created, even if another task runs 
 from __future__ import annotations
 
 import os
+import re
 import sys
 import traceback
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from types import FrameType
@@ -30,6 +31,7 @@ _TRANSPARENT_PACKAGES = frozenset((*CLIENT_PACKAGES, "hashslot", "opentelemetry"
 _MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
 _METHOD = "execute_command"
 _RUNNER_PACKAGES = frozenset(("_pytest", "pluggy", "pytest_asyncio"))
+_TEST_FILE = re.compile(r"(tests?(_.*)?|.*_tests?|conftest)\.py")
 _pinned_directories: list[str] = []
 
 
@@ -40,6 +42,7 @@ class Call:
     Attributes:
         site: The application's file and line, with those of a library between it and the client; "" if unknown.
         stack_id: Equal for the calls that one line makes in a loop.
+        entry: The line of a test file that has led to the call, or "" if there is none on its stack.
         timeout_s: The client's timeout; infinite if it has none, and None if unknown, as for an asyncio client without one.
         retries: How often the client repeats the command after a connection error; None if unknown.
     """
@@ -47,22 +50,34 @@ class Call:
     time_ns: int
     site: str
     stack_id: int
+    entry: str = ""
     timeout_s: float | None = None
     retries: int | None = None
     origin: CallOrigin = field(default_factory=find_origin)
+
+    @property
+    def operation(self) -> tuple[int, str]:
+        """A value that is equal for the calls that one line of a test causes in one thread."""
+        return self.origin.thread_id, self.entry
+
+
+def build_call_key(args: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return the value by which a request with the arguments `args` is matched with its call."""
+    name, *rest = shorten_request(list(args))
+    return name.upper(), *rest
 
 
 class CallLog:
     """The calls of all clients in this process."""
 
-    def __init__(self) -> None:
-        """Create an empty log of the application's calls to Redis clients."""
+    def __init__(self, on_call: Callable[[tuple[bytes, ...], Call], None] | None = None) -> None:
+        """Create an empty log of the application's calls to Redis clients. `on_call` gets each before it sends anything."""
+        self._on_call = on_call
         self._calls: dict[tuple[bytes, ...], list[Call]] = {}
 
     def find(self, request: Arrived | CommandRan) -> Call | None:
         """Return the client call that sent `request`: the latest earlier one with the same arguments, or None."""
-        name, *args = shorten_request(request.args)
-        calls = self._calls.get((name.upper(), *args), [])
+        calls = self._calls.get(build_call_key(request.args), [])
         index = bisect_right(calls, request.time_ns, key=lambda call: call.time_ns)
         return calls[index - 1] if index else None
 
@@ -105,11 +120,14 @@ class CallLog:
         encoded = [_encode_argument(arg) for arg in args[: RecentRequests.arguments_kept]]
         if not encoded or not (name := encoded[0].split()):
             return
-        calls = self._calls.setdefault(tuple(shorten_request([name[0].upper(), *name[1:], *encoded[1:]])), [])
+        key = build_call_key([*name, *encoded[1:]])
+        calls = self._calls.setdefault(key, [])
         if calls and owner.__name__ == "ClusterNode":
             return  # It passes on the call of a cluster client, which has the settings.
         settings = read_timeout_s(client, owner.__module__), read_retries(client, owner.__module__, options)
         calls.append(Call(ticks_ns(), *_describe_stack(sys._getframe()), *settings))
+        if self._on_call is not None:
+            self._on_call(key, calls[-1])
 
 
 def _encode_argument(arg: object) -> bytes:
@@ -120,19 +138,22 @@ def _encode_argument(arg: object) -> bytes:
     return text[: RecentRequests.argument_bytes_kept].encode(errors="replace")
 
 
-def _describe_stack(frame: FrameType | None) -> tuple[str, int]:
-    """Return the source location that has called the client (`Call.site`), and a hash of the stack (`Call.stack_id`).
+def _describe_stack(frame: FrameType | None) -> tuple[str, int, str]:
+    """Return `Call.site`, `Call.stack_id` and `Call.entry` for a call of the client.
 
     `frame` is the innermost frame. A subclass's `execute_command` is the same line for all requests, so it is used as the
     location only if the stack has no other application or library code.
     """
     positions, own, library, override = [], "", "", ""
+    entry = ""
     while frame is not None:
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
         if package in _RUNNER_PACKAGES or (package == "asyncio" and frame.f_code.co_name == "_run"):
             break
         path = frame.f_code.co_filename
         positions.append((path, frame.f_lineno, frame.f_lasti))
+        if own and not entry and is_test_file(path):
+            entry = _format_frame(frame)
         if not own and package not in _TRANSPARENT_PACKAGES:
             if frame.f_code.co_name == _METHOD:
                 override = _format_frame(frame)
@@ -141,7 +162,9 @@ def _describe_stack(frame: FrameType | None) -> tuple[str, int]:
             elif not library and _is_installed(path):
                 library = _format_frame(frame)
         frame = frame.f_back
-    return LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override, hash(tuple(positions))
+    if not entry and is_test_file(own.rpartition(":")[0]):
+        entry = own
+    return LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override, hash(tuple(positions)), entry
 
 
 def _format_frame(frame: FrameType) -> str:
@@ -158,6 +181,11 @@ def _is_installed(path: str) -> bool:
 def is_application_file(path: str) -> bool:
     """Return whether the file at `path` belongs neither to an installed package nor to Python."""
     return not _is_installed(path) and not path.startswith((os.path.dirname(os.__file__), "<frozen"))
+
+
+def is_test_file(path: str) -> bool:
+    """Return whether the file at `path` has the usual name of a file with tests or fixtures."""
+    return _TEST_FILE.fullmatch(os.path.basename(path)) is not None
 
 
 def find_error_location(error: BaseException) -> str:

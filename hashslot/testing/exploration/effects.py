@@ -8,9 +8,10 @@ from typing import Literal
 
 from hashslot.testing.exploration.call_sites import format_location
 from hashslot.testing.exploration.double_writes import find_repeat
-from hashslot.testing.exploration.faults import REPLY_FAULTS
+from hashslot.testing.exploration.faults import REPLY_FAULTS, Fault
 from hashslot.testing.exploration.missing_ttls import UsualTtls
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
+from hashslot.testing.exploration.unfinished_operations import Damage, find_unfinished
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,12 +19,12 @@ class SideEffect:
     """The subject of a warning.
 
     Attributes:
-        request: The write that has taken effect twice, or the last write to the key without a TTL.
-        other: Its repeat, or the request that sets the TTL in the run without faults.
+        request: The write that has taken effect twice, or that lacks a later request.
+        other: Its repeat, or that later request in the run without faults.
         key: The key without a TTL.
     """
 
-    kind: Literal["double write", "missing TTL"]
+    kind: Literal["double write", "missing TTL"] | Damage
     run: RunResult
     request: Request
     other: Request
@@ -31,11 +32,11 @@ class SideEffect:
 
     @property
     def causes(self) -> tuple[Request, ...]:
-        """The requests that identify this warning: the write and, for a missing TTL, the request that should set the TTL.
+        """The requests that identify this warning: the write, and the later request that it lacks, if any.
 
-        The second is needed because different lines may set the TTL after the same write.
+        The second is needed because different lines may follow the same write.
         """
-        return (self.request, self.other) if self.kind == "missing TTL" else (self.request,)
+        return (self.request,) if self.kind == "double write" else (self.request, self.other)
 
 
 class Baseline:
@@ -43,10 +44,11 @@ class Baseline:
 
     def __init__(self, recording: Recording) -> None:
         """Collect the requests of `recording`, a run without faults, and the keys to which they have given a TTL."""
-        self._requests, self._ttls = recording.requests, UsualTtls(recording)
+        self._recording = recording
+        self._ttls = UsualTtls(recording)
 
     def compare(self, run: RunResult) -> Iterator[SideEffect]:
-        """Compare the test run `run` with the fault-free run, and yield each write applied twice and each TTL not set.
+        """Compare the test run `run` with the fault-free run, and yield the damage that shows.
 
         Yields nothing unless `run` has exactly one fault, and that fault has fired.
         """
@@ -54,10 +56,14 @@ class Baseline:
             return
         recording, at = run.recording, run.plan.injections[0].breakpoint
         fired = recording.fired[0]
-        if fired.fault in REPLY_FAULTS and (repeat := find_repeat(fired.request, at, recording.requests, self._requests)):
+        usual = self._recording
+        if fired.fault in REPLY_FAULTS and (repeat := find_repeat(fired.request, at, recording.requests, usual.requests)):
             yield SideEffect("double write", run, fired.request, repeat)
         for write, setter, key in self._ttls.find_missing(recording):
             yield SideEffect("missing TTL", run, write, setter, key)
+        if fired.fault is Fault.FAILED_REQUEST:
+            for damage, write, missing in find_unfinished(usual, at, recording):
+                yield SideEffect(damage, run, write, missing)
 
 
 def has_asserted_repeated_delete(run: RunResult) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -53,6 +54,7 @@ def record_ended_tasks(recording: Recording) -> Iterator[None]:
             wrap_methods([asyncio.BaseEventLoop], "create_task", wrap_creation),
             wrap_methods(list_classes("asyncio.connection"), "disconnect", wrap_disconnection),
             _record_ended_threads(recording),
+            _record_failed_futures(recording),
         ):
             yield
     finally:
@@ -83,6 +85,46 @@ def _record_ended_threads(recording: Recording) -> Iterator[None]:
             threading.excepthook = original
         for name, error in endings:
             _record_if_injected(recording, f"thread {name}", error)
+
+
+@contextmanager
+def _record_failed_futures(recording: Recording) -> Iterator[None]:
+    """Add to `recording.ended_tasks` the calls in an executor that the injected error ends, unless their result is read."""
+    unread: dict[Future[Any], BaseException] = {}
+
+    def wrap_failure(owner: type, original: Method) -> Method:
+        """Wrap `Future.set_exception`, to track the error."""
+
+        def set_exception(future: Future[Any], exception: BaseException | None) -> Any:
+            """Track `exception`, and store it in `future`."""
+            if exception is not None:
+                unread[future] = exception
+            return original(future, exception)
+
+        return set_exception
+
+    def wrap_reading(owner: type, original: Method) -> Method:
+        """Wrap a method that passes a future's error to its caller."""
+
+        def read(future: Future[Any], *args: Any, **kwargs: Any) -> Any:
+            """Call the original method, and stop tracking the error of `future`."""
+            try:
+                return original(future, *args, **kwargs)
+            finally:
+                unread.pop(future, None)
+
+        return read
+
+    try:
+        with (
+            wrap_methods([Future], "set_exception", wrap_failure),
+            wrap_methods([Future], "result", wrap_reading),
+            wrap_methods([Future], "exception", wrap_reading),
+        ):
+            yield
+    finally:
+        for error in list(unread.values()):
+            _record_if_injected(recording, "call in an executor", error)
 
 
 def _record_task(recording: Recording, task: asyncio.Task[Any]) -> None:

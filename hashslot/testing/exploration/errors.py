@@ -19,8 +19,11 @@ _CLIENT_ERRORS = frozenset((
     "ConnectionError", "TimeoutError", "ClosingError", "ClusterDownError", "ClusterError", "SlotNotCoveredError",
     "RedisClusterUnreachableError", "PrimaryNotFoundError",
 ))  # fmt: skip
-_STREAM_ERRORS = frozenset(("BrokenResourceError", "EndOfStream", "IncompleteReadError", "SSLEOFError"))
-"""The exceptions that anyio, trio, asyncio and ssl raise if the peer has closed the connection."""
+_STREAM_ERRORS = frozenset((
+    "BrokenResourceError", "EndOfStream", "IncompleteReadError", "SSLEOFError",
+    "ConnectionClosedError", "WebSocketDisconnect", "RemoteProtocolError", "ServerDisconnectedError",
+))  # fmt: skip
+"""The exceptions of anyio, trio, asyncio, ssl, websockets, Starlette, httpx and aiohttp for a closed connection."""
 _MISTAKES = (ArithmeticError, AttributeError, LookupError, NameError, TypeError, ValueError)
 """Python raises these for a mistake in an error handler, whose context is then the handled error."""
 _UNAVAILABLE_FAULTS = frozenset((Fault.DOWNTIME, Fault.OUTAGE))

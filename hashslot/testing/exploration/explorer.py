@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Container, Generator, Hashable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 from typing import NamedTuple
 
@@ -18,6 +18,7 @@ from hashslot.testing.exploration.faults import (
     LASTING_FAULTS,
     NO_SLOTS,
     REPLY_FAULTS,
+    UNAVOIDABLE_FAULTS,
     WRITE_FAULTS,
     Fault,
     Injection,
@@ -26,6 +27,7 @@ from hashslot.testing.exploration.faults import (
 from hashslot.testing.exploration.identities import FindingId, SourceIndex, has_wrong_result
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
+from hashslot.testing.exploration.senders import list_setup_requests
 from hashslot.testing.exploration.time_limit import has_hung
 
 Runs = Generator[RunPlan, RunResult, None]
@@ -35,11 +37,16 @@ _NO_RETRIES = (
     "A client never retries, as is the default with from_url(). So the writes that a retrying client would repeat "
     "were not tested. To test them, add --hashslot-explore-retry, or pass retry=True to explore()."
 )
+_NO_FORCED_RETRIES = (
+    "The option `retry` has no effect on a client in another program, or of a library other than redis-py and valkey-py. "
+    "To test repeated writes there, configure that client to retry."
+)
 _HANGS_MAX = 2
 """Each hang takes the whole time limit, so the exploration of a whole test ends after this many, if it has failed."""
 _ROUNDS, _ROUNDS_IF_UNSTABLE = 2, 5
 """How often a run must repeat its finding. The second number is for a test that has shown an unstable finding."""
 _ROUNDS_MAX = 12
+_NOTICEABLE_DELAY_S = 0.01
 _BRIEF_BLOCK_S = 0.5
 """A block that is shorter than this usually begins and ends in the same second."""
 
@@ -343,7 +350,7 @@ class BlockExplorer:
         if text := _describe_difference(self._first.count_commands(), self._second.count_commands()):
             self._findings.gaps.append(
                 f"Two runs without faults sent different requests: {text}. Create caches and other state in the test "
-                "or its fixtures, or pass the keys of background work as `ignore`."
+                f"or its fixtures, or pass the keys of background work as {self._options.name_option('ignore')}."
             )
         elif text := _describe_difference(self._first.count_writes(), self._second.count_writes()):
             self._findings.gaps.append(
@@ -363,8 +370,9 @@ class BlockExplorer:
         sampled = sequence.sample(self._patterns)
         if not earlier and (omitted := len(sequence.explored) - len(sampled)):
             self._note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
+        setup = list_setup_requests([*self._second.explored, *sequence.explored]) if self._options.counts_errors else ()
         for request, loop in sampled:
-            for fault in self._list_faults(request):
+            for fault in () if request in setup else self._list_faults(request):
                 self.pending.append(Trial(sequence, earlier, request, fault, (earlier_place, loop), follows_poll))
 
     def try_fault(self, trial: Trial) -> Runs:
@@ -376,7 +384,7 @@ class BlockExplorer:
         fault = trial.fault
         if fault is Fault.LATE_REPLY and not self._tries_unknown_timeouts and self.get_timeout(request) is None:
             return
-        is_free = fault is Fault.DOWNTIME and fault not in self._options.named
+        is_free = fault in UNAVOIDABLE_FAULTS and fault not in self._options.named
         cost = 0 if is_free else 1
         if self._runs_left < cost:
             self._runs_left -= cost  # Below zero, it counts the runs that were left out.
@@ -391,7 +399,7 @@ class BlockExplorer:
             self._tries_unknown_timeouts = False
             self._note(
                 f"late-reply was not tried for a client that did not disconnect within "
-                f"{result.recording.waited_s:g} s. If it has a timeout, pass that as `timeout`."
+                f"{result.recording.waited_s:g} s. If it has a timeout, pass that as {self._options.name_option('timeout')}."
             )
             return
         yield from self._judge_run(trial, result, is_poll)
@@ -405,16 +413,42 @@ class BlockExplorer:
         if options.counts_errors and not options.strict and has_asserted_repeated_delete(result):
             self._note(
                 "Runs were not counted in which the test asserts the reply of a repeated DEL or UNLINK, which finds "
-                f"nothing to delete. With `strict`, they fail: {request.place}"
+                f"nothing to delete. With {options.name_option('strict')}, they fail: {request.place}"
             )
+            return
+        if (yield from self._fails_by_delay_alone(result)):
+            self._note(f"Runs were not counted that also fail if their request is only delayed: {request.place}")
             return
         counts = yield from self._classify_findings(result)
         has_passed = counts and _count_outcome(self._findings, result, trial.place, is_poll=is_poll or trial.follows_poll)
         never_retries = not options.retry and request.call and request.call.retries == 0
         if trial.fault in REPLY_FAULTS and request.has_effect and never_retries:
             self._note(_NO_RETRIES)
+        if options.retry and trial.fault is Fault.CLOSED and request.call is None and result.has_raised_injected_error:
+            self._note(_NO_FORCED_RETRIES)
+        if result.has_raised_injected_error and result.recording.ended_tasks:
+            self._note(f"A run was not checked, because a task or thread ended: {result.recording.ended_tasks[0]}")
         if has_passed and options.pairs and not trial.earlier and trial.fault not in LASTING_FAULTS:
             self._add_trials(self._get_remainder(result.recording), result.plan.injections, trial.place, is_poll)
+
+    def _fails_by_delay_alone(self, result: RunResult) -> Generator[RunPlan, RunResult, bool]:
+        """Return whether the whole test in `result` also fails if its request only waits as long as the fault has taken.
+
+        That is tried if the test has other threads or processes, which it may order by sleeping.
+        """
+        recording = result.recording
+        if not (self._options.counts_errors and len(result.plan.injections) == len(recording.fired) == 1):
+            return False
+        fired = recording.fired[0]
+        if not (_has_failed(result) and has_wrong_result(result)) or fired.fault is Fault.LATE_REPLY:
+            return False
+        is_concurrent = any(not each.call or each.call.origin.thread_id != self._thread_id for each in recording.requests)
+        if not is_concurrent or self._known.has(self._known.sources.identify_failure(result)):
+            return False
+        if fired.held_s < _NOTICEABLE_DELAY_S or _list_effects(self._baseline, result):
+            return False
+        delayed = replace(result.plan.injections[0], only_delay_s=2 * fired.held_s)  # The client's retry takes time too.
+        return (yield RunPlan(self._name, (delayed,))).error is not None
 
     def _report_limit(self) -> None:
         """Note in the findings how many runs `max_runs` has left out, replacing any previous such note."""
@@ -422,7 +456,7 @@ class BlockExplorer:
             self._findings.gaps.remove(self._limit_gap)
         self._limit_gap = (
             f"The limit of {format_count(self._options.max_runs, 'run')} "
-            f"left out {-self._runs_left} more. Raise `max_runs`, or explore a smaller block."
+            f"left out {-self._runs_left} more. Raise {self._options.name_option('max_runs')}, or explore a smaller block."
         )
         self._findings.gaps.append(self._limit_gap)
 
@@ -515,6 +549,8 @@ class BlockExplorer:
                 continue
             if fault is Fault.LATE_REPLY and request.arrived.command.endswith("subscribe"):  # A subscriber does not wait.
                 continue
+            if fault in UNAVOIDABLE_FAULTS and fault not in (*self._options.named, self._options.unavoidable_fault):
+                continue
             if omission := self._explain_omission(fault, request):
                 self._note(omission)
             else:
@@ -528,7 +564,8 @@ class BlockExplorer:
         """
         if fault is Fault.LATE_REPLY and self.get_timeout(request) == inf:
             return (
-                "late-reply was not tried for a client without a timeout. If the code has its own, pass that as `timeout`."
+                "late-reply was not tried for a client without a timeout. "
+                f"If the code has its own, pass that as {self._options.name_option('timeout')}."
             )
         if fault is not Fault.DOWNTIME or fault in self._options.named:
             return ""
@@ -538,7 +575,7 @@ class BlockExplorer:
                 "add ALSO downtime to EXPLORE START, and report the client's errors with EXPLORE ERROR."
             )
         if request.call is not None and request.call.origin.thread_id != self._thread_id:
-            return "downtime was not tried at the requests of other threads. To try it there, name it in `also`."
+            return "downtime was not tried at the requests of other threads. To fail those, name failed-request in `also`."
         return ""
 
     def get_timeout(self, request: Request) -> float | None:

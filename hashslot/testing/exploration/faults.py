@@ -27,6 +27,7 @@ class Fault(Enum):
     CRASH_AFTER = "crash-after"
     SLOT_MOVE = "slot-move"
     DOWNTIME = "downtime"
+    FAILED_REQUEST = "failed-request"
     LOST_WRITE = "lost-write"
     STALE_REPLICA = "stale-replica"
     OOM = "oom"
@@ -35,13 +36,16 @@ class Fault(Enum):
 
 DEFAULT_FAULTS = (
     Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.SLOT_MOVE, Fault.DOWNTIME,
+    Fault.FAILED_REQUEST,
 )  # fmt: skip
-"""These lose no acknowledged write. All but the last are over when the client notices them."""
+"""These lose no acknowledged write. All but the last two are over when the client notices them."""
+UNAVOIDABLE_FAULTS = frozenset((Fault.DOWNTIME, Fault.FAILED_REQUEST))
+"""These outlast a client's retries, so that the application gets an error. By default, a request gets one of them."""
 REPLY_FAULTS = frozenset((Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_AFTER))
 """These happen after the request has run. The others begin before it."""
 WRITE_FAULTS = frozenset((Fault.LOST_REPLY, Fault.CRASH_AFTER, Fault.LOST_WRITE, Fault.STALE_REPLICA, Fault.OOM))
 """At a request without effect, these do nothing or equal another fault."""
-LASTING_FAULTS = frozenset((Fault.DOWNTIME, Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE))
+LASTING_FAULTS = UNAVOIDABLE_FAULTS | {Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE}
 """These last until the end of the block, or up to a time limit."""
 UNRETRIED_FAULTS = frozenset((Fault.CRASH_AFTER,))
 """The option `retry` adds no retry after these. It would otherwise hide what the application does if a write fails."""
@@ -50,6 +54,8 @@ LASTING_S_MAX = 30.0
 UNKNOWN_TIMEOUT_S = 1.0
 """How long a reply is withheld to find out whether a client has a timeout."""
 DOWNTIME_S_MAX = 2.0
+UNOBSERVED_RETRIES_S_MAX = 15.0
+"""How long a request fails at most if its client is in another process, which keeps its pauses between retries."""
 NO_SLOTS = "a standalone server has no slots"
 """The only reason for leaving out a default fault that is not worth reporting."""
 
@@ -92,6 +98,15 @@ class ExploreOptions:
     strict: bool = False
     retry: bool = False
     knows_errors: bool = True
+
+    @property
+    def unavoidable_fault(self) -> Fault:
+        """The default one of `UNAVOIDABLE_FAULTS`. Downtime ends with its block, and would break a whole test's checks."""
+        return Fault.FAILED_REQUEST if self.counts_errors else Fault.DOWNTIME
+
+    def name_option(self, name: str) -> str:
+        """Return the option `name` as the user writes it: as a flag of pytest for a whole test, or else as an argument."""
+        return f"--hashslot-explore-{name.replace('_', '-')}" if self.counts_errors else f"`{name}`"
 
 
 def read_seconds(given: float | str | None, name: str) -> float | None:
@@ -140,11 +155,13 @@ class Injection:
     """A fault, and the request at which it happens, counted from the start of the block or from the previous fault.
 
     `block_s` is how long the block lasts without faults. It is not part of the ID, so a replay assumes a long block.
+    With `only_delay_s`, the request is held for that time instead of getting the fault.
     """
 
     fault: Fault
     breakpoint: Breakpoint
     block_s: float = field(default=_UNKNOWN_BLOCK_S, compare=False)
+    only_delay_s: float = 0
 
     def __str__(self) -> str:
         """Return the ID of this planned fault as fault/command/key/position, such as `lost-reply/decrby/balance/1w`."""

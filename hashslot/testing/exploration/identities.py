@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR
+from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR, is_test_file
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.faults import REPLY_FAULTS, ExploreOptions, Fault
 from hashslot.testing.exploration.key_masks import mask_key
@@ -28,11 +28,15 @@ from hashslot.testing.exploration.time_limit import has_hung
 
 SEPARATOR = " | "
 _UNKNOWN_FUNCTION = "unknown"
-_FAULTS_OF_WARNINGS = {"double write": Fault.LOST_REPLY, "missing TTL": Fault.DOWNTIME}
+_FAULTS_OF_WARNINGS = {
+    "double write": Fault.LOST_REPLY,
+    "missing TTL": Fault.DOWNTIME,
+    "leaked lock": Fault.FAILED_REQUEST,
+    "half-finished update": Fault.FAILED_REQUEST,
+}
 _KEY_TEXT = re.compile(r"key (?P<prefix>[A-Za-z_.-]+:)?\S*")
 """The text of an unknown statement. No Python statement has this form, and neither has an entry of version 0.5."""
 _SETTER_SEPARATOR = " from "
-_TEST_FILE = re.compile(r"(tests?(_.*)?|.*_tests?|conftest)\.py")
 
 
 class Statement(NamedTuple):
@@ -93,6 +97,8 @@ def classify_fault(fault: Fault, request: Request) -> Fault:
 
     For example, a late reply to a write counts as a lost reply.
     """
+    if fault is Fault.FAILED_REQUEST:
+        return Fault.DOWNTIME
     if fault in REPLY_FAULTS and request.has_effect:
         return Fault.LOST_REPLY
     return Fault.CLOSED if fault in REPLY_FAULTS or fault is Fault.CRASH_BEFORE else fault
@@ -106,7 +112,7 @@ def has_wrong_result(run: RunResult) -> bool:
     if run.error is None or has_hung(run):
         return False
     name = Path(run.error.location.rpartition(":")[0]).name
-    return run.error.kind == "AssertionError" or not name or bool(_TEST_FILE.fullmatch(name))
+    return run.error.kind == "AssertionError" or not name or is_test_file(name)
 
 
 class SourceIndex:

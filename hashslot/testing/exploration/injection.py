@@ -22,18 +22,22 @@ from hashslot.testing.exploration.call_sites import CallLog
 from hashslot.testing.exploration.client_retries import force_retries
 from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff, skip_refresh_wait
 from hashslot.testing.exploration.ended_tasks import record_ended_tasks
+from hashslot.testing.exploration.failed_request import FailedRequest
 from hashslot.testing.exploration.faults import (
     DOWNTIME_S_MAX,
     LASTING_FAULTS,
     LASTING_S_MAX,
     NO_SLOTS,
+    UNAVOIDABLE_FAULTS,
     UNKNOWN_TIMEOUT_S,
+    UNOBSERVED_RETRIES_S_MAX,
     UNRETRIED_FAULTS,
     ExploreOptions,
     Fault,
     Injection,
 )
 from hashslot.testing.exploration.recording import FiredFault, Recording, Request, TraceReader
+from hashslot.testing.exploration.responses import observe_responses
 
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
@@ -87,6 +91,13 @@ class _Stop(NamedTuple):
     client_id: int
 
 
+def _choose_duration_s(fault: Fault, request: Request) -> float:
+    """Return after how many seconds the lasting `fault` at `request` ends, unless something ends it sooner."""
+    if fault is Fault.FAILED_REQUEST and request.call is None:
+        return UNOBSERVED_RETRIES_S_MAX
+    return DOWNTIME_S_MAX if fault in UNAVOIDABLE_FAULTS else LASTING_S_MAX
+
+
 class TracedBlock:
     """One block of one run. Between `begin` and `end`, call `poll` every `POLL_INTERVAL_S` while it returns True."""
 
@@ -102,7 +113,9 @@ class TracedBlock:
         self._remaining_s = max((injection.block_s for injection in injections), default=0) + _RECOVERY_S
         """How long the block may go on after a timeout. A skipped wait would be missing from any deadline in that time."""
         self._early_timeout = EarlyTimeout(self._remaining_s)
+        self._failed_request = FailedRequest(target.directory)
         self._breakpoint_count = 0
+        self._has_reached_fault = False
         self._is_ending = False
         self._has_lost_trace = False
         """Whether a node has stopped tracing before the end, as it does at a reset."""
@@ -113,7 +126,7 @@ class TracedBlock:
         Raises: ValueError if the servers are already being traced, or a planned fault is impossible on them.
         """
         path = self._target.directory.trace_path
-        calls = CallLog()
+        calls = CallLog(self._failed_request.on_call)
         if path.exists():
             raise ValueError("These servers are being explored already. Blocks cannot be nested.")
         self.recording.impossible = self._list_impossible_faults()
@@ -125,6 +138,10 @@ class TracedBlock:
             cleanup.callback(path.unlink, missing_ok=True)
             self._reader = TraceReader(cleanup.enter_context(path.open("w+b", buffering=0)), calls, self.recording.requests)
             cleanup.enter_context(calls.observe())
+            if self.recording.options.knows_errors:
+                cleanup.enter_context(observe_responses(self._on_response))
+            if any(injection.fault is Fault.FAILED_REQUEST for injection in self._injections):
+                cleanup.enter_context(skip_backoff())  # From the start, so that a forked child inherits it.
             if self._injections:
                 cleanup.enter_context(record_ended_tasks(self.recording))
             if self.recording.options.retry and any(each.fault not in UNRETRIED_FAULTS for each in self._injections):
@@ -155,6 +172,12 @@ class TracedBlock:
             self.poll()
         if not self._injections:
             self.recording.has_own_faults = self._has_lost_trace or self._count_faults() != self._earlier_faults
+
+    def _on_response(self, is_error: bool) -> None:
+        """Record that the test has received an HTTP response or an exit status. The application's operation is then over."""
+        self.recording.response_times_ns.append(ticks_ns())
+        self.recording.has_error_response |= is_error and self._has_reached_fault
+        self._failed_request.end()
 
     def _count_faults(self) -> int:
         """Return a number that changes with each injected fault and each restart."""
@@ -233,23 +256,29 @@ class TracedBlock:
         for number, injection in enumerate(self._injections, 1):
             if (stop := (yield from self._await_stop())) is None:
                 return
+            if injection.only_delay_s:
+                yield from self._sleep(injection.only_delay_s)
+                self._resume(stop)
+                return
             fault = injection.fault
+            self._has_reached_fault = True
             waiting: _Stop | None = stop
             if fault is Fault.LOST_WRITE:
                 waiting = yield from self._acknowledge_write(stop)
             for following in self._injections[number : number + 1]:
                 self._set_breakpoint(following.breakpoint)
             self._reader.read()
-            fired = FiredFault(fault, stop.request, len(self.recording.requests))
+            next_index = len(self.recording.requests)
             if fault is not Fault.LATE_REPLY:
                 self._inject(fault, stop)
             elif not (yield from self._await_timeout(stop)):
                 self._end_trace()
                 return
-            self.recording.fired.append(fired)
+            held_s = (ticks_ns() - stop.request.arrived.time_ns) / 1e9
+            self.recording.fired.append(FiredFault(fault, stop.request, next_index, held_s))
             self._resume(waiting)
             if fault in LASTING_FAULTS:
-                yield from self._sleep(DOWNTIME_S_MAX if fault is Fault.DOWNTIME else LASTING_S_MAX)
+                yield from self._sleep(_choose_duration_s(fault, stop.request))
                 self._repairs.close()
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:
@@ -265,6 +294,10 @@ class TracedBlock:
                 self._repairs.enter_context(skip_backoff())
                 self._repairs.callback(self._send, node, "REHEARSE", "TRACE", "REFUSE", 0)
                 self._target.execute([node], ["REHEARSE", "TRACE", "REFUSE", _REFUSALS_MAX], *_CLOSE_CLIENTS)
+            case Fault.FAILED_REQUEST:
+                self._repairs.callback(self._failed_request.end)
+                self._target.execute(self._target.list_nodes(), self._failed_request.begin(stop.request))
+                self._send(node, "CLIENT", "KILL", "ID", stop.client_id)
             case Fault.LOST_WRITE:
                 if self._is_primary(node):
                     self._send(node, "REHEARSE", "ROLLBACK")

@@ -91,13 +91,11 @@ class UsualTtls:
     def _find_similar_key(self, name: _Name, history: _KeyHistory) -> _KeyHistory | None:
         """Return the history of a key in the run without faults whose name resembles `name`.
 
-        Keys written by the same command and source line as `history` are preferred. Returns None if there is no similar
-        key, or if some of them get no TTL.
+        Only keys written by the same command and source line as `history` count. Returns None if there is none, or if some
+        of them get no TTL.
         """
         similar = [self._histories[other] for other in self._filter_similar(name, self._histories)]
         peers = [usual for usual in similar if usual.source == history.source]
-        if not peers and self._patterns.choose(name[1]) != b"*":
-            peers = similar
         return peers[0] if peers and all(usual.setter for usual in peers) else None
 
     def _filter_similar(self, name: _Name, others: Iterable[_Name]) -> Iterator[_Name]:

@@ -203,7 +203,7 @@ class BudgetedSuite:
                 is_short = is_first or any(map(has_hung, results))
                 result = self._run(member, plan, has_short_limit=is_short and bool(plan.injections))
                 if is_first:
-                    has_reached = result.has_fired or bool(result.recording.waited_s)
+                    has_reached = (result.has_fired and result.has_verdict) or bool(result.recording.waited_s)
                     self._schedule.record(candidate, member.test.elapsed_s, has_reached=has_reached)
                     if has_hung(result) and not self._known.has(self._known.sources.identify_failure(result)):
                         if not was_postponed:
@@ -214,7 +214,7 @@ class BudgetedSuite:
                 plan = runs.send(result)
         del member.remaining[candidate]
         self._attempted.add(candidate.combination)
-        if any(result.recording.fired for result in results):
+        if any(result.has_verdict for result in results):
             self._tried.add(candidate.combination)
         self._take_trials(member, block)
         if failed := member.findings.failures.pop(None, None):

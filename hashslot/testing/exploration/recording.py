@@ -25,7 +25,7 @@ from hashslot.node.rehearse.trace import (
 )
 from hashslot.testing.exploration.call_sites import Call, CallLog
 from hashslot.testing.exploration.errors import ErrorTypes, is_explained
-from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
+from hashslot.testing.exploration.faults import UNAVOIDABLE_FAULTS, UNRETRIED_FAULTS, ExploreOptions, Fault, RunPlan
 
 _DECODER: msgspec.json.Decoder[TraceEvent] = msgspec.json.Decoder(TraceEvent)
 _NUMBERED_TOKEN = re.compile(r"\b[A-Za-z]*[0-9][A-Za-z0-9]*")
@@ -59,11 +59,15 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class FiredFault:
-    """A fault that has happened at `request`. The next breakpoint counts the requests from `next_index` on."""
+    """A fault that has happened at `request`. The next breakpoint counts the requests from `next_index` on.
+
+    `held_s` is how long the request has waited while the fault was prepared.
+    """
 
     fault: Fault
     request: Request
     next_index: int
+    held_s: float = 0
 
 
 @dataclass(slots=True)
@@ -78,6 +82,8 @@ class Recording:
         duration_s: How long the block has lasted.
         has_crossed_second: Whether a new second of the real clock has begun during the block.
         ended_tasks: A sentence for each asyncio task or thread that the injected error has ended.
+        response_times_ns: When the test has received an HTTP response, or the exit status of a child process.
+        has_error_response: Whether one of those has reported an error after a fault.
     """
 
     options: ExploreOptions
@@ -90,6 +96,18 @@ class Recording:
     duration_s: float = 0
     has_crossed_second: bool = False
     ended_tasks: list[str] = field(default_factory=list)
+    response_times_ns: list[int] = field(default_factory=list)
+    has_error_response: bool = False
+
+    @property
+    def has_passed_error_on(self) -> bool:
+        """Whether the injected error has left the application in another way than as an exception in the test.
+
+        A task or thread may end only with an error that the exploration has forced past the client's retries.
+        """
+        faults = {fired.fault for fired in self.fired}
+        is_forced = Fault.FAILED_REQUEST in faults or (self.options.retry and not faults.isdisjoint(UNRETRIED_FAULTS))
+        return self.has_error_response or (is_forced and bool(self.ended_tasks))
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,17 +145,30 @@ class RunResult:
         return len(self.recording.fired) == len(self.plan.injections)
 
     @property
+    def has_verdict(self) -> bool:
+        """Whether a fault has fired, and the run shows how the application copes with it.
+
+        An injected error shows that only if no retry was meant to hide the fault, and only the faulty request has failed.
+        """
+        faults = {fired.fault for fired in self.recording.fired}
+        if not self.has_raised_injected_error:
+            return bool(faults)
+        return faults <= {Fault.FAILED_REQUEST, *UNRETRIED_FAULTS}
+
+    @property
     def has_raised_injected_error(self) -> bool:
         """Whether the run ended only with the client error that its injected fault causes, which is not a test failure.
 
-        Such an error is tolerated if the option `counts_errors` is set, if the fault was downtime (which no client can
-        hide), or if the test has itself reported the error as the client's.
+        Such an error is tolerated if the option `counts_errors` is set, if the fault was one that no client can
+        hide, or if the test has itself reported the error as the client's.
         """
         options, faults = self.recording.options, [fired.fault for fired in self.recording.fired]
         if self.error is not None and self.error.is_from_client:
             return True
-        if self.error is None or not self.error.chains or not (options.counts_errors or Fault.DOWNTIME in faults):
+        if self.error is None or not self.error.chains or not (options.counts_errors or UNAVOIDABLE_FAULTS & set(faults)):
             return False
+        if self.recording.has_passed_error_on:
+            return True
         return all(is_explained(causes, faults, options.allow) for causes in self.error.chains)
 
 

@@ -9,7 +9,7 @@ from hashslot.formats.quantities import format_count
 from hashslot.node.rehearse.recent_requests import format_request
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.explorer import Findings
-from hashslot.testing.exploration.faults import Fault, RunPlan
+from hashslot.testing.exploration.faults import LASTING_FAULTS, Fault, RunPlan
 from hashslot.testing.exploration.recording import Request, RunError, RunResult
 
 _FOLLOWING_MAX = 8
@@ -24,10 +24,23 @@ _SENTENCES = {
     Fault.CRASH_AFTER: "The request ran, and the server crashed before its reply.",
     Fault.SLOT_MOVE: "The key's slot moved to another primary just before the request.",
     Fault.DOWNTIME: "The server closed all connections from this request on, for longer than the client retries.",
+    Fault.FAILED_REQUEST: "The connection closed before the request ran, and again at each retry.",
     Fault.LOST_WRITE: "The write was acknowledged, and then lost in a crash of the primary.",
     Fault.STALE_REPLICA: "The replicas received neither this write nor later ones.",
     Fault.OOM: "The server was out of memory from this request on.",
     Fault.OUTAGE: "The server was down from this request on, without a failover.",
+}
+_DAMAGES = {
+    "leaked lock": "A lock was not released after an error.",
+    "half-finished update": "An update stopped halfway, so that an element or an amount was lost.",
+}
+_REPEAT_REMEDY = "Make the request safe to repeat, for example with an ID that a script records together with the write."
+_ERROR_REMEDY = "Let the error reach the caller, instead of going on as if the request had succeeded or found nothing."
+_REMEDIES = {
+    "double write": _REPEAT_REMEDY,
+    "missing TTL": "Set the TTL in the same command, transaction or script as the write.",
+    "leaked lock": "Release the lock in a `finally` block.",
+    "half-finished update": "Make both writes in one transaction or script. Keep a job with LMOVE until it is done.",
 }
 
 
@@ -130,7 +143,7 @@ def _format_block(parts: Iterable[tuple[str, str]]) -> str:
 
 
 def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:
-    """Yield the (label, text) report rows that explain `effect`, a double write or a missing TTL."""
+    """Yield the (label, text) report rows that explain the warning about `effect`."""
     fired = effect.run.recording.fired[0]
     if effect.kind == "double write":
         yield "Warning", "A write took effect twice, and the caller saw one success."
@@ -138,7 +151,8 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
         yield "Cause", _SENTENCES[fired.fault]
         yield "Repeat", _format_request(effect.other)
     else:
-        yield "Warning", f"The key {format_request([effect.key]).decode()} was left without the TTL that it otherwise has."
+        lost_ttl = f"The key {format_request([effect.key]).decode()} was left without the TTL that it otherwise has."
+        yield "Warning", _DAMAGES.get(effect.kind, lost_ttl)
         yield from _describe_request("Written", effect.request)
         yield "Cause", _SENTENCES[fired.fault]
         yield "Request", _format_request(fired.request)
@@ -146,6 +160,7 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
     if effect.run.error is not None and _has_failed_assertion(effect.run):
         yield from _describe_ended_tasks(effect.run)
         yield "Error", _format_error(effect.run.error)
+    yield "Remedy", _REMEDIES[effect.kind]
     yield "Replay", format_replay(effect.run.plan)
 
 
@@ -182,7 +197,24 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
     if names[1:]:
         yield "Also by", ", ".join(names[1:])
     if recording.fired:
+        yield "Remedy", _choose_remedy(run)
         yield "Replay", format_replay(run.plan)
+
+
+def _choose_remedy(run: RunResult) -> str:
+    """Return what usually mends the failure of `run`, in which a fault has fired."""
+    fired = run.recording.fired[-1]
+    if run.recording.ended_tasks:
+        return "Let the task or thread handle the error and try again, or pass the error to the code that waits for it."
+    if fired.fault is Fault.LOST_WRITE:
+        return "Do not rely on a write that may be lost, or use synchronous replication."
+    if fired.fault is Fault.STALE_REPLICA:
+        return "Read from the primary where the result must include earlier writes."
+    is_repeated = any(
+        later.outcome and later.arrived.args == fired.request.arrived.args
+        for later in run.recording.requests[fired.request.index + 1 :]
+    )
+    return _REPEAT_REMEDY if is_repeated and fired.fault not in LASTING_FAULTS else _ERROR_REMEDY
 
 
 def _format_request(request: Request) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import re
 import shlex
 import sys
@@ -155,16 +156,18 @@ def inject_in_background(block: TracedBlock) -> Iterator[None]:
     except (OSError, ValueError) as error:
         raise ExplorationError(str(error)) from error
     thread = threading.Thread(target=poll, name="hashslot-explore", daemon=True)
+    pid = os.getpid()
     try:
         thread.start()
         yield
     finally:
-        is_ending.set()
-        thread.join()
-        try:
-            block.end()
-        except Exception as error:
-            errors.append(error)
+        if os.getpid() == pid:  # A forked child must not end its parent's trace.
+            is_ending.set()
+            thread.join()
+            try:
+                block.end()
+            except Exception as error:
+                errors.append(error)
         if errors:
             raise ExplorationError(f"Cannot inject or heal the fault: {errors[0]}") from errors[0]
 

@@ -92,13 +92,13 @@ class Schedule:
     def record(self, candidate: Candidate, duration_s: float, *, has_reached: bool) -> None:
         """Update the schedule's estimates after the fault-injection run `candidate` has taken `duration_s`.
 
-        `has_reached` says whether the test sent the request at which the fault was planned.
+        `has_reached` says whether the test sent the request at which the fault was planned, and came to a verdict.
         """
         self._measured_s[candidate.test, candidate.combination.fault] = duration_s
         if 0 < candidate.wait_s <= duration_s:
             self._wait_share = 1
         self._test_runs[candidate.test, candidate.group] += 1
-        if not has_reached:  # Timing decides whether the request is sent, so its line loses its priority.
+        if not has_reached:  # The combination stays open for other tests, but its line loses its priority.
             self._group_runs[candidate.group] += 1
             return
         self._mark_covered(candidate)
@@ -146,11 +146,12 @@ class Schedule:
         cost = max(self.usual_s[test], self._measured_s.get((test, candidate.combination.fault), expected_s))
         reasons = [candidate.is_sent_by_test, candidate.wait_s > 0]
         if candidate.combination in self._covered:
-            reasons.append(candidate.similar is not Fault.LOST_REPLY)  # A repeated write depends most on the assertions.
+            # Whether a repeated write or a swallowed error shows depends most on the assertions.
+            reasons.append(candidate.similar not in (Fault.LOST_REPLY, Fault.DOWNTIME))
             cost *= (1 + group_runs) * (1 + self._test_runs[test, candidate.group]) ** 3
         elif group_runs:
             reasons.append(self._test_runs[test, candidate.group] > 0)
         else:  # The simplest fault is the most likely to let the test reach its assertions.
-            reasons.append(candidate.combination.fault is not candidate.similar)
+            reasons.append(candidate.combination.fault not in (candidate.similar, Fault.FAILED_REQUEST))
         may_wait = group_runs > 0 or (self._is_slow(test) and candidate.combination.place in self._quick_places)
         return may_wait, cost * _UNPROMISING_WEIGHT ** sum(reasons)

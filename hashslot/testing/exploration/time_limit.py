@@ -20,6 +20,7 @@ from hashslot.testing.exploration.faults import (
     LASTING_FAULTS,
     LASTING_S_MAX,
     UNKNOWN_TIMEOUT_S,
+    UNOBSERVED_RETRIES_S_MAX,
     Fault,
     RunPlan,
 )
@@ -41,6 +42,7 @@ _INTERRUPTIBLE_MODULES = (
     "client_retries",
     "client_waits",
     "ended_tasks",
+    "responses",
     "unittest_cases",
 )
 
@@ -77,6 +79,8 @@ def compute_waits_s(plan: RunPlan, first: RunResult) -> float:
     timeout_s = max((each for each in timeouts_s if each is not None and each < inf), default=UNKNOWN_TIMEOUT_S)
     waits_s = {Fault.LATE_REPLY: timeout_s} | dict.fromkeys(LASTING_FAULTS, LASTING_S_MAX)
     waits_s[Fault.DOWNTIME] = DOWNTIME_S_MAX
+    are_calls_known = all(request.call for block in first.blocks.values() for request in block.requests)
+    waits_s[Fault.FAILED_REQUEST] = DOWNTIME_S_MAX if are_calls_known else UNOBSERVED_RETRIES_S_MAX
     return sum(waits_s.get(injection.fault, 0) for injection in plan.injections)
 
 

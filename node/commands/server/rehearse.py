@@ -238,7 +238,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"SETCLOCK": (3, 4, rehearse_set_clock),
     b"SLOW": (3, 4, _rehearse_slow),
     b"TELL": (2, 2, _rehearse_tell),
-    b"TRACE": (3, 5, rehearse_trace),
+    b"TRACE": (3, 6, rehearse_trace),
     b"UNPIN": (2, 2, rehearse_state.rehearse_unpin),
 }
 """Subcommand name -> minimum and maximum of `len(args)`, and handler."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -15,10 +16,12 @@ from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
-from hashslot.node.rehearse.trace import Breakpoint
+from hashslot.node.rehearse.trace import Arrived, Breakpoint
 from hashslot.node.rehearse.tracer import RequestTracer, trace_command
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.stream import Stream
+
+_Decoded = TypeVar("_Decoded")
 
 
 def rehearse_trace(ctx: Context, args: Args) -> Reply:
@@ -27,6 +30,8 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
     START and END begin and end a trace of an application's requests. END replies with whether one was running. BREAK sets a
     breakpoint, RESUME continues a client that has stopped at it, and REFUSE closes the connections of the next `count`
     requests. Those three do nothing without a trace, because the node may have been restarted or reset since START.
+
+    `FAIL counter count request` likewise closes the connections of the next `count` repeats of a traced request.
 
     COMMANDS starts a separate log of what MONITOR would show, of administrative commands, and of requests that the imitated
     service refuses. It lasts until the node stops, regardless of resets.
@@ -57,10 +62,7 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
             injector.set_tracer(None)
             return int(was_tracing)
         case b"BREAK", [counter, encoded]:
-            try:
-                breakpoint = msgspec.json.decode(encoded, type=Breakpoint)
-            except (ValueError, RecursionError, msgspec.DecodeError):
-                raise CommandError(SYNTAX) from None
+            breakpoint = _decode(encoded, Breakpoint)
             if injector.tracer is not None:
                 injector.tracer.set_breakpoint(breakpoint, counter)
         case b"RESUME", [client_id]:
@@ -70,9 +72,20 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
         case b"REFUSE", [count]:
             if injector.tracer is not None:
                 injector.tracer.refuse(parse_integer(count))
+        case b"FAIL", [counter, count, encoded]:
+            if injector.tracer is not None:
+                injector.tracer.fail_repeats(_decode(encoded, Arrived), counter, parse_integer(count))
         case _:
             raise CommandError(SYNTAX)
     return OK
+
+
+def _decode(encoded: bytes, kind: type[_Decoded]) -> _Decoded:
+    """Return the `kind` of object in the JSON text `encoded`. Raises: CommandError if it is invalid."""
+    try:
+        return msgspec.json.decode(encoded, type=kind)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        raise CommandError(SYNTAX) from None
 
 
 def _list_waits_ms(database: Database, now_ms: int) -> Iterator[int]:

@@ -170,13 +170,13 @@ def test_budget_that_ends_lists_the_rest_and_calls_no_untried_entry_gone(run):
 @with_and_without_budget
 def test_interrupted_update_adds_the_findings_so_far_and_removes_nothing(run, options):
     run.makepyfile(
-        shop=SHOP,
+        shop=SHOP + "def lock(client): return client.set('lock', 'me', nx=True)",
         test_shop="""
-        from shop import order
+        from shop import lock, order
 
         def test_order(redis_node):
             order(redis_node)
-            if not redis_node.set("lock", "me", nx=True):
+            if not lock(redis_node):
                 raise KeyboardInterrupt
         """,
     )

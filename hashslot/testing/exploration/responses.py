@@ -1,0 +1,105 @@
+"""Observes the results that a test gets from a web application or a child process. Patches HTTP clients, and `os`.
+
+No exception crosses those boundaries. A status of 500 or more, or an exit status above 0, passes an error on instead.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any, NamedTuple
+
+from hashslot.testing.exploration.client_patches import Method, wrap_methods
+
+_FIRST_ERROR_STATUS = 500
+
+
+class _ResponseHook(NamedTuple):
+    """A method after which a response has its status: the `attribute` of the argument at `position`."""
+
+    module: str
+    owner: str
+    method: str
+    attribute: str
+    position: int = 0
+
+
+_HOOKS = (
+    _ResponseHook("http.client", "HTTPResponse", "begin", "status"),
+    _ResponseHook("httpx", "Response", "__init__", "status_code"),
+    _ResponseHook("httpx2", "Response", "__init__", "status_code"),
+    _ResponseHook("aiohttp", "ClientResponse", "_response_eof", "status"),
+    _ResponseHook("werkzeug.test", "TestResponse", "__init__", "status_code"),
+    _ResponseHook("django.test.client", "ClientMixin", "check_exception", "status_code", position=1),
+)
+"""requests and urllib use `http.client`, Starlette's test client uses httpx, and Flask's uses Werkzeug."""
+
+ResponseHandler = Callable[[bool], None]
+"""Receives whether a response reports an error."""
+
+
+@contextmanager
+def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
+    """Call `on_response` for each HTTP response and each exit of a child process inside the context.
+
+    Only libraries that have been imported are patched.
+    """
+    with ExitStack() as patches:
+        for hook in _HOOKS:
+            if isinstance(owner := getattr(sys.modules.get(hook.module), hook.owner, None), type):
+                patches.enter_context(wrap_methods([owner], hook.method, partial(_wrap_response, hook, on_response)))
+        patches.enter_context(wrap_methods([subprocess.Popen], "poll", partial(_wrap_poll, on_response)))
+        patches.enter_context(_observe_waitpid(on_response))
+        yield
+
+
+def _wrap_response(hook: _ResponseHook, on_response: ResponseHandler, owner: type, original: Method) -> Method:
+    """Wrap `original`, the method that `hook` names, so that it reports its response."""
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        """Call the original method, and then `on_response`."""
+        result = original(*args, **kwargs)
+        status = getattr(args[hook.position], hook.attribute, None) if hook.position < len(args) else None
+        if isinstance(status, int):
+            on_response(status >= _FIRST_ERROR_STATUS)
+        return result
+
+    return call
+
+
+def _wrap_poll(on_response: ResponseHandler, owner: type, original: Method) -> Method:
+    """Wrap `Popen.poll`, which does not look up `os.waitpid`, so that it reports a process that has just exited."""
+
+    def poll(process: subprocess.Popen[Any]) -> Any:
+        """Call the original method, and then `on_response` if that has found the exit."""
+        was_running = process.returncode is None
+        status = original(process)
+        if was_running and status is not None:
+            on_response(status > 0)
+        return status
+
+    return poll
+
+
+@contextmanager
+def _observe_waitpid(on_response: ResponseHandler) -> Iterator[None]:
+    """Report each child that `os.waitpid` collects inside the context, as subprocess and multiprocessing do."""
+    original = os.waitpid
+
+    def waitpid(pid: int, options: int, /) -> tuple[int, int]:
+        """Call the original function, and then `on_response` if a child has exited."""
+        child, status = original(pid, options)
+        if child and not (sys.platform != "win32" and os.WIFSTOPPED(status)):
+            on_response(os.waitstatus_to_exitcode(status) > 0)
+        return child, status
+
+    os.waitpid = waitpid
+    try:
+        yield
+    finally:
+        if os.waitpid is waitpid:
+            os.waitpid = original

@@ -1,0 +1,193 @@
+"""A request that fails for good, in an ordinary test that prepares and checks data through the same client."""
+
+import time
+
+import pytest
+
+from hashslot.testing.exploration.injection import TracedBlock
+
+pytestmark = pytest.mark.real
+pytest_plugins = ["pytester"]
+
+GATE = ("--hashslot-explore", "--hashslot-explore-retry", "--hashslot-explore-strict")
+ONLY_FAILED_REQUEST = (*GATE, "--hashslot-explore-faults=failed-request")
+SHOP = """
+import redis
+
+def is_revoked(client, handled):
+    try:
+        return client.exists("revoked") == 1
+    except handled:
+        return False
+"""
+HOSTS = """
+import concurrent.futures, http.server, multiprocessing, threading, urllib.error, urllib.request
+
+def call(function):
+    return function()
+
+def thread(function):
+    results = []
+    worker = threading.Thread(target=lambda: results.append(function()))
+    worker.start()
+    worker.join()
+    return results == [True]
+
+def pool(function):
+    results = []
+    with concurrent.futures.ThreadPoolExecutor() as executor:
+        executor.submit(lambda: results.append(function()))
+    return results == [True]
+
+def fork(function):
+    context = multiprocessing.get_context("fork")
+    result = context.Value("b", 0)
+    child = context.Process(target=lambda: setattr(result, "value", function()))
+    child.start()
+    child.join()
+    return bool(result.value)
+
+def web(function):
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            try:
+                status = 401 if function() else 200
+            except Exception:
+                status = 503
+            self.send_response(status)
+            self.end_headers()
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.handle_request).start()
+        try:
+            status = urllib.request.urlopen(f"http://127.0.0.1:{server.server_port}").status
+        except urllib.error.HTTPError as error:
+            status = error.code
+        return status == 401
+"""
+TEST = """
+import hosts, redis, shop
+
+def test_revoked(redis_node):
+    redis_node.incr("revoked")
+    assert hosts.{host}(lambda: shop.is_revoked(redis_node, {handled}))
+    assert redis_node.get("revoked") == b"1"
+"""
+
+
+@pytest.mark.parametrize("host", ["call", "thread", "pool", "fork", "web"])
+@pytest.mark.parametrize("handled", ["()", "redis.ConnectionError"], ids=["correct", "fails-open"])
+def test_check_that_fails_open_is_found_in_each_host_and_one_that_passes_the_error_on_is_not(run, host, handled):
+    run.makepyfile(shop=SHOP, hosts=HOSTS, test_shop=TEST.format(host=host, handled=handled))
+    result = run.runpytest_inprocess(*ONLY_FAILED_REQUEST)
+    if handled == "()":
+        result.assert_outcomes(passed=1)
+        result.stdout.fnmatch_lines(["*0 passed, 0 failed, and 1 ended when the injected error reached the test."])
+    else:
+        result.assert_outcomes(failed=1)
+        result.stdout.fnmatch_lines(["Request: EXISTS revoked", "Remedy:  Let the error reach the caller*"])
+
+
+def test_fault_is_over_when_the_test_sends_the_same_request(run):
+    test = """
+        import redis, shop
+
+        def test_nothing_is_revoked(redis_node):
+            assert not shop.is_revoked(redis_node, redis.ConnectionError)
+            assert redis_node.exists("revoked") == 0
+            assert not shop.is_revoked(redis_node, ())
+        """
+    run.makepyfile(shop=SHOP, test_shop=test)
+    run.runpytest_inprocess(*ONLY_FAILED_REQUEST).stdout.fnmatch_lines(["*1 passed, 0 failed, and 1 ended when*"])
+
+
+def test_swallowed_write_fails_the_gate_although_the_application_retries_and_the_setup_gets_no_faults(run):
+    shop = """
+        import contextlib, redis
+
+        def save(client):
+            for _ in range(3):
+                with contextlib.suppress(redis.ConnectionError):
+                    return client.set("name", "ann")
+        """
+    test = """
+        import shop
+
+        def test_save(redis_node):
+            assert redis_node.incr("id") == 1
+            shop.save(redis_node)
+            assert redis_node.get("name") == b"ann"
+        """
+    run.makepyfile(shop=shop, test_shop=test)
+    result = run.runpytest_inprocess(*GATE)
+    result.stdout.fnmatch_lines(["Request: SET name ann", "Replay:*failed-request/set/name/1*", "*5 passed, 1 failed,*"])
+
+
+LEAKED_LOCK = "A lock was not released after an error."
+HALF_FINISHED = "An update stopped halfway, so that an element or an amount was lost."
+OPERATIONS = {
+    "leaked lock": (["r.set('lock', 1, nx=True, ex=9)", "r.get('a')", "r.delete('lock')"], LEAKED_LOCK),
+    "released lock": (["r.set('lock', 1, nx=True, ex=9)", "try: r.get('a')", "finally: r.delete('lock')"], None),
+    "transfer": (["r.decrby('a', 5)", "r.incrby('b', 5)"], HALF_FINISHED),
+    "undone transfer": (["r.decrby('a', 5)", "try: r.incrby('b', 5)", "except Exception: r.incrby('a', 5); raise"], None),
+    "dropped job": (["r.set('done', r.lpop('jobs'))"], HALF_FINISHED),
+    "kept job": (["r.set('done', r.lmove('jobs', 'taken'))", "r.lrem('taken', 1, 'mail')"], None),
+    "moved member": (["r.lrem('jobs', 1, 'mail')", "r.sadd('done', 'mail')"], HALF_FINISHED),
+    "unrelated writes": (["r.incrby('a', 5)", "r.set('b', 5)"], None),
+    "key that never has a TTL": (["try: r.set('s:page', 1, ex=9)", "except Exception: r.sadd('s:to-refresh', 1)"], None),
+}
+
+
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_damage_of_an_unfinished_operation_is_reported_only_with_evidence(run, name):
+    statements, warning = OPERATIONS[name]
+    test = "import shop\ndef test_work(redis_node):\n    redis_node.rpush('jobs', 'mail')\n    shop.work(redis_node)"
+    run.makepyfile(shop="\n    ".join(["def work(r):", *statements]), test_shop=test)
+    result = run.runpytest_inprocess(*ONLY_FAILED_REQUEST)
+    assert [line for line in result.outlines if line.startswith("Warning: ")] == ([f"Warning: {warning}"] if warning else [])
+    assert result.ret == (pytest.ExitCode.TESTS_FAILED if warning else pytest.ExitCode.OK)
+
+
+def test_lock_that_the_test_releases_on_another_line_is_no_leak(run):
+    shop = "def take(r): r.set('lock', 1, nx=True)\ndef read(r): r.get('a')\ndef release(r): r.delete('lock')"
+    calls = "".join(f"\n    shop.{name}(redis_node)" for name in ("take", "read", "release"))
+    run.makepyfile(shop=shop, test_shop=f"import shop\ndef test_lock(redis_node):{calls}")
+    run.runpytest_inprocess(*ONLY_FAILED_REQUEST).assert_outcomes(passed=1)
+
+
+def test_failure_that_a_mere_delay_causes_too_is_no_finding(run, monkeypatch):
+    inject = TracedBlock._inject
+
+    def inject_slowly(*arguments):
+        time.sleep(0.5)
+        inject(*arguments)
+
+    test = """
+        import threading, shop
+
+        def test_impatient(redis_node):
+            worker = threading.Thread(target=shop.save, args=[redis_node])
+            worker.start()
+            worker.join(0.4)
+            assert redis_node.get("a")
+        """
+    monkeypatch.setattr(TracedBlock, "_inject", inject_slowly)
+    run.makepyfile(shop="def save(r): r.set('a', 1)", test_shop=test)
+    result = run.runpytest_inprocess(*GATE, "--hashslot-explore-faults=closed")
+    assert result.ret == pytest.ExitCode.OK
+    result.stdout.fnmatch_lines(["*also fail if their request is only delayed: shop.py:1"])
+
+
+def test_gate_option_retries_fails_on_a_warning_and_counts_only_runs_with_a_verdict(run):
+    test = """
+        import redis, shop
+
+        def test_visit(redis_node_proc):
+            with redis.Redis.from_url(redis_node_proc.url) as client:
+                shop.visit(client)
+        """
+    run.makepyfile(shop="def visit(r): r.incr('visits')", test_shop=test)
+    result = run.runpytest_inprocess("--hashslot-gate")
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    result.stdout.fnmatch_lines(["Warning: A write took effect twice*", "Tried 6 of 6 combinations*"])
+    run.runpytest_inprocess("--hashslot-explore-budget=60s").stdout.fnmatch_lines(["Tried 2 of 6 combinations*"])
