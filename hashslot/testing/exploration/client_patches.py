@@ -18,7 +18,7 @@ Method = Callable[..., Any]
 
 
 @functools.cache
-def _is_installed(package: str) -> bool:
+def is_installed(package: str) -> bool:
     """Return whether `package` can be imported."""
     with suppress(ImportError):
         import_module(package)
@@ -32,7 +32,7 @@ def list_classes(*modules: str) -> list[type]:
     They are not cached, because a test that restores `sys.modules` makes the next import create new classes.
     """
     classes: list[type] = []
-    for path in (f"{package}.{module}" for package in filter(_is_installed, CLIENT_PACKAGES) for module in modules):
+    for path in (f"{package}.{module}" for package in filter(is_installed, CLIENT_PACKAGES) for module in modules):
         with suppress(ImportError):
             members = vars(import_module(path)).values()
             classes += {member for member in members if isinstance(member, type) and member.__module__ == path}

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from importlib import import_module
 from typing import Any, NamedTuple
 
-from hashslot.testing.exploration.client_patches import Method, wrap_methods
+from hashslot.testing.exploration.client_patches import Method, is_installed, wrap_methods
 
 _FIRST_ERROR_STATUS = 500
 
@@ -44,13 +44,10 @@ ResponseHandler = Callable[[bool], None]
 
 @contextmanager
 def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
-    """Call `on_response` for each HTTP response and each exit of a child process inside the context.
-
-    Only libraries that have been imported are patched.
-    """
+    """Call `on_response` for each HTTP response and each exit of a child process inside the context."""
     with ExitStack() as patches:
         for hook in _HOOKS:
-            if isinstance(owner := getattr(sys.modules.get(hook.module), hook.owner, None), type):
+            if is_installed(hook.module) and (owner := getattr(import_module(hook.module), hook.owner, None)):
                 patches.enter_context(wrap_methods([owner], hook.method, partial(_wrap_response, hook, on_response)))
         patches.enter_context(wrap_methods([subprocess.Popen], "poll", partial(_wrap_poll, on_response)))
         patches.enter_context(_observe_waitpid(on_response))
@@ -93,8 +90,9 @@ def _observe_waitpid(on_response: ResponseHandler) -> Iterator[None]:
     def waitpid(pid: int, options: int, /) -> tuple[int, int]:
         """Call the original function, and then `on_response` if a child has exited."""
         child, status = original(pid, options)
-        if child and not (sys.platform != "win32" and os.WIFSTOPPED(status)):
-            on_response(os.waitstatus_to_exitcode(status) > 0)
+        if child:
+            with suppress(ValueError):  # The child has only been stopped or continued.
+                on_response(os.waitstatus_to_exitcode(status) > 0)
         return child, status
 
     os.waitpid = waitpid

@@ -169,7 +169,9 @@ def test_failure_that_a_mere_delay_causes_too_is_no_finding(run, monkeypatch):
             worker = threading.Thread(target=shop.save, args=[redis_node])
             worker.start()
             worker.join(0.4)
-            assert redis_node.get("a")
+            is_done = not worker.is_alive()
+            worker.join()
+            assert is_done
         """
     monkeypatch.setattr(TracedBlock, "_inject", inject_slowly)
     run.makepyfile(shop="def save(r): r.set('a', 1)", test_shop=test)
