@@ -128,15 +128,17 @@ class SourceIndex:
         self._files: dict[str, dict[int, Statement]] = {}
 
     def identify_effect(self, effect: SideEffect) -> FindingId:
-        """Return an ID, stable across tests, for the warning about `effect`: a double write or a missing TTL.
+        """Return an ID, stable across tests, for the warning about `effect`.
 
-        For a missing TTL, the ID also names the statement that would have set the TTL.
+        If a later request is missing, such as the one that sets a TTL, the ID also names its statement.
         """
-        if effect.kind != "missing TTL":
-            return self._identify(effect.kind, effect.request, effect.run.plan.injections[0].breakpoint.pattern)
-        setter = self.find_statement(effect.other, _compare_keys(effect.other, effect.request))
-        problem = effect.kind + _SETTER_SEPARATOR + setter.text.replace("|", "/")
-        return self._identify(problem, effect.request, _compare_keys(effect.request, effect.other))
+        request, other = effect.request, effect.other
+        if effect.kind == "double write":
+            return self._identify(effect.kind, request, effect.run.plan.injections[0].breakpoint.pattern)
+        is_one_key = effect.kind != "half-finished update"
+        missing = self.find_statement(other, _compare_keys(other, request) if is_one_key else b"")
+        problem = effect.kind + _SETTER_SEPARATOR + missing.text.replace("|", "/")
+        return self._identify(problem, request, _compare_keys(request, other) if is_one_key else b"")
 
     def identify_failure(self, run: RunResult) -> FindingId | None:
         """Return an ID for the failure in `run` that is stable across tests, made of its error, faults and statement.

@@ -193,3 +193,13 @@ def test_gate_option_retries_fails_on_a_warning_and_counts_only_runs_with_a_verd
     assert result.ret == pytest.ExitCode.TESTS_FAILED
     result.stdout.fnmatch_lines(["Warning: A write took effect twice*", "Tried 6 of 6 combinations*"])
     run.runpytest_inprocess("--hashslot-explore-budget=60s").stdout.fnmatch_lines(["Tried 2 of 6 combinations*"])
+
+
+def test_entry_for_a_half_finished_update_names_both_statements(run):
+    test = "import shop\ndef test_pay(redis_node):\n    shop.pay(redis_node)"
+    run.makepyfile(shop="def pay(r):\n    r.decrby('a', 5)\n    r.incrby('b', 5)", test_shop=test)
+    options = (*ONLY_FAILED_REQUEST, "--hashslot-explore-accept=known.txt")
+    run.runpytest_inprocess(*options, "--hashslot-explore-update")
+    entry = "shop.py::pay | half-finished update from r.incrby('b', 5) | DECRBY | r.decrby('a', 5)"
+    assert (run.path / "known.txt").read_text().splitlines()[1:] == [entry]
+    run.runpytest_inprocess(*options).assert_outcomes(passed=1)
