@@ -60,6 +60,13 @@ NO_SLOTS = "a standalone server has no slots"
 """The only reason for leaving out a default fault that is not worth reporting."""
 
 
+def choose_duration_s(fault: Fault, *, is_call_known: bool) -> float:
+    """Return after how many seconds the lasting `fault` ends at the latest. `is_call_known` refers to its request."""
+    if fault is Fault.FAILED_REQUEST and not is_call_known:
+        return UNOBSERVED_RETRIES_S_MAX
+    return DOWNTIME_S_MAX if fault in UNAVOIDABLE_FAULTS else LASTING_S_MAX
+
+
 def parse_faults(names: str | Iterable[str]) -> list[Fault]:
     """Return the faults with `names`. In one string, commas separate them.
 

@@ -24,17 +24,14 @@ from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff
 from hashslot.testing.exploration.ended_tasks import record_ended_tasks
 from hashslot.testing.exploration.failed_request import FailedRequest
 from hashslot.testing.exploration.faults import (
-    DOWNTIME_S_MAX,
     LASTING_FAULTS,
-    LASTING_S_MAX,
     NO_SLOTS,
-    UNAVOIDABLE_FAULTS,
     UNKNOWN_TIMEOUT_S,
-    UNOBSERVED_RETRIES_S_MAX,
     UNRETRIED_FAULTS,
     ExploreOptions,
     Fault,
     Injection,
+    choose_duration_s,
 )
 from hashslot.testing.exploration.recording import FiredFault, Recording, Request, TraceReader
 from hashslot.testing.exploration.responses import observe_responses
@@ -89,13 +86,6 @@ class _Stop(NamedTuple):
     request: Request
     node: NodeHandle
     client_id: int
-
-
-def _choose_duration_s(fault: Fault, request: Request) -> float:
-    """Return after how many seconds the lasting `fault` at `request` ends, unless something ends it sooner."""
-    if fault is Fault.FAILED_REQUEST and request.call is None:
-        return UNOBSERVED_RETRIES_S_MAX
-    return DOWNTIME_S_MAX if fault in UNAVOIDABLE_FAULTS else LASTING_S_MAX
 
 
 class TracedBlock:
@@ -278,7 +268,7 @@ class TracedBlock:
             self.recording.fired.append(FiredFault(fault, stop.request, next_index, held_s))
             self._resume(waiting)
             if fault in LASTING_FAULTS:
-                yield from self._sleep(_choose_duration_s(fault, stop.request))
+                yield from self._sleep(choose_duration_s(fault, is_call_known=stop.request.call is not None))
                 self._repairs.close()
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:

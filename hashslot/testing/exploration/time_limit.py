@@ -16,13 +16,11 @@ from math import inf
 from types import FrameType
 
 from hashslot.testing.exploration.faults import (
-    DOWNTIME_S_MAX,
     LASTING_FAULTS,
-    LASTING_S_MAX,
     UNKNOWN_TIMEOUT_S,
-    UNOBSERVED_RETRIES_S_MAX,
     Fault,
     RunPlan,
+    choose_duration_s,
 )
 from hashslot.testing.exploration.recording import RunResult
 
@@ -77,10 +75,9 @@ def compute_waits_s(plan: RunPlan, first: RunResult) -> float:
     timeouts_s = [block.options.timeout_s for block in first.blocks.values()]
     timeouts_s += [request.call.timeout_s for block in first.blocks.values() for request in block.requests if request.call]
     timeout_s = max((each for each in timeouts_s if each is not None and each < inf), default=UNKNOWN_TIMEOUT_S)
-    waits_s = {Fault.LATE_REPLY: timeout_s} | dict.fromkeys(LASTING_FAULTS, LASTING_S_MAX)
-    waits_s[Fault.DOWNTIME] = DOWNTIME_S_MAX
     are_calls_known = all(request.call for block in first.blocks.values() for request in block.requests)
-    waits_s[Fault.FAILED_REQUEST] = DOWNTIME_S_MAX if are_calls_known else UNOBSERVED_RETRIES_S_MAX
+    waits_s = {fault: choose_duration_s(fault, is_call_known=are_calls_known) for fault in LASTING_FAULTS}
+    waits_s[Fault.LATE_REPLY] = timeout_s
     return sum(waits_s.get(injection.fault, 0) for injection in plan.injections)
 
 
