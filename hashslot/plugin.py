@@ -66,7 +66,7 @@ _TIMEOUT = pytest.StashKey[Any]()
 _INTERRUPTED = pytest.StashKey[str]()
 """The report of the exploration that an interrupt has ended."""
 _REFUSALS = pytest.StashKey[Counter[str]]()
-"""What the targets of the servers of pytest-xdist's workers have refused."""
+"""The refused requests that pytest-xdist's workers have reported."""
 _REFUSALS_OUTPUT = "hashslot_refusals"
 _EXPLORED: dict[pytest.Item, ExploredTest] = {}
 """The tests whose exploration is in progress."""

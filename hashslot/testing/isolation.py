@@ -33,7 +33,7 @@ class SessionServers:
         self.running: dict[ManagedServers, str] = {}
         """The servers that the plugin's fixtures have started, each with the name of its fixture."""
         self.refusals: Counter[str] = Counter()
-        """What the targets of the servers that have stopped have refused, by command and reason."""
+        """The number of refused requests by command and reason, for the servers that have stopped."""
         self._clean: list[Any] = []
         """The servers that have been started or reset for the current test."""
         self._requested: list[Any] = []

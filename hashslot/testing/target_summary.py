@@ -1,4 +1,4 @@
-"""Tells a pytest session what the targets of its servers have refused. Performs I/O: reads the nodes' files."""
+"""Counts the requests that the targets of a pytest session have refused. Performs I/O: reads the nodes' files."""
 
 from __future__ import annotations
 

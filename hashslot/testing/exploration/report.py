@@ -202,7 +202,7 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
 
 
 def _choose_remedy(run: RunResult) -> str:
-    """Return what usually mends the failure of `run`, in which a fault has fired."""
+    """Return the usual remedy for the failure of `run`, in which a fault has fired."""
     fired = run.recording.fired[-1]
     if run.recording.ended_tasks:
         return "Let the task or thread handle the error and try again, or pass the error to the code that waits for it."

@@ -1,4 +1,4 @@
-"""Tells the requests of an application from those with which a test prepares and checks data. No I/O."""
+"""Separates the requests of an application from those with which a test prepares and checks data. No I/O."""
 
 from __future__ import annotations
 

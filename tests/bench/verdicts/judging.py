@@ -16,7 +16,7 @@ _FAILED_WITHOUT_FAULTS = re.compile(
 
 
 class Verdict(Enum):
-    """What the gate has made of a cell."""
+    """The gate's verdict on a cell."""
 
     FOUND = "found"
     MISSED = "MISSED"
