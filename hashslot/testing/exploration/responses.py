@@ -5,6 +5,7 @@ No exception crosses those boundaries. A status of 500 or more, or an exit statu
 
 from __future__ import annotations
 
+import inspect
 import os
 import subprocess
 from collections.abc import Callable, Iterator
@@ -32,7 +33,7 @@ _HOOKS = (
     _ResponseHook("http.client", "HTTPResponse", "begin", "status"),
     _ResponseHook("httpx", "Response", "__init__", "status_code"),
     _ResponseHook("httpx2", "Response", "__init__", "status_code"),
-    _ResponseHook("aiohttp", "ClientResponse", "_response_eof", "status"),
+    _ResponseHook("aiohttp", "ClientResponse", "start", "status"),
     _ResponseHook("werkzeug.test", "TestResponse", "__init__", "status_code"),
     _ResponseHook("django.test.client", "ClientMixin", "check_exception", "status_code", position=1),
 )
@@ -57,15 +58,25 @@ def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
 def _wrap_response(hook: _ResponseHook, on_response: ResponseHandler, owner: type, original: Method) -> Method:
     """Wrap `original`, the method that `hook` names, so that it reports its response."""
 
-    def call(*args: Any, **kwargs: Any) -> Any:
-        """Call the original method, and then `on_response`."""
-        result = original(*args, **kwargs)
+    def report(args: tuple[Any, ...]) -> None:
+        """Call `on_response` for the response among the method's arguments `args`."""
         status = getattr(args[hook.position], hook.attribute, None) if hook.position < len(args) else None
         if isinstance(status, int):
             on_response(status >= _FIRST_ERROR_STATUS)
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        """Call the original method, and then report the response."""
+        result = original(*args, **kwargs)
+        report(args)
         return result
 
-    return call
+    async def call_async(*args: Any, **kwargs: Any) -> Any:
+        """Await the original method, and then report the response."""
+        result = await original(*args, **kwargs)
+        report(args)
+        return result
+
+    return call_async if inspect.iscoroutinefunction(original) else call
 
 
 def _wrap_poll(on_response: ResponseHandler, owner: type, original: Method) -> Method:
