@@ -61,7 +61,7 @@ _HELP = {
     "PARTITION node [node ...] [NOFAILOVER] [KEEPCLIENTS | VANISH]": (
         "Partitions the nodes from all others, and from their clients. With VANISH, attempts to connect time out."
     ),
-    "LAG node": "Keeps later writes from a replica, or from all replicas of a primary, so that its reads are stale.",
+    "LAG node [DELAY duration]": "Keeps later writes from a replica, or from all replicas of a primary, or delays them.",
     "SLOW [node] duration": "Delays all that the node receives. A duration is in seconds, or has a unit: 500ms, 2min.",
     "FAILOVER node [FORCE]": "Promotes a replica in the node's shard. With FORCE, a synchronous shard may lose writes.",
     "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
@@ -154,6 +154,8 @@ class RehearseCommands:
                 servers.partition(*names, failover=failover, clients=b"KEEPCLIENTS" not in flags, vanish=b"VANISH" in flags)
             case b"LAG", [] | [_] if not flags:
                 servers.lag(which)
+            case b"LAG", [*node, option, delay] if len(node) < 2 and option.upper() == b"DELAY" and not flags:
+                servers.lag(*node, delay=parse_seconds(delay))
             case b"SLOW", [_] | [_, _] if not flags:
                 servers.slow(which if len(names) == 2 else None, parse_seconds(names[-1]))
             case b"RESTART", [] | [_] if failover:

@@ -20,12 +20,12 @@ class NodeConditions(Struct, frozen=True):
     """The faults of one node, apart from partitions. The defaults are those of a healthy node.
 
     Attributes:
-        is_lagging: Whether the node, a replica, applies nothing from its primary.
+        lag_ms: How late the node, a replica, applies its primary's writes. None if it applies none.
         delay_ms: The delay of its input from other nodes.
         delays_clients: Whether that delay also applies to its clients.
     """
 
-    is_lagging: bool = False
+    lag_ms: int | None = 0
     delay_ms: int = 0
     delays_clients: bool = True
 
@@ -34,7 +34,10 @@ class NodeConditions(Struct, frozen=True):
         slow: FaultRequest = ("REHEARSE", "SLOW", str(self.delay_ms))
         if not self.delays_clients:
             slow += ("PEERS",)
-        return [("REHEARSE", "LAG", "1" if self.is_lagging else "0"), slow]
+        lag: FaultRequest = ("REHEARSE", "LAG", "0" if self.lag_ms == 0 else "1")
+        if self.lag_ms:
+            lag += (str(self.lag_ms),)
+        return [lag, slow]
 
 
 _HEALTHY = NodeConditions()
@@ -78,13 +81,16 @@ class InjectedFaults:
         """Partition `node` from only `other`."""
         self._cut_links.add(frozenset((node, other)))
 
-    def lag(self, nodes: Iterable[str]) -> None:
-        """Make the replicas `nodes` apply nothing from their primaries."""
-        self._change_conditions(nodes, is_lagging=True)
+    def lag(self, nodes: Iterable[str], delay_ms: int | None = None) -> None:
+        """Make the replicas `nodes` apply their primaries' writes `delay_ms` late, or with None not at all. 0 ends the lag.
+
+        Clients and the cluster bus are not delayed. A replica never gets the writes that it lacks when its primary dies.
+        """
+        self._change_conditions(nodes, lag_ms=delay_ms)
 
     def end_lag(self, node: str) -> None:
         """Let `node` apply its primary's writes again."""
-        self._change_conditions([node], is_lagging=False)
+        self._change_conditions([node], lag_ms=0)
 
     def slow(self, nodes: Iterable[str], delay_ms: int, *, clients: bool) -> None:
         """Delay what `nodes` receive from other nodes and, if `clients` is true, from their clients. 0 ends the delay."""
@@ -127,7 +133,7 @@ class InjectedFaults:
 
     def is_lagging(self, node: str) -> bool:
         """Return whether replication lag has been injected into `node`."""
-        return self.get_conditions(node).is_lagging
+        return self.get_conditions(node).lag_ms != 0
 
     def is_partitioned(self, node: str) -> bool:
         """Return whether `node` is in a group that is partitioned from all other nodes."""

@@ -358,23 +358,25 @@ class ManagedServers(ABC):
 
     cut_off = partition
 
-    def lag(self, which: NodeName | None = None) -> None:
-        """Keep all later writes from a replica until `heal` is called, so that its reads are stale.
+    def lag(self, which: NodeName | None = None, *, delay: Duration | None = None) -> None:
+        """Keep all later writes from a replica, or delay them, until `heal` is called, so that its reads are stale.
 
         The replica stays connected. If it is promoted, the writes that it lacks are lost. With `sync=True`, writes wait
-        until it has left the in-sync set, and then only `failover(force=True)` promotes it.
+        until it has them or has left the in-sync set, after which only `failover(force=True)` promotes it.
 
         Args:
             which: The replica; or a primary or key, for all replicas of that primary.
+            delay: The real time after which the replica gets each write, such as "200ms". 0 ends the lag. By default,
+                it gets none. Clients and the cluster bus are not delayed.
 
-        Raises: ValueError if there is no such reachable replica.
+        Raises: ValueError if there is no such reachable replica, or if `delay` is negative or more than a day.
 
         Example:
             client.set("price", 1)
             cluster.lag("price")
             client.set("price", 2)  # The replica still answers 1.
         """
-        self._parts.node_faults.lag(which)
+        self._parts.node_faults.lag(which, None if delay is None else convert_to_seconds(delay))
 
     def slow(self, which: NodeNames | Duration | None = None, seconds: Duration | None = None) -> None:
         """Delay all that a node receives, from clients and from other nodes, until `heal` is called.

@@ -14,7 +14,7 @@ class DelayedInput:
     def __init__(self, loop: asyncio.AbstractEventLoop, deliver: Callable[[bytes], None]) -> None:
         """Create an empty queue that delays a connection's input, to simulate a slow network in tests.
 
-        `deliver` is called with each chunk when its delay has passed.
+        `deliver` is called with the input when its delay has passed.
         """
         self._loop, self._deliver = loop, deliver
         self._chunks: deque[tuple[float, bytes]] = deque()
@@ -31,9 +31,10 @@ class DelayedInput:
         if len(self._chunks) == 1:
             self._schedule()
 
-    def release(self) -> None:
-        """Deliver all held input, starting in the next event-loop iteration."""
-        self._chunks = deque((0.0, data) for _, data in self._chunks)
+    def release(self, within_ms: float = 0) -> None:
+        """Deliver all held input within `within_ms`, but not before the next event-loop iteration."""
+        latest_s = self._loop.time() + within_ms / 1000 if within_ms else 0.0
+        self._chunks = deque((min(due_s, latest_s), data) for due_s, data in self._chunks)
         self._schedule()
 
     def take(self) -> bytes:
@@ -48,10 +49,16 @@ class DelayedInput:
             self._timer.cancel()
         if self._chunks and (due_s := self._chunks[0][0]) < math.inf:
             # One extra ms, because uvloop's clock counts whole ms.
-            self._timer = self._loop.call_later(due_s - self._loop.time() + 0.001, self._deliver_first)
+            self._timer = self._loop.call_later(due_s - self._loop.time() + 0.001, self._deliver_due)
 
-    def _deliver_first(self) -> None:
-        """Pass the oldest chunk of delayed input to the `deliver` callback, and set the timer for the next chunk."""
-        _, data = self._chunks.popleft()
+    def _deliver_due(self) -> None:
+        """Pass all input that is due to the `deliver` callback, and set the timer for the next chunk.
+
+        One chunk per timer would limit the throughput, so that the delay would grow under load.
+        """
+        now_s = self._loop.time()
+        due = [self._chunks.popleft()[1]]
+        while self._chunks and self._chunks[0][0] < now_s:
+            due.append(self._chunks.popleft()[1])
         self._schedule()
-        self._deliver(data)
+        self._deliver(b"".join(due))

@@ -95,8 +95,8 @@ class ReplicaLink:
         if self.connection is not None:
             self.connection.leave_fast_path()
             is_up = self.connection.is_open and not self.connection.transport.is_closing()
-            if is_up and self.connection.delayed_input and not self.node.fault_injection.is_lagging:
-                self.connection.delayed_input.release()
+            if is_up and self.connection.delayed_input:
+                self.connection.delayed_input.release(self.node.fault_injection.lag_ms)
         elif self._timer is not None:
             self._timer.cancel()
             self._connect()
@@ -153,7 +153,7 @@ class _PrimaryConnection(NodeConnection):
     def _read_rest(self) -> bytes:
         """Return the input from the primary that has not been handled yet, or b"" while a test makes this replica lag."""
         self.leave_fast_path()
-        if self._link.node.fault_injection.is_lagging:
+        if self._link.node.fault_injection.lag_ms:
             return b""
         return self.delayed_input.take() + (b"" if self._stream is None else self._stream.take_rest()) + self._unread.read()
 

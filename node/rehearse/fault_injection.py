@@ -5,7 +5,6 @@ This costs nothing when unused: requests are matched against faults only while `
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -158,8 +157,8 @@ class FaultInjector:
         """How long input from other nodes is delayed."""
         self._delays_clients = False
         """Whether `latency_ms` also applies to clients."""
-        self.is_lagging = False
-        """Whether this node receives nothing from its primary."""
+        self.lag_ms: float = 0
+        """How long input from this node's primary is delayed, in addition to `latency_ms`. May be infinite."""
         self.monitored: MonitoredService | None = None
         """Set if this node serves as a Sentinel endpoint."""
         self._update_slow_path_flag()
@@ -208,8 +207,8 @@ class FaultInjector:
 
     def clear_faults(self) -> None:
         """Remove all queued faults, the latency and the lag. Only connected clients keep their delayed requests."""
-        if self.latency_ms or self.is_lagging:
-            self.set_lagging(False)
+        if self.latency_ms or self.lag_ms:
+            self.set_lag(0)
             self.set_latency(0, delays_clients=False)
         self.set_tracer(None)
         for client in list(self._orphans):
@@ -365,9 +364,12 @@ class FaultInjector:
         self._update_slow_path_flag()
         self._core.io.apply_network_faults()
 
-    def set_lagging(self, is_lagging: bool) -> None:
-        """Start or end simulated replication lag. While `is_lagging`, all input from this node's primary is held back."""
-        self.is_lagging = is_lagging
+    def set_lag(self, lag_ms: float) -> None:
+        """Delay all input from this node's primary by `lag_ms`, which may be infinite. 0 ends the lag.
+
+        Input that is still delayed when the link breaks, or when this node is promoted, is lost.
+        """
+        self.lag_ms = lag_ms
         self._core.io.apply_network_faults()
 
     def get_input_delay_ms(self, client: Client) -> int:
@@ -377,8 +379,8 @@ class FaultInjector:
 
     @property
     def stream_delay_ms(self) -> float:
-        """The ms by which injected faults delay the input from this node's primary; infinite during the `lag` fault."""
-        return math.inf if self.is_lagging else self.latency_ms
+        """The ms by which injected faults delay the input from this node's primary. May be infinite."""
+        return self.lag_ms + self.latency_ms
 
     def set_partition(self, members: frozenset[NodeId], admitted: Client | None, *, vanishes: bool = False) -> None:
         """Simulate a network partition between this node and the nodes in `members`. An empty set ends the partition.

@@ -24,7 +24,9 @@ class GroupNetwork:
         """Send each running node the changes of its `NodeConditions`, such as replication lag and latency."""
         faults = self._group.faults
         for node in self._group.running_nodes:
-            conditions = replace(faults.get_conditions(node.id), is_lagging=self._topology.is_lagging(node))
+            conditions = faults.get_conditions(node.id)
+            if self._topology.needs_lag_for_partition(node):
+                conditions = replace(conditions, lag_ms=None)
             with faults.track_requests(node.id, conditions.build_requests()) as missing:
                 if missing:
                     self._group.execute([node], *missing)

@@ -79,23 +79,22 @@ class NodeFaults:
         if vanish or not clients:
             self._network.apply_partitions(nodes)
 
-    def lag(self, which: NodeName | None) -> None:
-        """Make a replica lag, or all replicas of a primary, once they have the writes so far."""
+    def lag(self, which: NodeName | None, seconds: float | None) -> None:
+        """Make a replica, or all replicas of a primary, lag by `seconds` or for good, once they have the writes so far."""
+        delay_ms = None if seconds is None else _round_delay_up(seconds, "delay")
         node = self._topology.find_node(which)
         pairs = [pair for pair in self._topology.list_replications() if node in pair]
         if not pairs:
             raise ValueError(f"{node.host}:{node.port} is no reachable replica and has none, so nothing can lag.")
-        self._history.record("lag", [replica for _, replica in pairs])
+        self._history.record("lag", [replica for _, replica in pairs], note="" if seconds is None else f"by {seconds} s")
         for primary, replica in pairs:
             self._writes.catch_up(primary, [replica])
-            self._group.faults.lag([replica.id])
+            self._group.faults.lag([replica.id], delay_ms)
         self._network.apply_conditions()
 
     def slow(self, which: NodeNames | None, seconds: float) -> None:
         """Delay all that nodes receive by `seconds`, rounded up to a millisecond."""
-        if not 0 <= seconds <= _LATENCY_S_MAX:
-            raise ValueError("The latency must be between 0 and one day.")
-        delay_ms = max(1, math.ceil(round(seconds * 1000, 6))) if seconds else 0
+        delay_ms = _round_delay_up(seconds, "latency")
         inject = partial(InjectedFaults.slow, delay_ms=delay_ms, clients=True)
         self.change_conditions("slow", which, inject, note=f"by {seconds} s")
 
@@ -124,10 +123,14 @@ class NodeFaults:
             self._network.apply_partitions([node])
             raise
         self._history.record(f"lose the writes to {count} keys on", [node])
-        has_replicas = bool(self._topology.find_replicas(node))
+        replicas = self._topology.find_replicas(node)
+        for replica in replicas:
+            if self._group.faults.get_conditions(replica.id).lag_ms:  # It would have the writes, but not the rollback.
+                self._group.faults.end_lag(replica.id)
+        self._network.apply_conditions()
         self.shut_down([node], save=True)
         self._on_nodes_lost([node], failover=True, force=True)
-        if not has_replicas:
+        if not replicas:
             self._recover([node], [])
 
     def shut_down(self, nodes: list[NodeHandle], save: bool) -> None:
@@ -256,3 +259,13 @@ class NodeFaults:
         self._network.apply_conditions()
         self._failover.rejoin(isolated)
         self._writes.checkpoint()
+
+
+def _round_delay_up(seconds: float, name: str) -> int:
+    """Return `seconds` in whole milliseconds, rounded up.
+
+    Raises: ValueError, which calls the argument `name`, if it is negative or more than a day.
+    """
+    if not 0 <= seconds <= _LATENCY_S_MAX:
+        raise ValueError(f"The {name} must be between 0 and one day.")
+    return max(1, math.ceil(round(seconds * 1000, 6))) if seconds else 0

@@ -66,10 +66,8 @@ class SentinelTopology(GroupTopology):
         is_current = primary.number == self.primary_number
         return [node for node in self.replicas if node in self._group.reachable_nodes] if is_current else []
 
-    def is_lagging(self, node: NodeHandle) -> bool:
-        """Return whether `node` lags, or is a replica on the other side of a partition from the primary."""
-        if super().is_lagging(node):
-            return True
+    def needs_lag_for_partition(self, node: NodeHandle) -> bool:
+        """Return whether `node` is a replica on the other side of a partition from the primary."""
         faults = self._group.faults
         is_replica = self.get_role(node) == "slave"
         return is_replica and faults.is_partitioned(node.id) != faults.is_partitioned(self.primary.id)

@@ -106,8 +106,12 @@ class GroupTopology:
         return True
 
     def is_lagging(self, node: NodeHandle) -> bool:
-        """Return whether replication lag has been injected into `node`, so that it must receive nothing from its primary."""
-        return self._group.faults.is_lagging(node.id)
+        """Return whether a fault keeps `node` behind its primary, so that it cannot be expected to catch up."""
+        return self._group.faults.is_lagging(node.id) or self.needs_lag_for_partition(node)
+
+    def needs_lag_for_partition(self, node: NodeHandle) -> bool:
+        """Return whether only lag can partition `node` from its primary. That concerns replicas without a cluster bus."""
+        return False
 
     @property
     def has_elections(self) -> bool:

@@ -7,6 +7,7 @@ combines them into faults of a whole cluster.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from hashslot.cluster.events import ClusterError, Tick
@@ -155,10 +156,17 @@ def _rehearse_slow(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_lag(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE LAG 1 | 0`: hold back all that this node's primary sends, or deliver it. The link stays up."""
-    if args[2] not in (b"0", b"1"):
-        raise CommandError(SYNTAX)
-    ctx.node.fault_injection.set_lagging(args[2] == b"1")
+    """Handle `REHEARSE LAG 1 [ms] | 0`: hold back all that this node's primary sends, or deliver it. The link stays up."""
+    match args[2:]:
+        case [b"0"]:
+            lag_ms = 0.0
+        case [b"1"]:
+            lag_ms = math.inf
+        case [b"1", delay]:
+            lag_ms = _check_delay(parse_integer(delay))
+        case _:
+            raise CommandError(SYNTAX)
+    ctx.node.fault_injection.set_lag(lag_ms)
     return OK
 
 
@@ -212,7 +220,7 @@ _HELP = {
     "CUT BUS | CLIENTS [node-id ...]": "Partitions this node from these nodes, and with CLIENTS from all other clients.",
     "CUT HOST [node-id ...]": "Like CUT CLIENTS, and attempts to connect time out.",
     "SLOW ms [PEERS]": "Delays all that this node receives, or with PEERS only what other nodes send. 0 ends it.",
-    "LAG 1 | 0": "Holds back all that this replica's primary sends, or delivers it.",
+    "LAG 1 [ms] | 0": "Holds back all that this replica's primary sends, for ms or until LAG 0.",
 }
 _ANY = 1 << 30
 _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
@@ -228,7 +236,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"FIRED": (3, 3, _rehearse_fired),
     b"HELP": (2, 2, _rehearse_help),
     b"KEEP": (2, 3, rehearse_state.rehearse_keep),
-    b"LAG": (3, 3, _rehearse_lag),
+    b"LAG": (3, 4, _rehearse_lag),
     b"MONITOR": (10, _ANY, sentinel.rehearse_monitor),
     b"PIN": (2, 2, rehearse_state.rehearse_pin),
     b"RECENT": (2, 2, _rehearse_recent),

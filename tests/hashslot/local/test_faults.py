@@ -36,6 +36,8 @@ def test_node_is_sent_only_what_has_changed():
     assert update(faults, "a") == ["CUT BUS b", "SLOW 20 PEERS"]
     faults.lag("a")
     assert update(faults, "a") == ["LAG 1"]
+    faults.lag("a", 200)
+    assert update(faults, "a") == ["LAG 1 200"]
     faults.heal()
     assert update(faults, "a") == ["CUT BUS", "LAG 0", "SLOW 0"] and not faults.has_conditions
 

@@ -52,7 +52,13 @@ def test_every_fault_the_clock_and_the_reset(hashslot):
         assert {node["state"] for node in rehearse("NODES")} == {"up", state}
         rehearse("HEAL")
         assert client.incr("a") == count
-    for fault, state in {"LAG a": "lagging", "SLOW a 0.01": "slow", "PARTITION a KEEPCLIENTS": "partitioned"}.items():
+    states = {
+        "LAG a": "lagging",
+        "LAG a delay 5ms": "lagging",
+        "SLOW a 0.01": "slow",
+        "PARTITION a KEEPCLIENTS": "partitioned",
+    }
+    for fault, state in states.items():
         assert rehearse(fault) == "OK" and {node["state"] for node in rehearse("NODES")} == {"up", state}
         rehearse("HEAL")
     rehearse("MOVESLOT a b")

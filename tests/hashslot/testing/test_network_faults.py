@@ -61,6 +61,38 @@ def test_promoted_replica_lacks_the_writes_since_it_began_to_lag(replicated, fai
     assert [ask(node, "GET", "a") for node in find_shard(replicated)] == [survivor, survivor]
 
 
+def test_delayed_replica_gets_every_write_late(replicated):
+    primary, replica = find_shard(replicated)
+    replicated.lag("a", delay="200ms")
+    with redis.Redis(*primary.address, socket_timeout=60, single_connection_client=True) as client:
+        for _ in range(1000):  # One delay after another would take longer than WAIT does.
+            before = time.monotonic()
+            client.incr("a")
+        assert client.wait(1, 30_000) == 1 and time.monotonic() - before >= 0.2
+    assert ask(replica, "GET", "a") == b"1000"
+    assert "by 0.2 s" in replicated.report()
+
+
+@pytest.mark.parametrize(("ending", "survivor"), [("heal", b"2"), ("kill", b"1")])
+def test_delayed_write_outlasts_other_faults_and_is_lost_with_its_primary(replicated, ending, survivor):
+    primary, replica = find_shard(replicated)
+    ask(primary, "SET", "a", 1)
+    replicated.lag("a", delay="1h")
+    ask(primary, "SET", "a", 2)
+    replicated.slow(replica, "1ms")
+    assert ask(replica, "GET", "a") == b"1"
+    replicated.heal() if ending == "heal" else replicated.kill(primary)
+    assert ask(replica, "GET", "a") == survivor
+
+
+def test_writes_that_a_delayed_replica_already_has_can_be_lost(replicated):
+    primary, replica = find_shard(replicated)
+    ask(primary, "SET", "a", 1)
+    replicated.lag("a", delay="1h")
+    replicated.lose_writes("a")
+    assert ask(replica, "GET", "a") is None
+
+
 def test_lag_needs_a_replica_and_prevents_a_graceful_failover(server, replicated):
     with pytest.raises(ValueError, match="nothing can lag"):
         server.lag()

@@ -69,7 +69,7 @@ async def connect_pair(certificates: CertificateSet | None = None) -> tuple[Repl
             config.load(name.removeprefix("--"), [value])
     node: Any = SimpleNamespace(
         replication=SimpleNamespace(replica_side=replica_side),
-        fault_injection=SimpleNamespace(is_lagging=False, stream_delay_ms=0),
+        fault_injection=SimpleNamespace(lag_ms=0, stream_delay_ms=0),
         config=config,
         set_time=lambda now_ms: None,
     )
