@@ -95,6 +95,7 @@ def build_report(
     blocking, warnings = _list_problems(groups)
     doubts = [*doubts, *list_doubts(workload.coverage, sources, warnings)]
     by_tag = _sum_by_tag((table.usage if table.is_exact else representatives).items(), tags)
+    hot_keys = _find_top(table.usage, "uses", tags.rename)
     return PlanReport(
         sources=sources,
         requests=workload.requests,
@@ -114,11 +115,11 @@ def build_report(
             _describe_layout(slots, previous, totals, metric)
             for slots, previous in zip(layouts, [None, *layouts], strict=False)
         ],
-        hot_keys=_find_top(table.usage, "uses", tags.rename),
+        hot_keys=hot_keys,
         hot_tags=_find_top(by_tag, "uses" if metric == "requests" else "memory", lambda tag: tag),
         large_keys=_find_top(table.usage, "memory", tags.rename) if any(named["memory"]) else [],
         limits=[
-            _find_limit(each, totals[each], representatives, by_tag, tags)
+            _find_limit(each, totals[each], representatives, by_tag, tags, hot_keys)
             for each in dict.fromkeys((metric, "memory"))
             if any(totals[each])
         ],
@@ -228,7 +229,12 @@ def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[by
 
 
 def _find_limit(
-    metric: str, costs: list[float], keys: Mapping[bytes, KeyUsage], by_tag: Mapping[bytes, KeyUsage], tags: TagRules
+    metric: str,
+    costs: list[float],
+    keys: Mapping[bytes, KeyUsage],
+    by_tag: Mapping[bytes, KeyUsage],
+    tags: TagRules,
+    hot_keys: Sequence[HotSpot],
 ) -> ShardLimit:
     """Return the number of shards beyond which more do not help, because the slot with the highest cost cannot be split.
 
@@ -236,11 +242,16 @@ def _find_limit(
     """
     highest = max(costs)
     slot = costs.index(highest)
+    field = "uses" if metric == "requests" else metric
+    # `costs` has each operation at its first key's slot. But on a cluster, all that use a key must run in that key's slot.
+    if metric == "requests" and hot_keys and hot_keys[0].requests > highest:
+        highest = hot_keys[0].requests
+        slot = hot_keys[0].slot
     causes = [
         f"{kind} {format_key(tags.rename(name) if usages is keys else name)}"
         for kind, usages in (("hash tag", by_tag), ("key", keys))
         for name, usage in usages.items()
-        if 2 * getattr(usage, metric) > highest and (tags.find_slot(name) if usages is keys else key_slot(name)) == slot
+        if 2 * getattr(usage, field) > highest and (tags.find_slot(name) if usages is keys else key_slot(name)) == slot
     ]
     share = highest / sum(costs)
     return ShardLimit(metric, slot, round(share, 6), "".join(causes[:1]), math.ceil(1 / share - 1e-9))

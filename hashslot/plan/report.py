@@ -1,8 +1,12 @@
-"""The result of `hashslot plan`. Its fields are those of `--json`, and keys in it are printable text. No I/O."""
+"""The result of `hashslot plan`. Its fields are those of `--json`, and keys in it are printable text. No I/O.
+
+The entries of its lists are dataclasses, because `pandas.DataFrame` turns those into rows.
+"""
 
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from typing import Literal
 
 from msgspec import Struct, field, to_builtins
@@ -10,7 +14,8 @@ from msgspec import Struct, field, to_builtins
 Verdict = Literal["yes", "no", "uncertain", "unknown"]
 
 
-class SourceSummary(Struct):
+@dataclass(slots=True)
+class SourceSummary:
     """A source's `name` and detected `format`, and `notes` on what was left out or estimated."""
 
     name: str
@@ -18,7 +23,8 @@ class SourceSummary(Struct):
     notes: list[str]
 
 
-class ClusterProblem(Struct):
+@dataclass(slots=True)
+class ClusterProblem:
     """`count` operations with the same `kind` of problem, `command` and key `patterns`. A transaction or script is one.
 
     `example` is the first of them, on `line` of `source`. For stored keys, `command` is "" and `line` is 0.
@@ -35,14 +41,16 @@ class ClusterProblem(Struct):
     database: int = 0
 
 
-class AcceptedCount(Struct):
+@dataclass(slots=True)
+class AcceptedCount:
     """The `count` of the problems that a `rule` of `--accept` has matched."""
 
     rule: str
     count: int
 
 
-class TagMatches(Struct):
+@dataclass(slots=True)
+class TagMatches:
     """The number of `keys` that follow a `tag`, and one of them `before` and `after` it is renamed."""
 
     tag: str
@@ -52,7 +60,8 @@ class TagMatches(Struct):
     is_estimate: bool
 
 
-class RemainingGroup(Struct):
+@dataclass(slots=True)
+class RemainingGroup:
     """The `count` operations of a `ClusterProblem` that a proposal does not fix, and what to do about them."""
 
     kind: str
@@ -62,7 +71,8 @@ class RemainingGroup(Struct):
     remedy: str
 
 
-class TagProposal(Struct):
+@dataclass(slots=True)
+class TagProposal:
     """Hash `tags`, how many operations they fix, and the `busiest_to_mean` of each layout with them.
 
     If it `is_estimate`, `fixes` and `remaining` come from a sample of the operations.
@@ -77,7 +87,8 @@ class TagProposal(Struct):
     is_estimate: bool
 
 
-class ShardLoad(Struct):
+@dataclass(slots=True)
+class ShardLoad:
     """The totals of some `slots`. `bytes` are the arguments of the `requests`, and `memory` is in bytes."""
 
     slots: int
@@ -87,7 +98,8 @@ class ShardLoad(Struct):
     memory: int
 
 
-class BalancedLayout(Struct):
+@dataclass(slots=True)
+class BalancedLayout:
     """The balancer's best placement, and what has `moved` to get there from even ranges."""
 
     busiest_to_mean: float
@@ -95,7 +107,8 @@ class BalancedLayout(Struct):
     moved: ShardLoad
 
 
-class ShardLayout(Struct):
+@dataclass(slots=True)
+class ShardLayout:
     """A number of `shards` with even slot ranges. `moved` is what a rebalance moves to get here from the layout before."""
 
     shards: int
@@ -105,7 +118,8 @@ class ShardLayout(Struct):
     balanced: BalancedLayout
 
 
-class HotSpot(Struct):
+@dataclass(slots=True)
+class HotSpot:
     """A key or a hash tag. The `requests` of a key include all those of a transaction that uses it."""
 
     name: str
@@ -115,7 +129,8 @@ class HotSpot(Struct):
     memory: int
 
 
-class ShardLimit(Struct):
+@dataclass(slots=True)
+class ShardLimit:
     """The `slot` with the largest `share` of a `metric`. It cannot be split, so more than `shards` shards do not help.
 
     `cause` is the key or the hash tag that makes up most of it, or "".

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable, Sequence
-
-from msgspec.structs import replace
+from dataclasses import replace
 
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.plan.candidates import PREFIX_ALL_KEYS

@@ -8,6 +8,7 @@ from hashlib import sha1
 from pathlib import Path
 from random import Random
 
+import pandas
 import pytest
 from redis import RedisCluster
 from redis.crc import key_slot
@@ -250,3 +251,16 @@ def test_number_of_groups_is_bounded_and_no_problem_is_lost(tmp_path: Path) -> N
     requests = [f"RENAME {random.choice(names)}:a {random.choice(names)}:b" for _ in range(2500)]
     report = plan.run(write_log(tmp_path, *requests), shards=1)
     assert len(report.problems) <= 1001 and sum(problem.count for problem in report.problems) == 2500
+
+
+def test_lists_of_the_report_fit_a_data_frame(tmp_path: Path) -> None:
+    report = plan.run(write_keys(tmp_path, ["a", "a", "b"]), shards=[2, 3])
+    assert list(pandas.DataFrame(report.layouts)["shards"]) == [2, 3]
+    assert list(pandas.DataFrame(report.layouts[0].per_shard)["requests"]) == [1, 2]
+    assert list(pandas.DataFrame(report.hot_keys)["name"]) == ["a", "b"]
+
+
+def test_busiest_slot_has_at_least_the_share_of_a_key_in_cross_slot_transactions(tmp_path: Path) -> None:
+    requests = [line for user in range(20) for line in ("MULTI", f"INCR user:{user}", f"INCR total:{user % 2}", "EXEC")]
+    (limit,) = plan.run(write_log(tmp_path, *requests)).limits
+    assert (limit.share, limit.cause, limit.shards) == (0.5, "key total:0", 2)
