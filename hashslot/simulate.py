@@ -22,6 +22,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.bus_traffic import measure_bus_traffic
 from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.key_lists import wrap_key_lists
 from hashslot.simulation.keys import KeySource, load_key_weights, wrap_key_source
 from hashslot.simulation.placement import place_keys
 from hashslot.simulation.report import Report
@@ -44,7 +45,8 @@ def run(
         seed: The first random seed. The same seed gives the same results.
         seeds: The number of consecutive seeds to run for each combination.
         jobs: The number of worker processes, or 0 for one per CPU. Functions always run in the calling process.
-        **parameters: Values for the scenario's parameters, such as `shards=6`. A list is swept value by value.
+        **parameters: Values for the scenario's parameters, such as `shards=6`. A list or a NumPy array is swept value
+            by value. `keys` of a built-in scenario can also be a list of keys, or a list of such lists.
 
     Raises: ScenarioError if the scenario or a parameter is invalid.
 
@@ -53,6 +55,8 @@ def run(
         worst_ms = max(row["without_owner_ms"] for row in report.rows())
     """
     loaded = load_scenario(scenario)
+    if loaded.source in READY and "keys" in parameters:
+        parameters["keys"] = wrap_key_lists(parameters["keys"])
     return Report(loaded, run_sweep(loaded, parameters, range(seed, seed + seeds), jobs))
 
 

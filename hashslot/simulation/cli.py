@@ -15,7 +15,6 @@ from hashslot.formats.option_types import COUNTS
 if TYPE_CHECKING:
     from hashslot.simulation.report import Report
 
-"""The output width when standard output is not a terminal."""
 _MAX_EVENTS = 40
 _MAX_LINE_LENGTH = 500
 _MAX_RUNS_WITH_TEXT = 10
@@ -31,11 +30,28 @@ class _SimulateCommand(click.Command):
         Raises: click.UsageError for an unknown option, with a hint that scenario parameters are written as NAME=VALUE.
         """
         try:
+            if set(args) & set(ctx.help_option_names):
+                self._show_scenario_help(ctx, args)
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
             ctx.fail(
                 f"{error.format_message()}\nFor a parameter of the scenario, write {error.option_name.lstrip('-')}=VALUE."
             )
+
+    def _show_scenario_help(self, ctx: click.Context, args: list[str]) -> None:
+        """Print the help of the scenario that `args` name, and exit. Does nothing if they name none."""
+        name = self.make_parser(ctx).parse_args(list(args))[0].get("scenario")
+        if not isinstance(name, str):
+            return
+        from hashslot.simulation.scenario import load_scenario
+        from hashslot.simulation.scenario_help import format_scenario_help
+        from hashslot.simulation.values import ScenarioError
+
+        try:
+            click.echo(format_scenario_help(load_scenario(name), ctx.command_path))
+        except ScenarioError as error:
+            ctx.fail(str(error))
+        ctx.exit()
 
 
 @click.command(cls=_SimulateCommand)
@@ -78,6 +94,7 @@ def simulate(
 
     \b
       hashslot simulate                                      list the built-in scenarios
+      hashslot simulate failover --help                      list a scenario's parameters
       hashslot simulate failover -o failover.svg             print and draw one run's timeline
       hashslot simulate failover node-timeout=1s,2s,5s loss=0,1% --seeds 10 -o failover.svg
       hashslot simulate mine.toml                            run your own (docs/simulation.md)
@@ -107,7 +124,7 @@ def _list_scenarios() -> None:
 
     for name in READY:
         click.echo(f"{name:<12} {load_scenario(name).question}")
-    click.echo("\nRun one with `hashslot simulate NAME`. Add --show to print its source, or see --help.")
+    click.echo("\nRun one with `hashslot simulate NAME`. Add --help to list its parameters, or --show to print its source.")
 
 
 def _read_scenario_source(name: str) -> str:

@@ -12,6 +12,8 @@ from typing import Any
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import TopologyError, plan_zones
 from hashslot.formats.units import parse_value
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.hosts import SimulatedHost
 from hashslot.simulation.network import NetworkFaults, random_below
@@ -78,6 +80,7 @@ class ClientWorld(World):
         self.network.zone_delay_ms = parse_exact_duration_ms(zone_latency, "zone latency")
         self.zones: dict[str, list[SimulatedHost]] = {}
         """The hosts of each availability zone."""
+        self._needlessly_replaced: list[SimulatedHost] = []
         self._start_hosts(nodes, replicas, zones)
         self._started_ms = self.now_ms
         self.recorder: TimelineRecorder | None = TimelineRecorder(self, writes) if record_timeline else None
@@ -170,6 +173,23 @@ class ClientWorld(World):
         """Add the current state of `host` (serving, replica, down and so on) to the timeline, if one is being recorded."""
         if self.recorder is not None:
             self.recorder.record_state(host)
+
+    def on_failover(self, former_id: NodeId) -> None:
+        """Count the replacement of a primary as needless, unless it had crashed, was partitioned, or had agreed to it."""
+        former = next(host for host in self.hosts if host.id == former_id)
+        has_crashed = not former.running or not former.cluster.is_confirmed
+        voters = [host for host in self.hosts if former.cluster.slotmap.bits(host.id)]
+        reachable = sum(self.network.can_reach(former.name, voter.name) for voter in voters)
+        is_partitioned = reachable < quorum(len(voters))
+        has_agreed = bool(former.cluster.manual_failover.deadline_ms)
+        if not (has_crashed or is_partitioned or has_agreed):
+            self._needlessly_replaced.append(former)
+
+    def _count_needless_failovers(self) -> int:
+        """Return how often a primary was replaced that was only slow. One that has been paused ever since does not count."""
+        replaced = self._needlessly_replaced
+        hanging = {host.name for host in replaced if host.paused_events is not None and host.cluster.myself.is_primary}
+        return len(replaced) - len(hanging)
 
     # Clients ------------------------------------------------------------------------------------------------------
 
@@ -280,6 +300,7 @@ class ClientWorld(World):
                 for percent in (50, 99)
                 if self._write_latencies_ms
             },
+            "needless_failovers": self._count_needless_failovers(),
         }
 
 

@@ -342,6 +342,7 @@ class SimulatedCluster:
 
         The keys are `without_owner_ms` (the longest write outage of any shard), the numbers of `acknowledged`,
         `lost`, `unknown` and `refused` writes, and `write_p50_ms` and `write_p99_ms` if any write was acknowledged.
+        `needless_failovers` counts the primaries that were replaced although they were only slow, or paused for a while.
         """
         return self._world.compute_metrics()
 

@@ -198,6 +198,13 @@ class SimulatedHost(ServingNode):
         queued, self.queued = self.queued, []
         self.retry_writes(queued)
 
+    def change_role(self, effect: events.RoleChanged) -> None:
+        """Apply a change of role, and report it to the world if this replica has replaced its primary."""
+        former_primary, _ = self.following
+        super().change_role(effect)
+        if former_primary is not None and self.cluster.myself.is_primary:
+            self.world.on_failover(former_primary)
+
     @property
     def is_lagging(self) -> bool:
         """Whether this replica has stopped applying its primary's replication stream."""

@@ -16,16 +16,18 @@ from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.keys import load_function
-from hashslot.simulation.values import resolve_name
+from hashslot.simulation.values import ScenarioError, resolve_name
 
 VIRTUAL_NODES = 160
 """The number of points that each node has on the ring, as in Ketama."""
+MAX_RING_POINTS = 2_000_000
 _MASK = (1 << 64) - 1
 
 
-def hash64(data: bytes) -> int:
-    """Return a 64-bit hash of `data`."""
-    return int.from_bytes(blake2b(data, digest_size=8).digest(), "little")
+def hash64(data: bytes, seed: int = 1) -> int:
+    """Return a 64-bit hash of `data`. Each `seed` selects another hash function, and the first one is unsalted."""
+    salt = ((seed - 1) & _MASK).to_bytes(8, "little")
+    return int.from_bytes(blake2b(data, digest_size=8, salt=salt).digest(), "little")
 
 
 def mix64(value: int) -> int:
@@ -118,9 +120,23 @@ class HashSlotScheme(PlacementScheme):
 class RingScheme(PlacementScheme):
     """Consistent hashing: each node has many points on a ring, and a key belongs to the next point after its hash."""
 
+    def __init__(self, nodes: Sequence[str], seed: int = 1, vnodes: int = VIRTUAL_NODES) -> None:
+        """Give each of `nodes` `vnodes` points, whose positions depend on `seed`.
+
+        Raises: ScenarioError if the ring would have no points, or more than `MAX_RING_POINTS`.
+        """
+        super().__init__(nodes)
+        most = MAX_RING_POINTS // max(1, len(nodes))
+        if not 1 <= vnodes <= most:
+            raise ScenarioError(f"vnodes={vnodes} is out of range. With {len(nodes)} nodes, set it from 1 to {most}.")
+        self._seed = seed
+        self._vnodes = vnodes
+
     def place(self, keys: HashedKeys) -> list[str]:
         """Return the node name for each of `keys` by consistent hashing: the next point on the ring after its hash."""
-        points = sorted((hash64(f"{node}-{index}".encode()), node) for node in self.nodes for index in range(VIRTUAL_NODES))
+        points = sorted(
+            (hash64(f"{node}-{index}".encode(), self._seed), node) for node in self.nodes for index in range(self._vnodes)
+        )
         hashes = [point for point, _ in points]
         return [points[bisect(hashes, key_hash) % len(points)][1] for key_hash in keys.hashes]
 
@@ -128,9 +144,14 @@ class RingScheme(PlacementScheme):
 class RendezvousScheme(PlacementScheme):
     """Rendezvous hashing: each node computes a pseudo-random weight for the key, and the highest weight wins."""
 
+    def __init__(self, nodes: Sequence[str], seed: int = 1) -> None:
+        """Give each of `nodes` weights that depend on `seed`."""
+        super().__init__(nodes)
+        self._seed = seed
+
     def place(self, keys: HashedKeys) -> list[str]:
         """Return the node name for each of `keys` by rendezvous hashing: the node with the highest hash for that key."""
-        seeds = [(hash64(node.encode()), node) for node in self.nodes]
+        seeds = [(hash64(node.encode(), self._seed), node) for node in self.nodes]
         return [max([(mix64(key_hash ^ seed), node) for seed, node in seeds])[1] for key_hash in keys.hashes]
 
 
@@ -170,8 +191,15 @@ class CustomScheme(PlacementScheme):
         self._function = function
 
     def place(self, keys: HashedKeys) -> list[str]:
-        """Return the node name that the user's placement function chooses for each of `keys`."""
-        return [self._function(key, self.nodes) for key in keys.names]
+        """Return the node name that the user's placement function chooses for each of `keys`.
+
+        Raises: ScenarioError if the function returns anything else.
+        """
+        owners = [self._function(key, self.nodes) for key in keys.names]
+        for owner in dict.fromkeys(owners):
+            if owner not in self.nodes:
+                raise ScenarioError(f"The scheme returned {owner!r}. It must return one of the names, as in nodes[0].")
+        return owners
 
 
 SCHEMES: dict[str, type[PlacementScheme]] = {
@@ -192,6 +220,8 @@ def place_keys(
     *,
     add: Iterable[str] = (),
     remove: Iterable[str] = (),
+    seed: int = 1,
+    vnodes: int = VIRTUAL_NODES,
 ) -> list[str]:
     """Return the name of the node on which a placement scheme puts each of `keys`.
 
@@ -201,10 +231,12 @@ def place_keys(
         nodes: The names of the nodes with which the scheme starts.
         add: The nodes that then join, one at a time.
         remove: The nodes that leave after that, one at a time.
+        seed: Chooses the points of the ring, and the weights of rendezvous hashing.
+        vnodes: The number of points that each node has on the ring.
 
-    Raises: ScenarioError if there is no such scheme.
+    Raises: ScenarioError if there is no such scheme, or `vnodes` is out of range.
     """
-    placement = _create_scheme(scheme, nodes)
+    placement = _create_scheme(scheme, nodes, seed, vnodes)
     for node in add:
         placement.add(node)
     for node in remove:
@@ -212,10 +244,17 @@ def place_keys(
     return placement.place(_hash_keys(tuple(keys)))
 
 
-def _create_scheme(scheme: str | Callable[[bytes, list[str]], str], nodes: Sequence[str]) -> PlacementScheme:
+def _create_scheme(
+    scheme: str | Callable[[bytes, list[str]], str], nodes: Sequence[str], seed: int, vnodes: int
+) -> PlacementScheme:
     """Create the placement `scheme` (a built-in name, a function or `FILE.py:FUNCTION`) for `nodes`."""
     if callable(scheme):
         return CustomScheme(nodes, scheme)
     if ".py:" in scheme:
         return CustomScheme(nodes, load_function(scheme))
-    return SCHEMES[resolve_name(scheme, list(SCHEMES), "scheme")](nodes)
+    name = resolve_name(scheme, list(SCHEMES), "scheme")
+    if name == "ring":
+        return RingScheme(nodes, seed, vnodes)
+    if name == "rendezvous":
+        return RendezvousScheme(nodes, seed)
+    return SCHEMES[name](nodes)

@@ -214,4 +214,7 @@ def _format_legend_value(name: str, value: Any) -> str:
     """Return the chart legend text for the parameter `name` at `value`: "nodes 6" for a number, only
     `value` for a string.
     """
-    return value if isinstance(value, str) else f"{format_name(name)} {format_value(value)}"
+    if isinstance(value, str):
+        return value
+    text = f"{value:g}" if isinstance(value, float) else value  # Fewer digits would merge the series of close values.
+    return f"{format_name(name)} {text}"

@@ -21,17 +21,20 @@ from typing import Any, NoReturn
 from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 from hashslot.released.scenario_files import execute_user_file, with_old_names
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster, get_world
+from hashslot.simulation.labels import label_value
 from hashslot.simulation.timeline import Timeline
 from hashslot.simulation.values import (
     ScenarioError,
     coerce_parameter,
+    convert_from_numpy,
     count_nodes,
     format_name,
+    list_values,
     parse_duration_ms,
     resolve_name,
 )
 
-READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if")
+READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if", "stalls")
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
 FAULT_KEYS = ("kill", "power_off", "restart", "pause", "partition", "lag", "slow", "lose", "failover", "heal")
 """The faults of a TOML scenario. Each is the name of a method of `SimulatedCluster`."""
@@ -81,6 +84,8 @@ class Scenario:
     """Whether all runs must be done in the calling process."""
     select_parameters: Callable[[dict[str, list[Any]], set[str]], None] | None = None
     """Edits the values to simulate, given the names that the user has set: drops parameters that do not apply to them."""
+    description: str = ""
+    """The rest of the docstring whose first line is the question."""
 
     def __reduce__(self) -> tuple[type[Scenario], tuple[Any, ...]]:
         """Return the data that `pickle` stores for this scenario, leaving out functions that a user has written.
@@ -90,11 +95,12 @@ class Scenario:
         """
         function = self.function if self.source in READY else _raise_not_pickled
         defaults = {
-            name: tuple(map(_name_if_callable, value)) if isinstance(value, tuple) else _name_if_callable(value)
+            name: tuple(map(label_value, value)) if isinstance(value, tuple) else label_value(value)
             for name, value in self.defaults.items()
         }
         select = self.select_parameters if self.source in READY else None
-        return Scenario, (self.source, self.question, function, defaults, self.chart, self.in_process, select)
+        fields = (self.source, self.question, function, defaults, self.chart, self.in_process, select, self.description)
+        return Scenario, fields
 
     @property
     def has_cluster(self) -> bool:
@@ -113,7 +119,7 @@ class Scenario:
             name = resolve_name(given_name, list(self.defaults), "parameter")
             default = self.defaults[name]
             example = default[0] if isinstance(default, tuple) else default
-            given_values = _list_values(values)
+            given_values = list_values(values)
             if not given_values:
                 raise ScenarioError(f"{given_name} has no value. Example: {given_name}={example}")
             resolved[name] = [coerce_parameter(name, value, example) for value in given_values]
@@ -126,12 +132,12 @@ class Scenario:
 
         Raises: ScenarioError if "nodes" is given too, there are several replica counts, or a shard count is below 1.
         """
-        replica_counts = _list_values(given.get("replicas", self.defaults.get("replicas", 0)))
+        replica_counts = list_values(given.get("replicas", self.defaults.get("replicas", 0)))
         if len(replica_counts) != 1:
             raise ScenarioError("shards needs a single number of replicas. Give one, or give nodes instead of shards.")
         replicas = coerce_parameter("replicas", replica_counts[0], 1)
         converted = dict(given)
-        shard_counts = [coerce_parameter("shards", count, 3) for count in _list_values(converted.pop("shards"))]
+        shard_counts = [coerce_parameter("shards", count, 3) for count in list_values(converted.pop("shards"))]
         converted["nodes"] = [count_nodes(count, replicas, has_node_count="nodes" in given) for count in shard_counts]
         return converted
 
@@ -143,7 +149,7 @@ class Scenario:
         """
         accepted = inspect.signature(self.function).parameters
         arguments = {name: value for name, value in parameters.items() if name in accepted}
-        parameters = {name: _name_if_callable(value) for name, value in parameters.items()}
+        parameters = {name: label_value(value) for name, value in parameters.items()}
         if "seed" in accepted:
             arguments["seed"] = seed
         if not self.has_cluster:
@@ -153,16 +159,6 @@ class Scenario:
         recorder = get_world(cluster).recorder
         timeline = recorder.finish() if recorder is not None else None
         return ScenarioRun(parameters, seed, {**cluster.figures(), **metrics}, timeline)
-
-
-def _list_values(given: Any) -> list[Any]:
-    """Return the values to sweep for a parameter that was `given` as one value or as several."""
-    return list(given) if isinstance(given, list | tuple | range) else [given]
-
-
-def _name_if_callable(value: Any) -> Any:
-    """Return the name of `value` if it is a function, which is how results show it, and otherwise `value` itself."""
-    return getattr(value, "__name__", type(value).__name__) if callable(value) else value
 
 
 def _raise_not_pickled() -> NoReturn:
@@ -182,7 +178,7 @@ def _check_metrics(result: Any) -> dict[str, Any]:
         return {}
     if not isinstance(result, Mapping) or not all(isinstance(name, str) for name in result):
         raise ScenarioError(f"A scenario must return None or a dict such as {{'gap_ms': 12}}, not {result!r:.60}")
-    return dict(result)
+    return {name: convert_from_numpy(value) for name, value in result.items()}
 
 
 def load_scenario(source: str | Path | Callable[..., Any]) -> Scenario:
@@ -222,7 +218,8 @@ def scenario_from_function(function: Callable[..., Any], module: Any = None, sou
     chart = ChartSpec(**getattr(module, "CHART", {}))
     in_process = getattr(module, "HERE", False)
     select = getattr(module, "select_parameters", None)
-    return Scenario(source, docstring.split("\n")[0], function, defaults, chart, in_process, select)
+    question, _, description = docstring.partition("\n")
+    return Scenario(source, question, function, defaults, chart, in_process, select, description.strip())
 
 
 def _scenario_from_module(module: Any, source: str) -> Scenario:
@@ -377,6 +374,6 @@ def _parse_fault_arguments(action: str, value: Any, number: int) -> list[Any]:
         if value is not True and value != "all":
             raise ScenarioError(f'Fault {number}: heal ends all faults. Write heal = "all", or give one fault `lasts`.')
         return []
-    if action != "lose" and not _are_strings(_list_values(value)):
+    if action != "lose" and not _are_strings(list_values(value)):
         raise ScenarioError(f'Fault {number}: {action} = {value!r} is not a host name. Use "p1" or "p1, r1".')
     return [value]

@@ -12,11 +12,13 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from queue import SimpleQueue
 from typing import Any
 
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.subprocesses import build_python_command
+from hashslot.simulation.labels import label_values
 from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
 
@@ -39,9 +41,8 @@ def run_sweep(
     Raises: ScenarioError if a parameter is invalid or the scenario fails.
     """
     choices = scenario.resolve_parameters(given)
-    names = list(choices)
-    combinations = [dict(zip(names, values, strict=True)) for values in itertools.product(*choices.values())]
-    planned = [(combination, seed) for combination in combinations for seed in seeds]
+    planned = [(combination, seed) for combination in _combine(choices) for seed in seeds]
+    labelled = _combine({name: label_values(values) for name, values in choices.items()})
     jobs = min(jobs or count_usable_cpus(), len(planned))
     results = list[ScenarioRun]()
     if on_progress is not None:
@@ -51,10 +52,15 @@ def run_sweep(
         if _should_use_workers(scenario, planned, jobs)
         else _run_in_process(scenario, planned)
     ):
-        results.append(run)
+        results.append(replace(run, parameters=dict(labelled[len(results) // len(seeds)])))
         if on_progress is not None:
             on_progress(len(results), len(planned))
     return results
+
+
+def _combine(choices: Mapping[str, list[Any]]) -> list[dict[str, Any]]:
+    """Return every combination of one value for each parameter in `choices`."""
+    return [dict(zip(choices, values, strict=True)) for values in itertools.product(*choices.values())]
 
 
 def _should_use_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> bool:

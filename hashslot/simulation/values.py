@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from inspect import currentframe
@@ -18,7 +18,7 @@ Duration = float | str
 """Milliseconds, or a string with a unit such as "2s"."""
 
 _DURATIONS = ("node_timeout", "latency", "zone_latency", "disk")
-_COUNTS = ("shards", "nodes", "replicas", "zones", "writes", "wait", "sync", "count", "keys", "clients", "parts")
+_COUNTS = ("shards", "nodes", "replicas", "zones", "writes", "wait", "sync", "count", "keys", "clients", "parts", "vnodes")
 """The built-in parameters that are durations even without a unit, and those that never are."""
 
 
@@ -70,6 +70,22 @@ def count_nodes(shards: int, replicas: int, *, has_node_count: bool) -> int:
     if shards < 1:
         raise ScenarioError("A cluster needs at least one shard.")
     return shards * (1 + replicas)
+
+
+def convert_from_numpy(value: Any) -> Any:
+    """Return a number or an array of NumPy or pandas as Python's own number or list, and any other `value` unchanged."""
+    return value.tolist() if hasattr(value, "tolist") and not callable(value) else value
+
+
+def is_collection(given: Any) -> bool:
+    """Return whether a parameter was `given` several values, as a list, a range, an array or the like."""
+    return isinstance(given, Iterable) and not isinstance(given, str | bytes | Mapping) and not callable(given)
+
+
+def list_values(given: Any) -> list[Any]:
+    """Return the values to sweep for a parameter that was `given` as one value or as several."""
+    given = convert_from_numpy(given)
+    return list(map(convert_from_numpy, given)) if is_collection(given) else [given]
 
 
 def coerce_parameter(name: str, given: Any, default: Any) -> Any:
@@ -133,6 +149,8 @@ LABELS = {
     "writes": "writes per second and shard",
     "wait": "replicas required by WAIT",
     "skew": "request skew (Zipf exponent)",
+    "vnodes": "virtual nodes per node on the ring",
+    "stall": "mean length of a stall, ms",
     "sent_kb": "bus traffic per node, kB/s",
     "messages": "bus messages per node and second",
     "largest_over_mean": "load of the busiest node / mean load",
@@ -147,6 +165,7 @@ LABELS = {
 _COLUMN_HEADINGS = {
     "wait": "WAIT",
     "skew": "skew",
+    "vnodes": "vnodes",
     "replicas": "replicas",
     "writes": "writes",
     "loss": "loss",

@@ -1,14 +1,20 @@
 """How do hash slots compare with other placement schemes in balance and keys moved?
 
-`scheme` is slots, ring (consistent hashing with 160 virtual nodes per node), rendezvous, jump, modulo, or
+`scheme` is slots, ring (consistent hashing with `vnodes` virtual nodes per node), rendezvous, jump, modulo, or
 FILE.py:FUNCTION, a function that receives a key and the names of all nodes and returns one of the names.
+Each seed draws another ring.
 
 `keys` is uniform, zipf, tagged, FILE.py:FUNCTION (a function that returns keys), or a source of `hashslot plan`, such as
-a MONITOR log, a list of keys or an RDB file. With a source and several `nodes`, `start` defaults to the first of them.
+a MONITOR log, a list of keys or an RDB file. `count` is the number of keys to generate.
+
+`start` adds the keys that move on the way from that number of nodes. With a source and several `nodes`, it defaults to
+the first of them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from hashslot.simulate import KeySource, ScenarioError, load_key_weights, place_keys, wrap_key_source
@@ -22,8 +28,14 @@ def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
     """Prepare the scenario's parameter `values` in place, by opening each file or server that `keys` names.
 
     The parameter `count` is removed if no keys are generated. `start` is removed unless the user has `given` it. However,
-    when several numbers of nodes are compared on real keys, `start` defaults to the first number.
+    when several numbers of nodes are compared on real keys, `start` defaults to the first number. If the user has given
+    `vnodes`, the default is to compare the ring with slots on uniform keys.
     """
+    if "vnodes" not in given:
+        del values["vnodes"]
+    else:
+        defaults = {"scheme": ["slots", "ring"], "keys": ["uniform"]}
+        values |= {name: default for name, default in defaults.items() if name not in given}
     keys = values["keys"] = list(map(wrap_key_source, values["keys"]))
     if not any(each in GENERATED_KEY_SETS for each in keys):
         del values["count"]
@@ -40,6 +52,7 @@ def scenario(
     nodes: int = 10,
     count: int = 50_000,
     start: int = 0,
+    vnodes: int = 160,
 ) -> dict[str, Any]:
     """Measure how evenly the placement `scheme` (such as "slots" or "ring") spreads `keys` over `nodes` nodes.
 
@@ -51,19 +64,20 @@ def scenario(
     keys = wrap_key_source(keys)
     weights = load_key_weights(keys, count, seed)
     names = [f"node{index + 1}" for index in range(nodes)]
-    before = place_keys(weights, scheme, names)
+    place = partial(place_keys, weights, scheme, seed=seed, vnodes=vnodes)
+    before = place(names)
     loads = dict.fromkeys(names, 0.0)
     for key, node in zip(weights, before, strict=True):
         loads[node] += weights[key]
-    grown = place_keys(weights, scheme, names, add=["new"])
-    shrunk = place_keys(weights, scheme, names, remove=[names[nodes // 2]])
+    grown = place(names, add=["new"])
+    shrunk = place(names, remove=[names[nodes // 2]])
     metrics: dict[str, Any] = {
         "largest_over_mean": round(max(loads.values()) * nodes / sum(loads.values()), 4),
         "moved_by_new_node_percent": _percent_moved(before, grown),
         "moved_by_lost_node_percent": _percent_moved(before, shrunk),
     }
     if start:
-        metrics["moved_from_start_percent"] = _measure_resize(scheme, start, nodes, list(weights))
+        metrics["moved_from_start_percent"] = _measure_resize(place, start, nodes)
     if isinstance(keys, KeySource):
         total = sum(loads.values())
         shares = " ".join(f"{load / total:.1%}" for load in loads.values())
@@ -71,11 +85,11 @@ def scenario(
     return metrics
 
 
-def _measure_resize(scheme: Any, start: int, nodes: int, keys: list[bytes]) -> float:
-    """Return the percentage of `keys` that end up on another node if `start` nodes become `nodes`, one at a time."""
+def _measure_resize(place: Callable[..., list[str]], start: int, nodes: int) -> float:
+    """Return the percentage of keys that `place` puts on another node if `start` nodes become `nodes`, one at a time."""
     names = [f"node{index + 1}" for index in range(max(start, nodes))]
-    before = place_keys(keys, scheme, names[:start])
-    after = place_keys(keys, scheme, names[:start], add=names[start:], remove=reversed(names[nodes:]))
+    before = place(names[:start])
+    after = place(names[:start], add=names[start:], remove=reversed(names[nodes:]))
     return _percent_moved(before, after)
 
 

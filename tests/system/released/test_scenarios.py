@@ -22,7 +22,7 @@ SHOP = str(ROOT / "docs" / "simulation" / "shop.json")
 SMALL_RUNS: dict[str, dict[str, Any]] = {
     "failover": {"node_timeout": "300ms"},
     "gossip": {"nodes": [6, 32], "node_timeout": "500ms"},
-    "hot-key": {"skew": 1, "keys": 200},
+    "hot-key": {"skew": 1, "keys": 200, "cure": ["none", "client caching", "split key"]},
     "lost-writes": {"fault": "cut", "wait": 0, "node_timeout": "300ms"},
     "placement": {"keys": "tagged", "count": 300, "nodes": 3},
     "what-if": {"of": SHOP, "plan": ["as it is", "rebalance", "new node"]},
@@ -30,12 +30,19 @@ SMALL_RUNS: dict[str, dict[str, Any]] = {
 """Parameters that keep each built-in scenario short. The released what-if has its own planner for an even load."""
 
 
+def run_built_in(name: str, **parameters: Any) -> list[dict[str, Any]]:
+    """Return the rows of a built-in scenario, without the fields that it has gained since the copies were made."""
+    added = ("replicas", "primaries") if name == "hot-key" else ()
+    rows = simulate.run(name, jobs=1, **parameters).rows()
+    return [{field: value for field, value in row.items() if field not in added} for row in rows]
+
+
 @pytest.mark.parametrize("name", SMALL_RUNS)
 def test_released_copy_gives_the_same_results_as_the_built_in_scenario(name: str) -> None:
     path_before = list(sys.path)
     released = simulate.run(SCENARIOS / f"{name.replace('-', '_')}.py", jobs=1, **SMALL_RUNS[name])
     assert released.figures
-    assert released.rows() == simulate.run(name, jobs=1, **SMALL_RUNS[name]).rows()
+    assert released.rows() == run_built_in(name, **SMALL_RUNS[name])
     assert sys.path == path_before
     assert not {"node", "cluster", "gossip"} & sys.modules.keys()
 
@@ -46,7 +53,15 @@ def test_released_copy_gives_the_same_results_as_the_built_in_scenario(name: str
 )
 def test_copy_from_0_5_0_gives_the_same_results_as_the_built_in_scenario(name: str, parameters: dict[str, Any]) -> None:
     copy = Path(__file__).with_name("of_0_5_0") / "scenarios" / f"{name.replace('-', '_')}.py"
-    assert simulate.run(copy, jobs=1, **parameters).json_lines() == simulate.run(name, jobs=1, **parameters).json_lines()
+    released = simulate.run(copy, jobs=1, **parameters)
+    assert released.rows() == run_built_in(name, **parameters)
+    assert released.timeline() == simulate.run(name, jobs=1, **parameters).timeline()
+
+
+def test_replica_reads_of_a_released_copy_are_those_of_twice_the_nodes() -> None:
+    parameters = {"skew": 1, "keys": 200, "cure": "replica reads"}
+    (released,) = simulate.run(SCENARIOS / "hot_key.py", nodes=6, **parameters).rows()
+    assert [{**released, "nodes": 12}] == run_built_in("hot-key", nodes=12, **parameters)
 
 
 def test_faults_take_their_former_keyword() -> None:
@@ -72,10 +87,7 @@ def test_copy_of_what_if_that_imports_the_planners_from_the_cluster_package_stil
 
 def test_released_copy_runs_in_worker_processes() -> None:
     parameters = SMALL_RUNS["hot-key"]
-    assert (
-        simulate.run(SCENARIOS / "hot_key.py", jobs=2, **parameters).rows()
-        == simulate.run("hot-key", jobs=1, **parameters).rows()
-    )
+    assert simulate.run(SCENARIOS / "hot_key.py", jobs=2, **parameters).rows() == run_built_in("hot-key", **parameters)
 
 
 @pytest.mark.parametrize("name", ["two_faults.toml", "two_kills.py"])

@@ -1,0 +1,36 @@
+"""The text of `hashslot simulate SCENARIO --help`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from hashslot.formats.tables import format_table
+from hashslot.simulation.labels import label_value
+from hashslot.simulation.scenario import Scenario
+from hashslot.simulation.values import LABELS, format_name, list_values
+
+_MEANINGS = LABELS | {
+    "nodes": "all nodes, including replicas; or give shards",
+    "zones": "availability zones",
+    "sync": "1 turns on synchronous replication",
+}
+
+
+def format_scenario_help(scenario: Scenario, command: str) -> str:
+    """Return the question, the description and the parameters of `scenario`. `command` is the one that runs it."""
+    rows = [
+        [format_name(name), _format_default(default), _MEANINGS.get(name, "")] for name, default in scenario.defaults.items()
+    ]
+    paragraphs = [
+        f"Usage: {command} {scenario.source} [PARAMETER=VALUE[,VALUE]...]... [OPTIONS]",
+        scenario.question,
+        scenario.description,
+        format_table(["parameter", "default", "meaning"], rows) if rows else "It has no parameters.",
+        f"Every combination of values is run. `{command} --help` lists the options.",
+    ]
+    return "\n\n".join(filter(None, paragraphs))
+
+
+def _format_default(default: Any) -> str:
+    """Return a parameter's default as it would be typed, or "" if it has none."""
+    return ",".join(str(label_value(value)) for value in list_values(default) if value is not None)
