@@ -29,11 +29,15 @@ class LauncherChannel(Protocol):
 class LauncherProcess:
     """The launcher, running as a subprocess so that the caller's process is never forked. Threads may share it."""
 
-    def __init__(self, options: LaunchOptions) -> None:
-        """Start a launcher subprocess, which will run the nodes that `options` describe once `start` is called."""
+    def __init__(self, options: LaunchOptions, program: str = "") -> None:
+        """Start a launcher subprocess, which will run the nodes that `options` describe once `start` is called.
+
+        `program` is the path of a redis-server or valkey-server to run in place of hashslot.
+        """
         self._options = options
         self._lock = threading.Lock()
-        command, environment = build_python_command(PYTHON_ARGS)
+        args = ("-m", "hashslot.local.foreign_launcher", program) if program else PYTHON_ARGS
+        command, environment = build_python_command(args)
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._process.stdin is not None and self._process.stdout is not None
         self._requests = self._process.stdin

@@ -14,18 +14,22 @@ from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.messages import LauncherCommand, LaunchOptions, NodeHandle
 from hashslot.local.node_options import format_arguments
 from hashslot.local.node_processes import NodeProcesses
+from hashslot.local.server_programs import HASHSLOT, ServerProgram
 
 ResultT = TypeVar("ResultT")
 
-_DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000"}
-"""Partitions can be injected, and failovers finish within seconds."""
+_DEFAULT_SETTINGS = {"cluster-node-timeout": "2000"}
+"""Failovers finish within seconds."""
+_HASHSLOT_SETTINGS = {"enable-rehearse-command": "yes"}
+"""Partitions can be injected."""
 
 
 class LocalCluster:
     """A cluster of local processes, which stops when `close` is called or this process exits."""
 
-    def __init__(self) -> None:
-        """Create a handle for a local cluster that is not running yet; `start` launches it."""
+    def __init__(self, server: ServerProgram = HASHSLOT) -> None:
+        """Create a handle for a local cluster of `server` that is not running yet; `start` launches it."""
+        self.server = server
         self._processes = NodeProcesses()
         self._lock = asyncio.Lock()
         """Keeps the commands in order."""
@@ -50,11 +54,13 @@ class LocalCluster:
 
         `replicas` is the number per primary (None for the default), `port` is the first node's port (0 for free ports),
         and `settings` are redis.conf settings for all nodes. Each shard is spread over `zones` availability zones.
+        Redis and Valkey always get free ports, and no zones.
 
         Raises: NotStarted if the nodes cannot be started.
         """
-        options = format_arguments({**_DEFAULT_SETTINGS, **settings})
-        launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options))
+        own_settings = _HASHSLOT_SETTINGS if self.server.is_hashslot else {}
+        options = format_arguments({**own_settings, **_DEFAULT_SETTINGS, **settings})
+        launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options), self.server.path)
         self._processes.attach(launcher)
         self.secret = (await asyncio.to_thread(self._processes.start)).secret
         return self.nodes[0].address
