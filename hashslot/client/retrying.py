@@ -11,7 +11,7 @@ import random
 import time
 from abc import ABC, abstractmethod
 from collections import defaultdict, deque
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
@@ -25,6 +25,8 @@ _MAX_BATCH = 500
 """The most units in a pipeline if a node gets one at a time. The others then wait without their timeout running."""
 _REDIRECTS_BEFORE_DELAY = 5
 """After this many redirects a unit waits for the next retry, because the nodes do not agree on the owner yet."""
+_REFRESH_AFTER_FAILURE_S = 0.02
+"""The slot map is fetched this often while requests fail, because a stale map adds to the outage that a client sees."""
 
 
 class RequestUnit(Struct, gc=False):
@@ -33,6 +35,8 @@ class RequestUnit(Struct, gc=False):
     Attributes:
         slot: The slot of the first key, or None if any node can serve them.
         setup: Requests that a node must have received once before, which load scripts.
+        began_s: When the unit was due. Its latency counts from here, even if it was first sent later, at `sent_s`.
+        is_read: Whether a replica could serve it. `replica` is the one that the current attempt goes to, if any.
         retry_until_s: When the unit is given up. The default is one timeout after its first failure.
     """
 
@@ -44,6 +48,9 @@ class RequestUnit(Struct, gc=False):
     has_failed: bool = False
     redirects: int = 0
     ask_target: Address | None = None
+    sent_s: float = 0.0
+    is_read: bool = False
+    replica: Address | None = None
 
 
 UnitT = TypeVar("UnitT", bound=RequestUnit)
@@ -72,6 +79,11 @@ class RetryingClient(ABC, Generic[UnitT]):
         self._lanes: dict[Address, _Lane[UnitT]] = defaultdict(_Lane)
         self._retries: list[UnitT] = []
         self._next_refresh_s = 0.0
+        self._replicas: dict[Address, list[Address]] = {}
+        self.replica_share = 0.0
+        """The fraction of the reads whose first attempt goes to a replica."""
+        self.on_finished: Callable[[RequestUnit, Address | None, Any], None] | None = None
+        """Receives each unit that has ended, with the node that served it and its first reply, or with None twice."""
 
     @abstractmethod
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> object:
@@ -102,18 +114,30 @@ class RetryingClient(ABC, Generic[UnitT]):
         for unit in units:
             slot = random.randrange(SLOT_COUNT) if unit.slot is None else unit.slot
             address = unit.ask_target or self._owners[slot] or self._pool.get_random_connection().address
+            unit.replica = self._choose_replica(unit, address)
+            address = unit.replica or address
             lane = self._lanes[address]
             if not lane.queue and lane.senders < self._pipelines:
                 lane.senders += 1
                 self._spawn(self._drain_lane(lane, address))
+            elif lane.queue and unit.sent_s - lane.queue[0].sent_s > self._retry_interval_s:
+                self._request_slot_map()  # The node hangs, and may be replaced before the next timeout.
             lane.queue.append(unit)
+
+    def _choose_replica(self, unit: UnitT, primary: Address) -> Address | None:
+        """Return the replica of `primary` that is to serve `unit`, or None. A retry always goes to the primary."""
+        if not unit.is_read or unit.has_failed or unit.redirects or random.random() >= self.replica_share:
+            return None
+        replicas = self._replicas.get(primary)
+        return random.choice(replicas) if replicas else None
 
     async def _drain_lane(self, lane: _Lane[UnitT], address: Address) -> None:
         """Send the requests queued in `lane` to the node at `address`, one pipeline at a time, until the queue is empty."""
         while lane.queue:
             size = len(lane.queue) if self._pipelines > 1 else min(len(lane.queue), _MAX_BATCH)
             batch = [lane.queue.popleft() for _ in range(size)]
-            pipeline: list[Request] = []
+            is_for_replica = any(unit.replica for unit in batch)
+            pipeline: list[Request] = [("READONLY",)] if is_for_replica else []
             ends = []
             for unit in batch:
                 if unit.setup:
@@ -121,6 +145,8 @@ class RetryingClient(ABC, Generic[UnitT]):
                     lane.loaded.update(unit.setup)
                 pipeline += [("ASKING",), *unit.requests] if unit.ask_target else unit.requests
                 ends.append(len(pipeline))
+            if is_for_replica:
+                pipeline.append(("READWRITE",))  # Roles change, and later reads may be meant for a primary.
             try:
                 replies = await self._pool.get_connection(address).execute_all(pipeline, self._timeout_s)
             except NoReplyError:
@@ -176,9 +202,12 @@ class RetryingClient(ABC, Generic[UnitT]):
         self._send(retries)
 
     def _request_slot_map(self, address: Address | None = None) -> None:
-        """Start refreshing the slot map in the background, unless a refresh began within half a retry interval."""
+        """Start refreshing the slot map in the background, unless a refresh has just begun.
+
+        `address` is the target of a MOVED reply, or None to ask any node.
+        """
         if (now_s := time.monotonic()) >= self._next_refresh_s:
-            self._next_refresh_s = now_s + self._retry_interval_s / 2
+            self._next_refresh_s = now_s + (self._retry_interval_s / 2 if address else _REFRESH_AFTER_FAILURE_S)
             self._spawn(self._refresh_slot_map(address))
 
     async def _refresh_slot_map(self, address: Address | None = None) -> None:
@@ -187,6 +216,13 @@ class RetryingClient(ABC, Generic[UnitT]):
         if connection.is_busy:  # All its connections are, so it may hang.
             return
         with suppress(NoReplyError, NodeReplyError):
-            for start, end, (host, port, *_), *_ in await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s):
-                name = (host or b"").decode()
-                self.set_slot_owners({(start, end): (connection.address[0] if name in ("", "?") else name, port)})
+            for start, end, *nodes in await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s):
+                primary, *replicas = (_parse_node_address(node, connection.address) for node in nodes)
+                self.set_slot_owners({(start, end): primary})
+                self._replicas[primary] = replicas
+
+
+def _parse_node_address(node: Sequence[Any], sender: Address) -> Address:
+    """Return the address of a `node` in the CLUSTER SLOTS of `sender`, whose host stands in for an unknown one."""
+    host = (node[0] or b"").decode()
+    return sender[0] if host in ("", "?") else host, node[1]

@@ -39,7 +39,7 @@ _ZONE_ACTIONS: dict[str, Callable[..., Awaitable[str]]] = {
     "partition": OwnNodes.partition, "lag": OwnNodes.lag, "slow": OwnNodes.slow, "slow-link": OwnNodes.slow_link,
     "cut-link": OwnNodes.cut_link,
 }  # fmt: skip
-"""The actions whose argument `node` may also name an availability zone."""
+"""The actions whose argument `node` may also name an availability zone, or several nodes with commas."""
 _OWNED_ONLY_ACTIONS = (*_ZONE_ACTIONS, "heal", "sync", "full-coverage", "add", "add-shard")
 ACTIONS = (*_OWNED_ONLY_ACTIONS, "remove", "rebalance", "move-slot", "failover", "load", "balance")
 _RELEASED_NAMES = {"cut": "partition", "move": "move-slot"}
@@ -152,14 +152,16 @@ class LabActions:
         except (TypeError, ValueError) as error:
             raise ActionError(f"{action}: {error}") from None
         zones = {node["zone"] for node in self._monitor.frame["nodes"]} - {""} if action in _ZONE_ACTIONS else set()
-        if "node" in arguments and arguments["node"] not in (*self._monitor.sample.nodes, *zones):
-            raise ActionError(f"{action}: the cluster has no node with the ID {arguments['node']!r}")
+        if "node" in arguments and arguments["node"] not in zones:
+            for node in arguments["node"].split(",") if action in _ZONE_ACTIONS else [arguments["node"]]:
+                if node not in self._monitor.sample.nodes:
+                    raise ActionError(f"{action}: the cluster has no node with the ID {node!r}")
         for name in ("state", "clients"):
             if arguments.get(name, "on") not in ("on", "off"):
                 raise ActionError(f"{action}: the argument {name!r} must be 'on' or 'off'")
         verb = _get_verb(action)
         if action == "start":
-            verb = "restart" if arguments["node"] in self.describe()["faults"]["killed"] else "resume"
+            verb = "restart" if arguments["node"].split(",")[0] in self.describe()["faults"]["killed"] else "resume"
         return " ".join(filter(None, [verb, *(self._format_argument(*item) for item in arguments.items())]))
 
     def _format_argument(self, name: str, value: str) -> str:
@@ -168,8 +170,8 @@ class LabActions:
             return "from nodes and clients" if value == "on" else ""
         if name == "ms":
             return f"by {value}" if has_time_unit(value) else f"by {value} ms"
-        node = self._monitor.sample.nodes.get(value)
-        return node.name if node is not None else value
+        nodes = self._monitor.sample.nodes
+        return ",".join(nodes[part].name if part in nodes else part for part in value.split(","))
 
     def close(self) -> None:
         """Close the connections to the nodes."""
@@ -191,13 +193,13 @@ class LabActions:
 
     async def _add_node(self) -> str:
         """Start a new node, add it to the cluster as an empty primary, and return the equivalent shell commands."""
-        return await self._add_nodes(1)
+        return await self.add_nodes(1)
 
     async def _add_shard(self) -> str:
         """Add an empty primary with as many replicas as most shards have, but at least one. Return the shell commands."""
-        return await self._add_nodes(max(2, mode(len(shard["nodes"]) for shard in self._monitor.frame["shards"])))
+        return await self.add_nodes(max(2, mode(len(shard["nodes"]) for shard in self._monitor.frame["shards"])))
 
-    async def _add_nodes(self, count: int) -> str:
+    async def add_nodes(self, count: int) -> str:
         """Start `count` nodes in different zones, and add them as a primary and its replicas. Return the shell commands.
 
         Raises: ActionError if slots are unserved, in which case `add-shard` would refuse the nodes after they have started.
@@ -214,30 +216,30 @@ class LabActions:
             commands.append(command)
             names.append(str(HostPort(*address)))
         with self._show_activity(f"Joining the cluster: {', '.join(names)}"):
-            commands.append(await self._run_admin_command("add-shard", self._find_entry_node(), *names, "--slots", "0"))
+            commands.append(await self.run_admin_command("add-shard", self.find_entry_node(), *names, "--slots", "0"))
         self._monitor.add_event("hint", f"{names[0]} has no slots yet. Even out the slots, or turn on automatic balancing.")
         return "\n".join(commands)
 
-    def _find_entry_id(self, excluded_id: str = "") -> str:
-        """Return the ID of a responding primary other than `excluded_id`, preferring one that is not partitioned.
+    def _find_entry_id(self, *excluded_ids: str) -> str:
+        """Return the ID of a responding primary other than `excluded_ids`, preferring one that is not partitioned.
 
         Raises: ActionError if there is none.
         """
         primaries = [
             node
             for node, node_sample in self._monitor.sample.nodes.items()
-            if node_sample.is_responding and node_sample.entry.is_primary and node != excluded_id
+            if node_sample.is_responding and node_sample.entry.is_primary and node not in excluded_ids
         ]
         if not primaries:
             raise ActionError("no primary is responding")
         return min(primaries, key=lambda node: self.own_nodes is not None and self.own_nodes.faults.is_partitioned(node))
 
-    def _find_entry_node(self, excluded_id: str = "") -> str:
-        """Return the `host:port` of a responding primary other than `excluded_id`, preferably an unpartitioned one.
+    def find_entry_node(self, *excluded_ids: str) -> str:
+        """Return the `host:port` of a responding primary other than `excluded_ids`, preferably an unpartitioned one.
 
         Raises: ActionError if there is none.
         """
-        return self._get_node_name(self._find_entry_id(excluded_id))
+        return self._get_node_name(self._find_entry_id(*excluded_ids))
 
     async def _switch_balancer(self, state: str) -> str:
         """Turn automatic balancing "on" or "off", and return the equivalent shell command."""
@@ -248,14 +250,16 @@ class LabActions:
 
     async def _remove_node(self, node: str) -> str:
         """Move all slots off the node with ID `node` and remove it. Return the equivalent shell command."""
-        return await self._run_admin_command(
-            "del-node", self._find_entry_node(node), self._get_node_name(node), "--evacuate"
-        )
+        return await self.run_admin_command("del-node", self.find_entry_node(node), self._get_node_name(node), "--evacuate")
 
     async def _rebalance(self) -> str:
         """Spread the slots evenly over all primaries, empty ones included. Return the equivalent shell command."""
-        return await self._run_admin_command(
-            "rebalance", self._find_entry_node(), "--use-empty-primaries", "--threshold", "0"
+        return await self.even_out_slots()
+
+    async def even_out_slots(self, *flags: str) -> str:
+        """Run `hashslot cluster rebalance` on all primaries, with the further `flags`. Return the shell command."""
+        return await self.run_admin_command(
+            "rebalance", self.find_entry_node(), "--use-empty-primaries", "--threshold", "0", *flags
         )
 
     async def _move_slots(self, slots: str, node: str) -> str:
@@ -263,19 +267,19 @@ class LabActions:
 
         Return the equivalent shell command.
         """
-        return await self._run_admin_command(
-            "reshard", self._find_entry_node(), "--to", self._get_node_name(node), "--ranges", slots
+        return await self.run_admin_command(
+            "reshard", self.find_entry_node(), "--to", self._get_node_name(node), "--ranges", slots
         )
 
     async def _failover(self, node: str) -> str:
         """Promote the replica with ID `node`, and return the equivalent shell command."""
-        return await self._run_admin_command("failover", self._find_entry_node(), self._get_node_name(node))
+        return await self.run_admin_command("failover", self.find_entry_node(), self._get_node_name(node))
 
     def _get_node_name(self, node: str) -> str:
         """Return the `host:port` of the node with ID `node`."""
         return self._monitor.sample.nodes[node].name
 
-    async def _run_admin_command(self, *args: str) -> str:
+    async def run_admin_command(self, *args: str) -> str:
         """Run `hashslot cluster` with `args` in a subprocess, and return the command line for display.
 
         Raises: ActionError with the last line of stderr if the command fails.
@@ -287,7 +291,13 @@ class LabActions:
             *command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
         )  # fmt: skip
-        _, stderr = await process.communicate()
+        try:
+            _, stderr = await process.communicate()
+        except asyncio.CancelledError:
+            if self.own_nodes is not None and process.returncode is None:  # Its cluster is about to be stopped.
+                process.kill()
+                await process.wait()
+            raise
         if process.returncode:
             last_line = stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
             raise ActionError(last_line or f"hashslot cluster {args[0]} exited with status {process.returncode}")
@@ -303,7 +313,7 @@ class LabActions:
             raise ActionError("a file can be named only on the command line. Start the lab with --load file=LOG.")
         self._load_generator.set_load(spec, self._monitor.add_event)
         permission = ["--allow-changes"] if spec.sources else []
-        return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(spec), *permission])
+        return shlex.join(["hashslot", "lab", self.find_entry_node(), "--load", str(spec), *permission])
 
 
 def _get_verb(action: str) -> str:

@@ -43,6 +43,16 @@ class BalancerSwitch:
         """Whether a balancer is running. One that cannot work, as without slot statistics, stops by itself."""
         return self._balancer is not None and self._balancer.is_running
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether the balancer has met an error, or sees too few requests to judge. `text` says which."""
+        return self.state in ("idle", "error")
+
+    @property
+    def has_finished(self) -> bool:
+        """Whether the balancer has done all that it can for the current load."""
+        return self.state in ("balanced", "hot") or self.has_failed
+
     def turn_on(self, entry: Address) -> str:
         """Start balancing the cluster of the node at `entry` by requests, and return the equivalent shell command."""
         if self._balancer is None or not self.is_on:

@@ -16,7 +16,18 @@ from msgspec.structs import asdict, replace
 from hashslot.lab.actions import LabActions
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.cache_stats import CacheMeasurement, judge_new_shard
-from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator
+from hashslot.lab.definitions import (
+    CACHE_LOAD,
+    CACHE_MAXMEMORY,
+    CACHE_POLICY,
+    HOT_FRACTION,
+    MIN_PRIMARIES,
+    choose_hot_slot,
+    compute_step_timeout_s,
+    is_healthy,
+    is_replaced,
+)
+from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
@@ -24,20 +35,10 @@ from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import FULL_COVERAGE, ActionError
 
 _POLL_INTERVAL_S = 0.1
-_STEP_TIMEOUT_S = 60.0
-"""A step may take this long, in addition to three node timeouts."""
 _VIEWING_S = 3.0
 _LAGGING_WRITES = 40
 """The primary of a lagging replica is killed after it has acknowledged this many more checked writes."""
 _NOT_COUNTED = "Lost writes are not counted while nodes evict keys."
-_HOT_FRACTION = 0.7
-_MIN_PRIMARIES = 3
-"""With fewer primaries, those that survive are not a majority."""
-_CACHE_LOAD = LoadSpec(skew=0.8, keys=20_000, size=4096, reads=1.0, rate=1000, fill=True)
-_CACHE_MAXMEMORY = 8 << 20
-"""The memory limit of each node under `_CACHE_LOAD`, whose values take 82 MB in all. Under a much smaller limit, the
-memory that a node keeps after its first migration would cancel out the new shard.
-"""
 _FILLING_S, _MEASURING_S = 45, 10
 """The longest wait for the primaries to fill up, and the time over which a hit rate is measured."""
 
@@ -211,18 +212,18 @@ class ExperimentRunner:
         if len(sample.slot_counts) < 2:
             raise ActionError("This experiment needs two primaries with slots. Add a node and rebalance.")
         start, end, _ = max(sample.ranges, key=lambda item: item[1] - item[0])
-        first_slot = max(start, (start + end - HOT_RANGE_SLOTS) // 2)
-        self._status.text = f"{_HOT_FRACTION * 100:.0f} % of the requests now go to a few slots of one primary."
+        first_slot = choose_hot_slot(start, end)
+        self._status.text = f"{HOT_FRACTION * 100:.0f} % of the requests now go to a few slots of one primary."
         rate = max(self._generator.load.rate, LoadSpec().rate)  # Fewer requests are too few to sample quickly.
-        load = replace(self._generator.load, rate=rate, hot=_HOT_FRACTION, hotslot=first_slot)
+        load = replace(self._generator.load, rate=rate, hot=HOT_FRACTION, hotslot=first_slot)
         await self._perform("load", load=str(load))
         await self._refresh_heat()
         await self._sleep(_VIEWING_S)
         moved_before, errors_before = self._balancer.moved_slot_count, self._generator.error_count
         self._status.text = "The balancer samples the load, and moves as few slots as it can."
         await self._perform("balance", state="on")
-        await self._wait_until(lambda: self._balancer.state in ("balanced", "hot", "idle", "error"), "the balancer")
-        if self._balancer.state in ("idle", "error"):
+        await self._wait_until(lambda: self._balancer.has_finished, "the balancer")
+        if self._balancer.has_failed:
             raise ActionError(self._balancer.text)
         # The nodes' own request rates would include the lab's polls, and be stale on a busy machine.
         primary_count = len(self._monitor.frame["shards"])
@@ -246,9 +247,9 @@ class ExperimentRunner:
         if self._monitor.evicting:
             return await self._compare_hit_rates("your load and maxmemory")
         try:
-            self._status.command = await self._nodes.set_memory_limit(_CACHE_MAXMEMORY, "allkeys-lru")
-            await self._perform("load", load=str(_CACHE_LOAD))
-            return await self._compare_hit_rates(f"a sample load and {_CACHE_MAXMEMORY >> 20} MiB per node")
+            self._status.command = await self._nodes.set_memory_limit(CACHE_MAXMEMORY, CACHE_POLICY)
+            await self._perform("load", load=str(CACHE_LOAD))
+            return await self._compare_hit_rates(f"a sample load and {CACHE_MAXMEMORY >> 20} MiB per node")
         finally:
             if self._task is not None and not self._task.cancelling():
                 await self._perform("load", load=str(load))
@@ -328,9 +329,7 @@ class ExperimentRunner:
 
     async def _wait_for_failover(self, primary: str) -> None:
         """Wait until the node with ID `primary` has lost its slots, and all slots are served."""
-        await self._wait_until(
-            lambda: not self._get_node(primary)["slots"] and not self._monitor.frame["unserved"], "a replica to be elected"
-        )
+        await self._wait_until(lambda: is_replaced(self._monitor.frame, primary), "a replica to be elected")
 
     async def _heal(self, text: str) -> None:
         """Show `text`, undo all faults, and wait until the cluster has recovered."""
@@ -375,7 +374,7 @@ class ExperimentRunner:
         counts = self._monitor.sample.slot_counts
         shards = [shard["nodes"] for shard in self._monitor.frame["shards"] if shard["nodes"][0] in counts]
         replicated = [nodes for nodes in shards if len(nodes) > 1]
-        if len(shards) < _MIN_PRIMARIES or not replicated:
+        if len(shards) < MIN_PRIMARIES or not replicated:
             raise ActionError("This experiment needs three primaries and a replica. Run `hashslot lab --nodes 6`.")
         primary, *replicas = max(replicated, key=lambda nodes: counts[nodes[0]])
         return primary, replicas
@@ -408,7 +407,7 @@ class ExperimentRunner:
 
         Raises: ActionError after the timeout of a step; _ExperimentStoppedError if the user stops the experiment.
         """
-        deadline_s = time.monotonic() + _STEP_TIMEOUT_S + 3 * self._node_timeout_s
+        deadline_s = time.monotonic() + compute_step_timeout_s(self._node_timeout_s)
         while not self._should_stop:
             if condition():
                 return
@@ -416,17 +415,3 @@ class ExperimentRunner:
                 raise ActionError(f"Gave up waiting for {what}. The event log shows what happened instead.")
             await asyncio.sleep(_POLL_INTERVAL_S)
         raise _ExperimentStoppedError
-
-
-def is_healthy(frame: Frame, is_synchronous: bool) -> bool:
-    """Return whether all slots are served in `frame`, and all nodes are up and replicate in the given mode."""
-    nodes = {node["id"]: node for node in frame["nodes"]}
-    if frame["unserved"] or any(node["state"] != "up" or not node["answers"] for node in nodes.values()):
-        return False
-    for shard in frame["shards"]:
-        primary, *replicas = (nodes[node] for node in shard["nodes"])
-        if primary["slots"] and primary["sync"] not in (("active",) if is_synchronous else ("", "off")):
-            return False
-        if any(replica["link"] != "up" or replica["in_sync"] is False for replica in replicas):
-            return False
-    return True

@@ -9,8 +9,9 @@ import asyncio
 import random
 import time
 from bisect import bisect
-from collections import deque
-from collections.abc import Collection, Coroutine, Mapping, Sequence
+from collections import OrderedDict, deque
+from collections.abc import Collection, Coroutine, Iterator, Mapping, Sequence
+from functools import lru_cache
 from itertools import accumulate, count, islice
 from typing import Any
 
@@ -25,6 +26,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.cache_stats import compute_hit_rate
 from hashslot.lab.load_spec import LoadSpec
+from hashslot.lab.request_log import RequestLog, RequestRecord, read_version, stamp_version
 from hashslot.lab.user_load import AddEvent, LabReplay, read_key_weights
 
 PREFIX = "lab:"
@@ -36,7 +38,7 @@ HOT_RANGE_SLOTS = 2048
 _HOT_KEY_COUNT = 24
 CONNECTIONS_PER_NODE = 32
 _TICK_S = 0.01
-"""The requests that have become due are sent this often, as one pipeline per node."""
+"""Requests become due in groups, this often. Each group is sent as one pipeline per node."""
 _MAX_CATCH_UP_S = 0.25
 """Requests that are overdue by more than this are skipped."""
 _MAX_MEAN_DELAY_S = 0.05
@@ -44,10 +46,18 @@ _MAX_SKIPPED_FRACTION = 0.1
 """The generator is behind if its ticks are later than `_MAX_MEAN_DELAY_S`, or if it skips more than this."""
 _MAX_PENDING_REQUESTS = 20_000
 _MAX_PENDING_BYTES = 32_000_000
-_REQUEST_TIMEOUT_S = 1.0
+REQUEST_TIMEOUT_S = 1.0
 """The timeout of one attempt, and the age at which a request is no longer retried."""
+_REPLICA_REFRESH_TICKS = 100
+"""A load that reads from replicas fetches their list this often, because no redirect announces a new one."""
 _LATENCY_WINDOW_S = 10
 """Latency percentiles cover this many seconds."""
+
+
+@lru_cache(maxsize=2)
+def _sum_zipf_weights(keys: int, skew: float) -> list[float]:
+    """Return the cumulative weights of `keys` ranks. They are kept, so that a change of the load does not stall it."""
+    return list(accumulate((rank + 1) ** -skew for rank in range(keys)))
 
 
 class RequestSampler:
@@ -61,9 +71,11 @@ class RequestSampler:
         self._load = load
         self._source = source
         self._own_keys = list(key_weights or ())
-        weights = key_weights.values() if key_weights else ((rank + 1) ** -load.skew for rank in range(load.keys))
-        self._cumulative_weights = list(accumulate(weights))
-        self._value = b"x" * load.size
+        if key_weights:
+            self._cumulative_weights = list(accumulate(key_weights.values()))
+        else:
+            self._cumulative_weights = _sum_zipf_weights(load.keys, load.skew)
+        self._value = stamp_version(b"x" * load.size, 0)
         self._prefix = _CACHE_PREFIX if load.fill else PREFIX
         names = (f"{self._prefix}hot:{number}" for number in count())
         hot_keys = (name for name in names if (key_slot(name.encode()) - load.hotslot) % SLOT_COUNT < HOT_RANGE_SLOTS)
@@ -73,11 +85,25 @@ class RequestSampler:
         """Return the name of the key with popularity `rank`, where 0 is the hottest key."""
         load = self._load
         if not rank and load.split > 1:
-            return f"{self._prefix}0#{self._source.randrange(load.split)}"
+            return self._name_part(self._source.randrange(load.split))
         # Spread the tagged keys evenly over the ranks, whatever their fraction is.
         if int((rank + 1) * load.tags) > int(rank * load.tags):
             return f"{self._prefix}{{tag {rank % 10}}}:{rank}"
         return f"{self._prefix}{rank}"
+
+    def _name_part(self, part: int) -> str:
+        """Return the name of one of the keys into which the hottest key is split."""
+        return f"{self._prefix}0#{part}"
+
+    def list_keys(self) -> Iterator[str | bytes]:
+        """Yield every key of the load. The most popular generated keys come last, so that a full cache keeps them."""
+        if self._own_keys:
+            yield from self._own_keys
+        else:
+            yield from map(self.make_key, range(self._load.keys - 1, 0, -1))
+            yield from map(self._name_part, range(self._load.split)) if self._load.split > 1 else [self.make_key(0)]
+        if self._load.hot:
+            yield from self._hot_keys
 
     def next_request(self) -> tuple[str | bytes | int, ...]:
         """Return the arguments of one random GET or SET, following the load's key popularity and share of reads."""
@@ -101,7 +127,7 @@ class IntervalStats(Struct):
     """The load generator's counts for about one second, which began at the monotonic time `began_s`.
 
     Every request counts once: in `requests` if it was served, or in `errors` when it first fails. `latencies` are in ms
-    and include retries. `skipped` requests were never sent. `delay_s` is the total by which the `ticks` were late.
+    from the due time, with retries. `skipped` requests were never sent. The `ticks` were late by `delay_s` in all.
     `hits` and `misses` are the served GETs that have found a value, and those that have not.
     """
 
@@ -133,7 +159,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
 
         `source` supplies the randomness, and `access` is the login of a replay.
         """
-        super().__init__(connections, pipelines=CONNECTIONS_PER_NODE, timeout_s=_REQUEST_TIMEOUT_S, retry_interval_s=0.2)
+        super().__init__(connections, pipelines=CONNECTIONS_PER_NODE, timeout_s=REQUEST_TIMEOUT_S, retry_interval_s=0.2)
         self._access = access or ConnectOptions()
         self._addresses: Collection[Address] = ()
         self._replayed = IntervalStats(0.0)
@@ -152,6 +178,32 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         """Totals of the generated GETs that have found a value, and of those that have not."""
         self.served_s: dict[Address, float] = {}
         """The monotonic time at which each node last served a request."""
+        self._log: RequestLog | None = None
+        self._versions = count(1)
+        self._cached = OrderedDict[Any, tuple[float, bytes]]()
+        """The expiry time and the value of each key in the client's own cache, oldest first."""
+
+    def start_log(self) -> RequestLog:
+        """Record every request of the loads that are set from now on, and give each write a value of its own."""
+        self._log = RequestLog()
+        self.on_finished = self._record_request
+        return self._log
+
+    def _record_request(self, unit: RequestUnit, node: Address | None, reply: Any) -> None:
+        """Add `unit` to the log. A `reply` without a `node` has come from the client's own cache."""
+        assert self._log is not None
+        request = unit.requests[0]
+        is_served = node is not None or reply is not None
+        record = RequestRecord(
+            unit.slot, unit.is_read, unit.began_s, unit.sent_s, time.monotonic(), is_served, node, unit.has_failed,
+            unit.redirects,
+        )  # fmt: skip
+        if is_served and request[0].upper() in ("GET", b"GET"):
+            record.is_hit = reply is not None
+        if self.replay is None:
+            record.key = request[1]
+            record.version = read_version(reply if unit.is_read else request[2])
+        self._log.records.append(record)
 
     def set_members(self, addresses: Collection[Address]) -> None:
         """Send load only to the nodes at `addresses`. Close the connections to all others, and forget their slots."""
@@ -172,16 +224,22 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         is_running = self._scheduler is not None and not self._scheduler.done()
         if self.replay and is_running and spec and previous and replace(previous, speed=spec.speed) == spec:
             self.load, self.replay.log.speed = load, spec.speed
+            self.replay.log.replica_share = load.replica_reads
             return
         key_weights = read_key_weights(load.key_source) if load.key_source else None
         self.replay = None if spec is None else LabReplay(spec, self._addresses, self._access, add_event)
         self.load, self._replayed = load, IntervalStats(0.0)
-        self._pending_count -= len(self._retries)
+        for unit in self._retries:
+            self._give_up(unit)
         self._retries = []
+        self._cached.clear()
+        self.replica_share = load.replica_reads
         if self._scheduler is not None:
             self._scheduler.cancel()
         self._sampler = None
         if self.replay is not None:
+            self.replay.log.replica_share = load.replica_reads
+            self.replay.log.on_finished = self.on_finished
             self._scheduler = self._spawn(self.replay.run())
         elif load.rate:
             self._sampler = RequestSampler(load, self._source, key_weights)
@@ -204,29 +262,71 @@ class LoadGenerator(RetryingClient[RequestUnit]):
 
     async def _send_on_schedule(self, sampler: RequestSampler) -> None:
         """Send the requests of `sampler` at the load's rate, until cancelled."""
-        rate, max_pending = self.load.rate, min(_MAX_PENDING_REQUESTS, _MAX_PENDING_BYTES // (self.load.size + 1))
-        previous_s = time.monotonic()
+        due_s = time.monotonic() + _TICK_S
         fraction = 0.0
-        while True:
-            await asyncio.sleep(_TICK_S)
-            now_s, stats = time.monotonic(), self._intervals[-1]
-            due, fraction = divmod(fraction + (now_s - previous_s) * rate, 1)
-            sent = max(0, min(int(due), int(rate * _MAX_CATCH_UP_S) + 1, max_pending - self._pending_count))
-            stats.skipped += int(due) - sent
-            stats.ticks += 1
-            stats.delay_s += now_s - previous_s - _TICK_S
-            previous_s = now_s
-            self.send_requests([sampler.next_request() for _ in range(sent)])
+        for tick in count():
+            if self.replica_share and not tick % _REPLICA_REFRESH_TICKS:
+                self._request_slot_map()
+            await asyncio.sleep(due_s - time.monotonic())
+            now_s = time.monotonic()
+            self._intervals[-1].ticks += 1
+            self._intervals[-1].delay_s += now_s - due_s
+            while due_s <= now_s:
+                due_count, fraction = divmod(fraction + _TICK_S * self.load.rate, 1)
+                self._send_due_requests(sampler, int(due_count), due_s)
+                due_s += _TICK_S
 
-    def send_requests(self, requests: Sequence[tuple[str | bytes | int, ...]]) -> None:
-        """Start sending `requests`, each of which has its key as the second argument."""
+    def _send_due_requests(self, sampler: RequestSampler, due_count: int, due_s: float) -> None:
+        """Send the `due_count` requests that were due at `due_s`. Skip them if they are long overdue, or too many wait."""
+        room = min(_MAX_PENDING_REQUESTS, _MAX_PENDING_BYTES // (self.load.size + 1)) - self._pending_count
+        is_overdue = time.monotonic() - due_s > _MAX_CATCH_UP_S
+        sent_count = 0 if is_overdue else max(0, min(due_count, room))
+        self._intervals[-1].skipped += due_count - sent_count
+        if self._log is not None and sent_count < due_count:
+            self._log.skipped.append((due_s, due_count - sent_count))
+        self.send_requests([sampler.next_request() for _ in range(sent_count)], due_s)
+
+    def send_requests(self, requests: Sequence[tuple[Any, ...]], due_s: float | None = None) -> None:
+        """Start sending `requests`, which are GETs and SETs. Their latency counts from `due_s`, or else from now."""
         now_s = time.monotonic()
         self._pending_count += len(requests)
-        keys = (args[1] if isinstance(args[1], bytes) else str(args[1]).encode() for args in requests)
-        self._send(
-            RequestUnit(key_slot(key), [args], began_s=now_s, retry_until_s=now_s + _REQUEST_TIMEOUT_S)
-            for args, key in zip(requests, keys, strict=True)
+        units = [self._build_unit(request, now_s if due_s is None else due_s, now_s) for request in requests]
+        self._send(unit for unit in units if not self._serve_from_cache(unit))
+
+    def _build_unit(self, request: tuple[Any, ...], due_s: float, now_s: float) -> RequestUnit:
+        """Return the unit that sends `request`. While requests are logged, a SET's value gets the next version."""
+        command, key = request[:2]
+        if self._log is not None and command == "SET":
+            request = (command, key, stamp_version(request[2], next(self._versions)), *request[3:])
+        return RequestUnit(
+            key_slot(key if isinstance(key, bytes) else str(key).encode()),
+            [request],
+            began_s=due_s,
+            sent_s=now_s,
+            retry_until_s=now_s + REQUEST_TIMEOUT_S,
+            is_read=command == "GET",
         )
+
+    def _serve_from_cache(self, unit: RequestUnit) -> bool:
+        """Answer the read in `unit` from the client's own cache if that has a fresh copy, and return whether it has."""
+        key = unit.requests[0][1]
+        expiry_s, value = self._cached.get(key, (0.0, b""))
+        if not unit.is_read or expiry_s <= unit.sent_s:
+            return False
+        self._intervals[-1].requests += 1
+        self._finish(unit, None, value)
+        self._count_read(key, is_hit=True)
+        return True
+
+    def _cache_value(self, key: Any, value: bytes | None) -> None:
+        """Keep the `value` that was read for `key`, if the load has a local cache, and drop the expired copies."""
+        if not self.load.local_cache or value is None:
+            return
+        now_s = time.monotonic()
+        self._cached[key] = now_s + self.load.local_cache / 1000, value
+        self._cached.move_to_end(key)
+        while next(iter(self._cached.values()))[0] <= now_s:
+            self._cached.popitem(last=False)
 
     def _handle_replies(self, unit: RequestUnit, replies: Sequence[Any], sender: Address) -> None:
         """Count the request in `unit` as served, redirected or failed, according to the `replies` of `sender`.
@@ -237,8 +337,9 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         if not isinstance(replies[0], NodeReplyError):
             self.served_s[sender] = time.monotonic()
             stats.requests += not unit.has_failed
-            self._finish(unit)
-            if unit.requests[0][0] == "GET":
+            self._finish(unit, sender, replies[0])
+            if unit.is_read:
+                self._cache_value(unit.requests[0][1], replies[0])
                 self._count_read(unit.requests[0][1], is_hit=replies[0] is not None)
         elif redirection := parse_redirection(replies[0], sender):
             self._count(moved=not redirection.is_ask, ask=redirection.is_ask)
@@ -264,10 +365,12 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         self._count(errors=not unit.has_failed)
         self._finish(unit)
 
-    def _finish(self, unit: RequestUnit) -> None:
-        """Mark the request in `unit` as finished, whether it was served or abandoned, and record its latency."""
+    def _finish(self, unit: RequestUnit, node: Address | None = None, reply: Any = None) -> None:
+        """Mark the request in `unit` as served by `node` with `reply`, or else as abandoned, and record its latency."""
         self._pending_count -= 1
         self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
+        if self.on_finished is not None:
+            self.on_finished(unit, node, reply)
 
     def _count(self, errors: int = 0, moved: int = 0, ask: int = 0) -> None:
         """Add failed requests and redirects to the current interval and to the totals."""
@@ -310,10 +413,10 @@ class LoadGenerator(RetryingClient[RequestUnit]):
             "hits": round(current.hits / elapsed_s),
             "misses": round(current.misses / elapsed_s),
             "hit_rate": compute_hit_rate(hits, misses),
-            "p50": _get_quantile(latencies, 0.5),
-            "p99": _get_quantile(latencies, 0.99),
-            "p999": _get_quantile(latencies, 0.999),
-            "p99_1s": _get_quantile(sorted(current.latencies), 0.99),
+            "p50": get_quantile(latencies, 0.5),
+            "p99": get_quantile(latencies, 0.99),
+            "p999": get_quantile(latencies, 0.999),
+            "p99_1s": get_quantile(sorted(current.latencies), 0.99),
             "redirects_in_all": self.moved_count + self.ask_count,
             "errors_in_all": self.error_count,
             "behind": current.skipped > _MAX_SKIPPED_FRACTION * self.load.rate * elapsed_s
@@ -321,6 +424,6 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         }
 
 
-def _get_quantile(latencies: Sequence[float], fraction: float) -> float | None:
+def get_quantile(latencies: Sequence[float], fraction: float) -> float | None:
     """Return the quantile `fraction` (0.99 for p99) of the sorted `latencies`, or None if there are none."""
     return round(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))], 2) if latencies else None

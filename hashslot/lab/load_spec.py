@@ -17,12 +17,21 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from hashslot.formats.units import has_time_unit, parse_duration
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.text.numbers import parse_memory
 
-_LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000, "hotslot": SLOT_COUNT - 1}
+_LIMITS = {
+    "keys": 10_000_000,
+    "size": 1_000_000,
+    "rate": 100_000,
+    "split": 1000,
+    "hotslot": SLOT_COUNT - 1,
+    "local_cache": 3_600_000,
+}
 """The maximum of each integer parameter of a generated load."""
-_GENERATED_PARAMETERS = ("skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill")
+_GENERATED_PARAMETERS = ("skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill", "local_cache")
+_COMMON_PARAMETERS = ("replica_reads",)
 _KEY_SHAPE_PARAMETERS = ("skew", "tags", "split")
 """These shape the generated keys, and so do not apply to those of a file."""
 _REPLAY_PARAMETERS = ("file", "speed", "rdb", "tag", "repeat")
@@ -78,6 +87,8 @@ class LoadSpec(Struct, frozen=True):
         hot: The fraction of requests that go to a hot spot: 24 more keys in 2,048 consecutive slots.
         hotslot: The first slot of the hot spot.
         fill: Whether a read that misses is followed by a write of its key, as in an application with a cache.
+        local_cache: For how many milliseconds the client answers reads of a key from its own copy.
+        replica_reads: The fraction of the reads that go to a replica.
         key_source: If not "", the keys and their popularity come from this source, as in `hashslot simulate`.
         replay: If set, this log is sent instead of generated requests.
     """
@@ -92,6 +103,8 @@ class LoadSpec(Struct, frozen=True):
     hot: float = 0.0
     hotslot: int = 0
     fill: bool = False
+    local_cache: int = 0
+    replica_reads: float = 0.0
     key_source: str = ""
     replay: ReplaySpec | None = None
 
@@ -104,14 +117,14 @@ class LoadSpec(Struct, frozen=True):
         """Return the load in `--load` syntax, such as "zipf:1.1,rate=2000", or "none" if the rate is 0."""
         if not self.rate:
             return "none"
-        if self.replay is not None:
-            return str(self.replay)
         defaults = LoadSpec()
         overrides = [
-            ",fill=yes" if name == "fill" else f",{name}={getattr(self, name):.10g}"
-            for name in _GENERATED_PARAMETERS[1:]
+            ",fill=yes" if name == "fill" else f",{name.replace('_', '-')}={getattr(self, name):.10g}"
+            for name in (*_GENERATED_PARAMETERS[1:], *_COMMON_PARAMETERS)
             if getattr(self, name) != getattr(defaults, name)
         ]
+        if self.replay is not None:
+            return str(self.replay) + "".join(overrides)
         return (f"keys={escape_commas(self.key_source)}" if self.key_source else f"zipf:{self.skew:g}") + "".join(overrides)
 
 
@@ -129,7 +142,8 @@ def parse_load(text: str) -> LoadSpec:
     given = dict(pairs)
     if "file" in given:
         _refuse_parameters(pairs, _GENERATED_PARAMETERS, "does not apply to file=. Set the pace with speed=10")
-        return LoadSpec(replay=_parse_replay(pairs))
+        replica_reads = _parse_in_range("replica_reads", given.get("replica_reads", "0"), 0, 1)
+        return LoadSpec(replay=_parse_replay(pairs), replica_reads=replica_reads)
     _refuse_parameters(pairs, _REPLAY_PARAMETERS, "applies only to the replay of a log. Example: file=shop.log,speed=10")
     key_source = given.pop("keys") if _parse_number(given.get("keys", "1")) is None else ""
     if "://" in key_source and "@" in key_source:  # The load's text is shown on the page, and recorded.
@@ -154,9 +168,9 @@ def _split_parameter(token: str) -> tuple[str, str]:
     match = re.fullmatch(r"([^=:]*)[=:]\s*(.+)", token)
     if match is None:
         raise InvalidLoadError(f"Invalid --load {token!r}. Examples: zipf:1.1,keys=10000,rate=500 or file=shop.log")
-    name = match[1].strip().lower().replace("zipf", "skew")
-    if name not in (known := (*_GENERATED_PARAMETERS, *_REPLAY_PARAMETERS)):
-        raise InvalidLoadError(f"Unknown --load parameter {name!r}. Valid parameters: {', '.join(known)}")
+    name = match[1].strip().lower().replace("zipf", "skew").replace("-", "_")
+    if name not in (known := (*_GENERATED_PARAMETERS, *_COMMON_PARAMETERS, *_REPLAY_PARAMETERS)):
+        raise InvalidLoadError(f"Unknown --load parameter {name!r}. Valid parameters: {', '.join(known).replace('_', '-')}")
     return name, match[2]
 
 
@@ -200,9 +214,11 @@ def _parse_in_range(name: str, text: str, minimum: float, maximum: float) -> flo
     Raises: InvalidLoadError unless it is one from `minimum` to `maximum`.
     """
     number = (name == "size" and parse_memory(text)) or _parse_number(text)
+    if name == "local_cache" and has_time_unit(text):
+        number = parse_duration(text, "ms")
     if number is None:
         token = f"zipf:{text}" if name == "skew" else f"{name}={text}"
         raise InvalidLoadError(f"Invalid --load {token!r}. Example: zipf:1.1,keys=10000,rate=500")
     if not minimum <= number <= maximum:
-        raise InvalidLoadError(f"Invalid --load: {name} must be between {minimum} and {maximum:,}")
+        raise InvalidLoadError(f"Invalid --load: {name.replace('_', '-')} must be between {minimum} and {maximum:,}")
     return number

@@ -5,6 +5,7 @@ thing at a time, so each of its reads is the *final read* that the checker needs
 lost in a later failover, so a writer rereads its last two lists every two seconds, and after every failure.
 
 Memory and CPU use are bounded because older lists are deleted. A write is checked for at least a minute.
+`hashslot experiment` instead keeps all lists of its short run, and reads them once at the end.
 
 An evicted list looks like a lost one. So the writers pause while nodes evict keys, and then begin new lists.
 """
@@ -39,13 +40,13 @@ _MAX_LIST_AGE_S = KEY_TTL_S / 2
 
 
 class _CheckedList(Struct):
-    """The appends to one key that may have taken effect, and how many acknowledged ones the last read lacked."""
+    """The appends to one key that may have taken effect, and the acknowledged ones that the last read lacked."""
 
     key: str
     created_s: float
     appends: list[Operation] = []
     has_ttl: bool = False
-    lost: int = 0
+    lost: list[Operation] = []
 
 
 class CheckedWriter:
@@ -74,16 +75,29 @@ class CheckedWriter:
     @property
     def lost(self) -> int:
         """The number of acknowledged appends that were missing when their list was last read."""
-        return self._lost_in_deleted_lists + sum(item.lost for item in self._lists)
+        return self._lost_in_deleted_lists + sum(len(item.lost) for item in self._lists)
 
-    async def append(self) -> bool:
-        """Try once to RPUSH a new value to the current test list, and return whether the write was acknowledged."""
+    def list_appends(self) -> list[Operation]:
+        """Return the appends to the retained lists that may have taken effect."""
+        return [append for item in self._lists for append in item.appends]
+
+    def list_lost_appends(self) -> list[Operation]:
+        """Return the acknowledged appends to the retained lists that were missing when those were last read."""
+        return [append for item in self._lists for append in item.lost]
+
+    async def append(self, *, wait: int = 0, keeps_all: bool = False) -> bool:
+        """Try once to RPUSH a new value to the current test list, and return whether the write was acknowledged.
+
+        With `wait`, that many replicas must also confirm it. With `keeps_all`, no older list is deleted.
+        """
         if not self._lists or len(self._lists[-1].appends) == LIST_LENGTH:
-            if len(self._lists) == RETAINED_LISTS:
+            if len(self._lists) == RETAINED_LISTS and not keeps_all:
                 await self._delete_oldest_list()
             self._lists.append(_CheckedList(next(self._keys), time.monotonic()))
         current, value, start_s = self._lists[-1], next(self._values), time.monotonic()
         outcome, length, address = await self._client.execute((Action.APPEND.value, current.key, value))
+        if wait and outcome is Outcome.OK and not await self._client.wait_for_replicas(address, wait):
+            outcome = Outcome.UNKNOWN
         if outcome is not Outcome.REFUSED:
             current.appends.append(Operation(Action.APPEND, current.key, outcome, start_s, time.monotonic(), value))
         if outcome is not Outcome.OK:
@@ -105,7 +119,8 @@ class CheckedWriter:
                 return False
             read_s = time.monotonic() + 0.001  # After the last append, even on a clock with a coarse resolution.
             read = Operation(Action.READ_LIST, item.key, outcome, read_s, read_s, elements=list(map(parse_value, reply)))
-            item.lost = sum(violation.anomaly is Anomaly.LOST for violation in check_history([*item.appends, read]))
+            violations = check_history([*item.appends, read])
+            item.lost = [violation.evidence[0] for violation in violations if violation.anomaly is Anomaly.LOST]
         self.checked_s = began_s
         return True
 
@@ -116,7 +131,7 @@ class CheckedWriter:
     async def _delete_oldest_list(self) -> None:
         """Stop checking the oldest list and delete it. If that fails, its TTL removes it."""
         oldest = self._lists.popleft()
-        self._lost_in_deleted_lists += oldest.lost
+        self._lost_in_deleted_lists += len(oldest.lost)
         await self._client.execute(("DEL", oldest.key))
 
     def close(self) -> None:
@@ -175,6 +190,40 @@ class LostWriteCounter:
     async def run(self, is_enabled: Callable[[], bool]) -> None:
         """Detect lost writes by appending values and reading them back while `is_enabled()` is true, until cancelled."""
         await asyncio.gather(*(self._run_writer(writer, is_enabled) for writer in self._writers))
+
+    async def write(self, rate: float, wait: int, stop: asyncio.Event) -> None:
+        """Append up to `rate` values per second until `stop` is set, and read none back. `wait` is as for `append`."""
+        interval_s = len(self._writers) / rate
+
+        async def write_steadily(writer: CheckedWriter, due_s: float) -> None:
+            """Make `writer` append from `due_s` on. It does not make up for the time that it has waited for a reply."""
+            while not stop.is_set():
+                if (wait_s := due_s - time.monotonic()) > 0:
+                    await asyncio.sleep(min(wait_s, _WRITE_INTERVAL_S))
+                    continue
+                await writer.append(wait=wait, keeps_all=True)
+                due_s = max(due_s + interval_s, time.monotonic())
+
+        # In the order of their slots, the writers of a shard would write in bursts.
+        writers = enumerate(random.sample(self._writers, len(self._writers)))
+        await asyncio.gather(*(write_steadily(writer, time.monotonic() + index / rate) for index, writer in writers))
+
+    async def check(self, since_s: float) -> bool:
+        """Read back the lists that have not been read since the time `since_s`, and return whether that succeeded."""
+        return all(await asyncio.gather(*(writer.check() for writer in self._writers if writer.checked_s < since_s)))
+
+    def list_appends(self) -> list[Operation]:
+        """Return all writers' appends that may have taken effect."""
+        return [append for writer in self._writers for append in writer.list_appends()]
+
+    def list_lost_appends(self) -> list[Operation]:
+        """Return all writers' acknowledged appends that the last check did not find."""
+        return [append for writer in self._writers for append in writer.list_lost_appends()]
+
+    def close(self) -> None:
+        """Close the writers' connections."""
+        for writer in self._writers:
+            writer.close()
 
     async def _run_writer(self, writer: CheckedWriter, is_enabled: Callable[[], bool]) -> None:
         """Make `writer` append values and periodically read them back while `is_enabled()` is true, until cancelled.

@@ -98,6 +98,7 @@ class ClusterMonitor:
         self._last_error = ""
         """The error from the most recent failed poll of a node's view."""
         self._heat_request = asyncio.Event()
+        self._sampling = asyncio.Lock()
         self.sample = ClusterSample(0.0)
         self.frame: Frame = {}
         """The latest frame."""
@@ -187,9 +188,32 @@ class ClusterMonitor:
         self._load_generator.set_members(addresses)
         self._writes.set_members(addresses)
 
-    async def run(self) -> None:
-        """Poll the cluster five times a second and pass its state to the `on_frame` callback, until cancelled."""
-        watchers = (self._watch_slot_stats(), self._watch_migrations(), self._watch_clients())
+    async def poll(self) -> None:
+        """Poll all nodes once, with their statistics, and publish a frame. It may be called with or without `run`."""
+        await self._refresh(briefly=False)
+        await self._poll_all_stats()
+        self._publish_frame()
+
+    async def publish_lost_writes(self) -> None:
+        """Publish a frame with the current number of lost writes, for a caller that has just checked them."""
+        self._lost_count = await self._count_lost_writes()
+        self._publish_frame()
+
+    def _publish_frame(self) -> None:
+        """Build a frame with the events since the previous one, and pass it to the `on_frame` callback."""
+        self.frame = self._build_frame(self._new_events, self._has_new_slot_stats)
+        self._new_events = []
+        self._has_new_slot_stats = False
+        self._on_frame(self.frame)
+
+    async def run(self, *, with_heat: bool = True) -> None:
+        """Poll the cluster five times a second and pass its state to the `on_frame` callback, until cancelled.
+
+        Without `with_heat`, the slot statistics are not polled. Their large replies delay the load.
+        """
+        watchers = [self._watch_migrations(), self._watch_clients()]
+        if with_heat:
+            watchers.append(self._watch_slot_stats())
         pollers = [asyncio.create_task(watcher) for watcher in watchers]
         try:
             count, due = 0, time.monotonic()
@@ -199,10 +223,7 @@ class ClusterMonitor:
                     await self._poll_all_stats()
                 is_idle = self.now_s - self._last_event_s > _IDLE_AFTER_S and not self.sample.moving
                 await self._refresh(briefly=is_idle and count % _SAMPLES_PER_STATS_POLL != 0)
-                new_events, self._new_events = self._new_events, []
-                with_heat, self._has_new_slot_stats = self._has_new_slot_stats, False
-                self.frame = self._build_frame(new_events, with_heat)
-                self._on_frame(self.frame)
+                self._publish_frame()
                 due = max(due + _SAMPLE_INTERVAL_S, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
         finally:
@@ -214,12 +235,13 @@ class ClusterMonitor:
 
         With `briefly`, a node only gets a PING if its previous CLUSTER NODES and CLUSTER INFO replies can be reused.
         """
-        before, self.sample = self.sample, await self._take_sample(briefly=briefly)
-        if before.nodes.keys() != self.sample.nodes.keys():
-            self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)  # A new node has not been polled yet.
-            self._update_members()
-        self._record_events(detect_events(before, self.sample))
-        self._record_events(self._metrics.on_sample(before, self.sample))
+        async with self._sampling:
+            before, self.sample = self.sample, await self._take_sample(briefly=briefly)
+            if before.nodes.keys() != self.sample.nodes.keys():
+                self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)  # A new node has not been polled yet.
+                self._update_members()
+            self._record_events(detect_events(before, self.sample))
+            self._record_events(self._metrics.on_sample(before, self.sample))
 
     async def _take_sample(self, silent_s: float = _UNRESPONSIVE_TIMEOUT_S, *, briefly: bool = False) -> ClusterSample:
         """Query all known nodes concurrently with CLUSTER NODES and CLUSTER INFO, and return the merged cluster state.
@@ -327,9 +349,14 @@ class ClusterMonitor:
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._heat_request.wait()
-            pause_s = await self._poll_primaries(self._poll_slot_stats, *_SLOT_STATS_INTERVAL_RANGE_S)
-            self._has_new_slot_stats = True
+            pause_s = await self.poll_heat()
             self._heat_request.clear()
+
+    async def poll_heat(self) -> float:
+        """Poll the slot statistics once, for the next frame. Return the seconds to wait before repeating that."""
+        pause_s = await self._poll_primaries(self._poll_slot_stats, *_SLOT_STATS_INTERVAL_RANGE_S)
+        self._has_new_slot_stats = True
+        return pause_s
 
     async def _watch_migrations(self) -> None:
         """Keep the list of running atomic slot migrations current by polling all primaries, until cancelled."""

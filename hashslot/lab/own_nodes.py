@@ -25,7 +25,8 @@ from hashslot.node.access.launcher_login import CONTROL_USER
 FULL_COVERAGE = "cluster-require-full-coverage"
 _REQUEST_TIMEOUT_S = 5.0
 _START_TIMEOUT_S = 30.0
-_MAX_SLOW_MS = 2000
+MAX_LAG_MS = 60_000
+MAX_SLOW_MS = 2000
 """A slow node also delays a new connection's login, which must stay well within `_REQUEST_TIMEOUT_S`."""
 
 
@@ -80,11 +81,12 @@ class OwnNodes:
         }
 
     def _find_nodes(self, target: str) -> list[str]:
-        """Return the IDs of the nodes that `target`, a node's ID or a zone, names.
+        """Return the IDs of the nodes that `target`, a zone or the comma-separated IDs of nodes, names.
 
         Raises: ActionError if the lab did not start one of them.
         """
-        nodes = [node["id"] for node in self._monitor.frame["nodes"] if target in (node["id"], node["zone"])]
+        names = target.split(",")
+        nodes = [node["id"] for node in self._monitor.frame["nodes"] if node["id"] in names or node["zone"] == target]
         if any(self._cluster.find_by_port(self._get_port(node)) is None for node in nodes):
             raise ActionError("this node was not started by the lab")
         return nodes
@@ -162,18 +164,18 @@ class OwnNodes:
     async def partition(self, node: str, clients: str = "off") -> str:
         """Partition `node` from all other nodes and, if `clients` is "on", from its clients."""
         self.faults.partition(self._find_nodes(node), clients=clients == "on")
-        return await self._update_running_nodes()
+        return await self.update_running_nodes()
 
-    async def lag(self, node: str) -> str:
-        """Make the replica `node` apply nothing from its primary. Its link stays up."""
-        self.faults.lag(self._find_replicas(node))
-        return await self._update_running_nodes()
+    async def lag(self, node: str, ms: str = "") -> str:
+        """Make the replica `node` apply its primary's writes `ms` milliseconds late, or not at all. Its link stays up."""
+        self.faults.lag(self._find_replicas(node), parse_delay_ms(ms, MAX_LAG_MS) if ms else None)
+        return await self.update_running_nodes()
 
     async def cut_link(self, node: str) -> str:
         """Partition the replica `node` from only its primary."""
         for replica, primary in self._find_replicas(node).items():
             self.faults.cut_link(replica, primary)
-        return await self._update_running_nodes()
+        return await self.update_running_nodes()
 
     def _find_replicas(self, target: str) -> dict[str, str]:
         """Map the ID of each replica that `target`, a node ID or a zone, names to its primary's ID. Skip killed nodes.
@@ -202,15 +204,15 @@ class OwnNodes:
 
         Raises: ActionError if `ms` is out of range.
         """
-        delay_ms = _parse_delay_ms(ms)
+        delay_ms = parse_delay_ms(ms, MAX_SLOW_MS)
         self.faults.slow(self._find_nodes(target), delay_ms, clients=clients)
-        return await self._update_running_nodes()
+        return await self.update_running_nodes()
 
     async def heal(self) -> str:
         """End all network faults, resume the paused nodes and restart the dead ones."""
         self.faults.heal()
         await self._cluster.refresh_nodes()
-        commands = await self._update_running_nodes()
+        commands = await self.update_running_nodes()
         return f"{commands}\n{await self._bring_back(list(self._monitor.sample.nodes))}".strip()
 
     # Switches ---------------------------------------------------------------------------------------------------------
@@ -218,12 +220,12 @@ class OwnNodes:
     async def switch_sync(self, state: str) -> str:
         """Turn synchronous replication "on" or "off" on all nodes."""
         self.is_synchronous = state == "on"
-        return await self._update_running_nodes()
+        return await self.update_running_nodes()
 
     async def switch_full_coverage(self, state: str) -> str:
         """Turn `cluster-require-full-coverage` "on" or "off" on all nodes."""
         self.requires_full_coverage = state == "on"
-        return await self._update_running_nodes()
+        return await self.update_running_nodes()
 
     async def set_memory_limit(self, maxmemory: int, policy: str) -> str:
         """Set `maxmemory`, in bytes, and `maxmemory-policy` on all nodes, also on those that start later.
@@ -232,13 +234,15 @@ class OwnNodes:
         """
         self._memory_settings = {"maxmemory": str(maxmemory), "maxmemory-policy": policy}
         try:
-            return await self._update_running_nodes()
+            return await self.update_running_nodes()
         except (NoReplyError, NodeReplyError) as error:
             raise ActionError(f"Cannot set maxmemory: {error}") from None
 
     def _get_settings(self) -> dict[str, str]:
         """Return the node settings that the lab controls: synchronous replication, full coverage and any memory limit."""
-        settings = {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
+        settings = {}
+        if self._cluster.server.is_hashslot:
+            settings = {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
         return settings | {FULL_COVERAGE: "yes" if self.requires_full_coverage else "no", **self._memory_settings}
 
     # Sending the state to the nodes -----------------------------------------------------------------------------------
@@ -246,7 +250,8 @@ class OwnNodes:
     def _build_requests(self, node: str) -> list[tuple[str, ...]]:
         """Return the requests that give the node with ID `node` the current settings and its faults."""
         settings = [("CONFIG", "SET", name, value) for name, value in self._get_settings().items()]
-        return [*settings, *self.faults.build_requests(node, self._monitor.sample.nodes)]
+        faults = self.faults.build_requests(node, self._monitor.sample.nodes) if self._cluster.server.is_hashslot else []
+        return [*settings, *faults]
 
     async def _update_node(self, address: Address, node: str) -> list[str]:
         """Send the settings and faults that have not been applied yet to the node at `address`, whose ID is `node`.
@@ -272,7 +277,7 @@ class OwnNodes:
             return await pool.get_connection(address).execute_all(requests, _REQUEST_TIMEOUT_S)
         return await pool.get_connection(address).execute_all(requests, _REQUEST_TIMEOUT_S)
 
-    async def _update_running_nodes(self) -> str:
+    async def update_running_nodes(self) -> str:
         """Send the lab's current settings and faults to all running nodes. Return the equivalent shell commands.
 
         Killed and paused nodes get them when they are brought back.
@@ -294,13 +299,13 @@ class OwnNodes:
         return "\n".join(commands)
 
 
-def _parse_delay_ms(text: str) -> int:
-    """Parse the delay of a slow node, such as "200ms" or "1s". A bare number is in milliseconds.
+def parse_delay_ms(text: str, limit_ms: int) -> int:
+    """Parse the delay of a slow or lagging node, such as "200ms" or "1s". A bare number is in milliseconds.
 
-    Raises: ActionError unless it is a whole number of milliseconds within the lab's limit.
+    Raises: ActionError unless it is a whole number of milliseconds from 1 to `limit_ms`.
     """
     with suppress(ValueError):
         delay_ms = parse_duration(text, "ms")
-        if 1 <= delay_ms <= _MAX_SLOW_MS and delay_ms == int(delay_ms):
+        if 1 <= delay_ms <= limit_ms and delay_ms == int(delay_ms):
             return int(delay_ms)
-    raise ActionError(f"the delay must be a whole number of milliseconds from 1 to {_MAX_SLOW_MS:,}")
+    raise ActionError(f"the delay must be a whole number of milliseconds from 1 to {limit_ms:,}")

@@ -10,12 +10,12 @@ import time
 import webbrowser
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
@@ -34,6 +34,7 @@ from hashslot.lab.recording import write_frame
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
 from hashslot.local.local_cluster import LocalCluster
+from hashslot.local.server_programs import HASHSLOT, ServerProgram
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0
@@ -62,6 +63,27 @@ class LabOptions(Struct):
     open_browser: bool = True
     """Whether to open the page in a browser."""
     record: Path | None = None
+    server: ServerProgram = HASHSLOT
+    seed: int | None = None
+    """Determines the generated requests."""
+
+
+class LabParts(Struct):
+    """The parts of a lab. `cluster` is None if the lab did not start it. The `listeners` receive every frame."""
+
+    cluster: LocalCluster | None
+    monitor: ClusterMonitor
+    connections: AsyncConnectionPool
+    generator: LoadGenerator
+    writes: LostWriteCounter
+    balancer: BalancerSwitch
+    actions: LabActions
+    listeners: list[Callable[[Frame], None]]
+
+    def record_frames(self, file: IO[str]) -> None:
+        """Write the current state and all later frames to `file`, for `hashslot lab --replay`."""
+        write_frame(self.monitor.build_full_frame(), file)
+        self.listeners.append(lambda frame: write_frame(frame, file))
 
 
 async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Callable[[Frame], None] | None) -> None:
@@ -73,56 +95,64 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         OSError if the page or the recording cannot be opened.
     """
     async with AsyncExitStack() as exit_stack:
-        nodes: LocalCluster | None = None
-        entry, access = options.entry, options.access
-        if entry is None:
-            # A password without a user, as from REDISCLI_AUTH, is meant for some other server.
-            access = replace(access, password=options.settings.get("requirepass", access.password if access.user else ""))
-            nodes = LocalCluster()
-            exit_stack.push_async_callback(nodes.close)
-            echo(f"Starting {options.nodes} nodes ...")
-            entry = await nodes.start(
-                options.nodes, options.replicas, options.port, _NODE_SETTINGS | options.settings, options.zones
-            )
-            echo(f"The cluster is ready: hashslot cli -p {entry[1]}")
-        monitor_pool = AsyncConnectionPool(access, _MONITOR_CONNECTIONS)
-        load_pool = AsyncConnectionPool(access, CONNECTIONS_PER_NODE)
-        exit_stack.callback(monitor_pool.close)
-        exit_stack.callback(load_pool.close)
-        generator, writes = LoadGenerator(load_pool, options.load, random.Random(), access), LostWriteCounter(access)
-        exit_stack.push_async_callback(generator.close)
-        listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
-        monitor = ClusterMonitor(entry, monitor_pool, generator, writes, lambda frame: _broadcast(frame, listeners))
-        await monitor.connect()
-        balancer = BalancerSwitch(access, monitor.add_event)
-        exit_stack.push_async_callback(balancer.turn_off)
-        own_nodes = None
-        if nodes is not None:
-            own_nodes = OwnNodes(monitor, nodes, access, options.settings)
-            exit_stack.callback(own_nodes.close)
-        actions = LabActions(monitor, generator, balancer, access, own_nodes, may_change=options.may_change)
-        exit_stack.callback(actions.close)
-        overload = OverloadWatch()
-        exit_stack.callback(asyncio.create_task(overload.run()).cancel)
-        monitor.field_sources += [actions.describe, overload.describe]
+        lab = await open_lab(structs.replace(options, settings=_NODE_SETTINGS | options.settings), exit_stack, echo)
+        monitor = lab.monitor
+        if on_frame is not None:
+            lab.listeners.append(on_frame)
         experiments = None
-        if nodes is not None:
-            experiments = ExperimentRunner(monitor, actions, generator, writes, balancer)
+        if lab.cluster is not None:
+            experiments = ExperimentRunner(monitor, lab.actions, lab.generator, lab.writes, lab.balancer)
             exit_stack.push_async_callback(experiments.close)
             monitor.field_sources.append(experiments.describe)
         if options.record is not None:
-            file = exit_stack.enter_context(options.record.open("w", encoding="utf-8"))
-            write_frame(monitor.build_full_frame(), file)
-            listeners.append(lambda frame: write_frame(frame, file))
+            lab.record_frames(exit_stack.enter_context(options.record.open("w", encoding="utf-8")))
         if options.page is not None:
-            backend = _PageBackend(monitor, actions, experiments, monitor_pool)
+            backend = _PageBackend(monitor, lab.actions, experiments, lab.connections)
             server = exit_stack.enter_context(
                 serve_page(options.page, backend.get_full_frame, backend.handle_post, options.open_browser, echo)
             )
-            listeners += [backend.history.add_frame, server.frames.publish]
-        generator.set_load(options.load, monitor.add_event)
-        exit_stack.callback(asyncio.create_task(writes.run(lambda: generator.load.rate > 0 and not monitor.evicting)).cancel)
+            lab.listeners += [backend.history.add_frame, server.frames.publish]
+        lab.generator.set_load(options.load, monitor.add_event)
+        checker = asyncio.create_task(lab.writes.run(lambda: lab.generator.load.rate > 0 and not monitor.evicting))
+        exit_stack.callback(checker.cancel)
         await monitor.run()
+
+
+async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callable[[str], None]) -> LabParts:
+    """Start or attach to a cluster, and return the lab's parts, which `exit_stack` closes. No load or polling begins.
+
+    Raises: NotStarted if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node.
+    """
+    nodes: LocalCluster | None = None
+    entry = options.entry
+    access = options.access
+    if entry is None:
+        # A password without a user, as from REDISCLI_AUTH, is meant for some other server.
+        access = replace(access, password=options.settings.get("requirepass", access.password if access.user else ""))
+        nodes = LocalCluster(options.server)
+        exit_stack.push_async_callback(nodes.close)
+        echo(f"Starting {options.nodes} nodes ...")
+        entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings, options.zones)
+        echo(f"The cluster is ready: hashslot cli -p {entry[1]}")
+    monitor_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _MONITOR_CONNECTIONS)))
+    load_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, CONNECTIONS_PER_NODE)))
+    generator = LoadGenerator(load_pool, options.load, random.Random(options.seed), access)
+    exit_stack.push_async_callback(generator.close)
+    writes = exit_stack.enter_context(closing(LostWriteCounter(access)))
+    listeners: list[Callable[[Frame], None]] = []
+    monitor = ClusterMonitor(entry, monitor_pool, generator, writes, lambda frame: _broadcast(frame, listeners))
+    await monitor.connect()
+    balancer = BalancerSwitch(access, monitor.add_event)
+    exit_stack.push_async_callback(balancer.turn_off)
+    own_nodes = None
+    if nodes is not None:
+        own_nodes = exit_stack.enter_context(closing(OwnNodes(monitor, nodes, access, options.settings)))
+    actions = LabActions(monitor, generator, balancer, access, own_nodes, may_change=options.may_change)
+    exit_stack.callback(actions.close)
+    overload = OverloadWatch()
+    exit_stack.callback(asyncio.create_task(overload.run()).cancel)
+    monitor.field_sources += [actions.describe, overload.describe]
+    return LabParts(nodes, monitor, monitor_pool, generator, writes, balancer, actions, listeners)
 
 
 def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:

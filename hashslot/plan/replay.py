@@ -196,7 +196,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
             if any(map(uses_other_database, operation.flatten())):  # No client could have selected that database.
                 self._reject(operation, DATABASE)
             elif unit := self._builder.build(operation):
-                self._submit(unit)
+                self._submit(unit, _round_up_to_tick(due_s) if self.speed < math.inf else None)
             else:
                 self.stats.skipped += operation.request_count
 
@@ -215,8 +215,8 @@ class LogReplay(RetryingClient[ReplayUnit]):
         The previous request was due at `previous_s`. `gap_s` is their distance in the log, which is divided by the replay's
         speed. If the replay is far behind, a later time is returned, to limit the backlog.
         """
-        while (wait_s := previous_s + gap_s / self.speed - time.monotonic()) > 0:
-            await asyncio.sleep(min(max(wait_s, _TICK_S), _RETRY_INTERVAL_S))  # The speed may change meanwhile.
+        while (wait_s := _round_up_to_tick(previous_s + gap_s / self.speed) - time.monotonic()) > 0:
+            await asyncio.sleep(min(wait_s, _RETRY_INTERVAL_S))  # The speed may change meanwhile.
         self.stats.lag_s = min(-wait_s, _MAX_LAG_S) if self.speed < math.inf else 0.0
         return time.monotonic() - self.stats.lag_s if -wait_s > _MAX_LAG_S else previous_s + gap_s / self.speed
 
@@ -228,9 +228,10 @@ class LogReplay(RetryingClient[ReplayUnit]):
 
     # Sending ----------------------------------------------------------------------------------------------------------
 
-    def _submit(self, unit: ReplayUnit) -> None:
-        """Send the logged requests in `unit` to the cluster, noting the start time and counting the unit as pending."""
-        unit.began_s = time.monotonic()
+    def _submit(self, unit: ReplayUnit, due_s: float | None = None) -> None:
+        """Send the logged requests in `unit` to the cluster. Their latency counts from `due_s`, or else from now."""
+        unit.sent_s = time.monotonic()
+        unit.began_s = unit.sent_s if due_s is None else due_s
         self._pending += 1
         self._send([unit])
 
@@ -261,7 +262,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
                 self.stats.error_replies[str(error).partition(" ")[0]] += 1
         if unit.slot is not None:
             self.stats.by_node[sender] += unit.count
-        self._finish(unit)
+        self._finish(unit, None if meaning else sender, None if meaning else replies[0])
 
     def _give_up(self, unit: ReplayUnit) -> None:
         """Stop retrying the replayed requests in `unit`, and count them as errors."""
@@ -275,11 +276,21 @@ class LogReplay(RetryingClient[ReplayUnit]):
         if self._on_rejected is not None:
             self._on_rejected(operation.request.line, kind)
 
-    def _finish(self, unit: ReplayUnit) -> None:
-        """Mark the requests in `unit` as finished. Record their latency, unless they only load the initial data."""
+    def _finish(self, unit: ReplayUnit, node: Address | None = None, reply: Any = None) -> None:
+        """Mark the requests in `unit` as finished. Record their latency, unless they only load the initial data.
+
+        `node` has served them, and `reply` is its first reply.
+        """
         self._pending -= 1
         if unit.count:
             self._latencies.append((time.monotonic() - unit.began_s) * 1000)
+            if self.on_finished is not None:
+                self.on_finished(unit, node, reply)
+
+
+def _round_up_to_tick(time_s: float) -> float:
+    """Return the first tick at or after `time_s`. The requests of one tick are due together, and share a pipeline."""
+    return math.ceil(time_s / _TICK_S) * _TICK_S
 
 
 def _open_file(name: str | os.PathLike[str], expected: tuple[type, ...], problem: str) -> WorkloadSource:

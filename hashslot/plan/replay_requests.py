@@ -96,7 +96,8 @@ class RequestBuilder:
         elif operation.name == "watch":
             requests.append((b"UNWATCH",))
         slot = key_slot(self._tags.rename(operation.keys[0])) if operation.keys else None
-        return ReplayUnit(slot, requests, setup, operation=operation, count=operation.request_count)
+        is_read = bool(operation.command.flags & Flag.READONLY) and not setup
+        return ReplayUnit(slot, requests, setup, is_read=is_read, operation=operation, count=operation.request_count)
 
     def _learn_scripts(self, command: LoggedOperation) -> None:
         """Remember the script or library that `command` loads, if it does."""

@@ -25,6 +25,7 @@ _LIST_LENGTH = 64
 """After this many appends a tag gets a new list, which keeps each LRANGE reply small."""
 _ACTION_WEIGHTS = {Action.APPEND: 4, Action.READ_LIST: 2, Action.WRITE: 2, Action.READ: 2}
 _REQUEST_TIMEOUT_S = 1.0
+_WAIT_TIMEOUT_MS = 900
 _MAX_REDIRECTS = 5
 _RETRY_DELAY_S = 0.1
 _NOT_EXECUTED = frozenset((
@@ -78,6 +79,14 @@ class RoutingClient:
             else:
                 self._owners[slot] = target
                 return Outcome.OK, reply, target
+
+    async def wait_for_replicas(self, address: Address, replicas: int) -> bool:
+        """Send WAIT to the node at `address`, and return whether `replicas` replicas have this client's last write."""
+        request = ("WAIT", replicas, _WAIT_TIMEOUT_MS)
+        try:
+            return bool(await self._pool.get_connection(address).execute([request], _REQUEST_TIMEOUT_S) >= replicas)
+        except (NoReplyError, NodeReplyError):
+            return False
 
     def close(self) -> None:
         """Close all connections."""

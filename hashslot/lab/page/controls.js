@@ -44,7 +44,8 @@ export class Controls {
     });
     onSubmit("move-form", (button, fields) => this.send(button, { action: "move-slot", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
     onSubmit("load-form", (button, fields) => {
-      const pairs = [...fields, ["keys", this.load.key_source]].filter(([, value]) => value);
+      const kept = [["keys", this.load.key_source], ["replica-reads", this.load.replica_reads], ["local-cache", this.load.local_cache]];
+      const pairs = [...fields, ...kept].filter(([, value]) => value);
       this.send(button, { action: "load", load: pairs.map((pair) => pair.join("=")).join(",") });
     });
     onSubmit("replay-form", (button, fields) => this.send(button, { action: "load", load: `${this.load.text},speed=${fields.get("speed")}` }));
@@ -101,6 +102,7 @@ export class Controls {
     const node = cluster.nodes.get(select.value), targets = node ? [node] : nodes.filter(({ zone }) => zone === select.value);
     const findButton = (name) => document.querySelector(`[data-action=${name}]`);
     for (const [name, applies] of Object.entries(NODE_ACTIONS)) findButton(name).disabled = !targets.some((target) => applies(target, !node));
+    document.querySelector("[data-delayed]").disabled = findButton("lag").disabled;
     findButton("heal").disabled = !cluster.hasNetworkFaults && !nodes.some(({ fault }) => fault);
     const move = $("move-form").querySelector("button");
     move.disabled = node?.role !== "primary" || Boolean(node.problem);
@@ -126,6 +128,7 @@ export class Controls {
     // The lab's own cluster is disposable. Any other may hold somebody's data.
     if (action === "remove" && !this.allowed.includes("kill") && !confirm(`Move all slots off ${node.name}, and remove it from the cluster?`)) return;
     const ms = $("delay").value, options = { partition: { clients: $("clients").checked ? "on" : "off" }, slow: { ms }, "slow-link": { ms } };
+    if ("delayed" in button.dataset) options.lag = { ms };
     this.send(button, action in NODE_ACTIONS ? { action, node: this.selected, ...options[action] } : { action });
   }
 

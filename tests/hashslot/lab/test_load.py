@@ -35,6 +35,8 @@ from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, ReplaySpec, parse
         ),
         ("reads=1,Fill=Yes", LoadSpec(reads=1.0, fill=True)),
         ("keys=keys.txt,fill=yes", LoadSpec(key_source="keys.txt", fill=True)),
+        ("replica-reads=0.5,local-cache=2s", LoadSpec(replica_reads=0.5, local_cache=2000)),
+        ("file=a,replica-reads=1", LoadSpec(replay=ReplaySpec("a"), replica_reads=1.0)),
         ("none", LoadSpec(rate=0)),
         ("", LoadSpec()),
     ],
@@ -158,7 +160,7 @@ def run_on_simulated_time(monkeypatch: Any, owners: Any, tick_s: float, duration
     async def sleep(delay_s: float) -> None:
         due_s = clock.now_s + delay_s
         await real_sleep(0)
-        clock.now_s += tick_s if delay_s == load_module._TICK_S else 0
+        clock.now_s += tick_s if delay_s < 2 * load_module._TICK_S else 0
         while clock.now_s < due_s:
             await real_sleep(0)
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.lab.experiments import is_healthy
+from hashslot.lab.definitions import is_healthy
 from hashslot.node.access.launcher_login import CONTROL_USER
 from tests.hashslot.lab.pages import LabClient, start_lab
 from tests.support.processes.servers import start

@@ -187,3 +187,23 @@ def test_overload_warning_is_shown_while_the_frames_have_one(browser: Any) -> No
         page.get_by_text("This machine is too slow").wait_for()
         lab.publish(FIRST)
         page.locator("#overload").wait_for(state="hidden")
+
+
+@pytest.mark.parametrize("size", [LAPTOP, {"width": 1440, "height": 900}])
+def test_overload_warning_leaves_the_chart_visible(browser: Any, size: dict[str, int]) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        page.set_viewport_size(size)
+        lab.publish(FIRST, overload="This machine is too slow. " * 6)
+        page.locator("#overload").wait_for()
+        chart = page.locator("#chart-part").bounding_box()
+        assert page.locator("#overload").bounding_box()["x"] >= chart["x"] + chart["width"]
+        check_first_screen(page)
+
+
+def test_lag_button_beside_the_delay_sends_the_delay(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        page.select_option("#chosen", C)
+        page.fill("#delay", "250")
+        page.get_by_role("button", name="Lag by the delay").click()
+        page.get_by_role("alert").get_by_text("refused").wait_for()
+        assert lab.requests == [{"action": "lag", "node": C, "ms": "250"}]
