@@ -35,6 +35,7 @@ nav:
       - tutorials/first-cluster.md
       - tutorials/find-a-bug.md
       - tutorials/log-to-cluster.md
+      - tutorials/measure-resharding.md
   - Guides:
       - Test your application:
           - testing.md
@@ -68,6 +69,7 @@ nav:
       - Plan and experiment:
           - plan.md
           - lab.md
+          - experiments.md
           - simulation.md
   - Explanation:
       - concepts.md
@@ -102,6 +104,7 @@ nav:
       - Tools:
           - reference/plan.md
           - reference/lab.md
+          - reference/experiments.md
           - reference/simulation.md
       - For contributors:
           - internals/architecture.md

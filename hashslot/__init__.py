@@ -6,8 +6,8 @@
         cluster.get_client().set("a", 1)
 
 `Cluster`, `Server` and `SentinelGroup` run local processes for tests. `hashslot.factories` creates pytest fixtures for
-them, `hashslot.containers` runs a cluster in Docker, `hashslot.simulate` runs the simulator, and `hashslot.plan` plans
-a cluster for a workload.
+them, `hashslot.containers` runs a cluster in Docker, `hashslot.simulate` runs the simulator, `hashslot.experiment` measures
+real clusters, and `hashslot.plan` plans a cluster for a workload.
 
 Importing this package is cheap, because pytest does so in every project that has it installed.
 """

@@ -18,6 +18,7 @@ from hashslot import (
     RequestFault,
     SentinelGroup,
     Server,
+    experiment,
     factories,
     plan,
     simulate,
@@ -33,7 +34,7 @@ This page lists the public classes and functions with their signatures. Everythi
 
 ```python
 from hashslot import Cluster, ExplorationError, NodeHandle, NotStarted, RequestFault, SentinelGroup, Server
-from hashslot import factories, plan, simulate
+from hashslot import experiment, factories, plan, simulate
 from hashslot.containers import HashslotClusterContainer
 ```
 
@@ -46,6 +47,7 @@ The signatures use these further types:
 | `ConnectOptions` | A login and TLS settings. A `redis://` or `rediss://` URL as the source can give the login instead. |
 | `DataLoader` | A function that receives a redis-py client and writes data through it. |
 | `Duration` | A string such as `"500ms"` or `"2min"`, or a number: seconds in the fixtures, milliseconds in the simulator. |
+| `ExperimentSource` | A built-in name, the path of a TOML file, a list of steps, or a function that returns one. |
 | `Fixture` | A pytest fixture, with the type of the value that a test receives. |
 | `InjectedFault` | One of the names that [`answer`](#answer) lists, such as `"LOST"`. |
 | `Key` | A key, as `str` or `bytes`. |
@@ -168,6 +170,14 @@ def _describe_tools() -> Iterator[str]:
     yield from _describe_members(4, "PlanReport.", PlanReport, "passes_check text json html")
     yield from _describe(3, "plan.PlanError", plan.PlanError, is_called=False)
     yield from _describe_members(4, "plan.PlanError.", plan.PlanError, "with_source without_excerpt")
+    yield from (
+        "## `experiment`",
+        "This module runs [experiments on real servers](experiments.md). `experiment.READY` names the built-in ones.",
+        "`experiment.ScenarioError` is the same class as `simulate.ScenarioError`.",
+    )
+    yield from _describe_members(3, "experiment.", experiment, "run")
+    yield from _describe(3, "experiment.Report", experiment.Report, is_called=False)
+    yield from _describe_members(4, "experiment.Report.", experiment.Report, "phases intervals notes table svg")
     yield from (
         "## `simulate`",
         "This module runs [the simulator](simulation.md). `simulate.READY` names the built-in scenarios.",

@@ -22,6 +22,7 @@ _LAZY_COMMANDS = {
     "cli": "hashslot.cli.console.command",
     "cluster": "hashslot.admin.cli",
     "down": "hashslot.cli.running",
+    "experiment": "hashslot.experiments.cli",
     "lab": "hashslot.lab.cli",
     "logs": "hashslot.cli.running",
     "plan": "hashslot.plan.cli",
@@ -35,7 +36,7 @@ _LAZY_COMMANDS = {
 """Subcommands that are imported on first use, each with the module that defines it under the same name."""
 _COMMANDS_BY_TASK = {
     "Run a cluster or a server": ("up", "cli", "status", "logs", "scale", "restart", "down", "node"),
-    "Plan and experiment": ("plan", "lab", "simulate", "verify"),
+    "Plan and experiment": ("plan", "lab", "experiment", "simulate", "verify"),
     "Administer clusters and their files": ("cluster", "rdb", "aof"),
 }
 """The sections of `hashslot --help`."""

@@ -1,8 +1,8 @@
-"""Draw line charts and bar charts as small SVG files.
+"""Draw line charts, bar charts and charts over time as small SVG files.
 
 No plotting library is used, so the same data gives the same bytes on every machine, and a chart is small enough to
 commit. Charts follow the reader's light or dark color scheme. The palette is colorblind-safe, and lines also differ by
-marker.
+marker or dashes.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
+from itertools import groupby
 
 WIDTH, LEFT, RIGHT, PLOT_HEIGHT = 760, 76, 24, 300
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8a6d3b", "#666699")
@@ -19,6 +20,8 @@ CHARACTER_WIDTH = 6.7
 """The average width of a character in pixels, at a font size of 12."""
 LOG_SCALE_RATIO = 20
 """An axis is logarithmic if its maximum is at least this many times its minimum."""
+_DASHES = ("none", "7 3", "2 3")
+_SPAN_ROW_HEIGHT = 7
 
 _STYLE = (
     "text{font:12px system-ui,sans-serif;fill:#222}"
@@ -33,6 +36,15 @@ class ChartLine:
 
     name: str
     points: list[tuple[float, float, float, float]] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class TimedLine:
+    """A line over time: its (time, value) `points`, with None for a gap, and the (start, end) of its `spans`."""
+
+    name: str
+    points: list[tuple[float, float | None]]
+    spans: list[tuple[float, float]]
 
 
 class ChartAxis:
@@ -96,9 +108,9 @@ def svg_text(x: float, y: float, text: str, attributes: str = "") -> str:
     return f'<text x="{x:g}" y="{y:g}"{attributes}>{escape_xml(text)}</text>'
 
 
-def _wrap_title(text: str) -> list[str]:
-    """Split a chart title into lines that fit the chart's width."""
-    lines, max_length = [""], int((WIDTH - 40) / CHARACTER_WIDTH / 1.2)
+def _wrap_title(text: str, scale: float = 1.2) -> list[str]:
+    """Split a chart title into lines that fit the chart's width, in a font of `scale` times the normal width."""
+    lines, max_length = [""], int((WIDTH - 40) / CHARACTER_WIDTH / scale)
     for word in text.split():
         if lines[-1] and len(lines[-1]) + len(word) >= max_length:
             lines.append("")
@@ -123,14 +135,18 @@ class ChartCanvas:
     def __init__(self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: bool = False) -> None:
         """Start an SVG chart by drawing its `title` and a legend of the series `names` in `colours`.
 
-        `marks` gives each legend entry its own marker shape.
+        `marks` gives each legend entry its own marker shape. A second line of `title` becomes a subtitle.
         """
         self.parts: list[str] = []
         self.top = 8.0
+        title, _, subtitle = title.partition("\n")
         self._title = title
         for line in _wrap_title(title):
             self.top += 18
             self.parts.append(svg_text(20, self.top, line, ' class="h"'))
+        for line in _wrap_title(subtitle, 1.0) if subtitle else ():
+            self.top += 18
+            self.parts.append(svg_text(20, self.top, line))
         x, self.top = 20.0, self.top + 22
         for index, name in enumerate(names):
             width = 28 + len(name) * CHARACTER_WIDTH
@@ -186,6 +202,46 @@ def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[Char
         canvas.parts += [_svg_marker(mark, x, middle, colour) for x, _, middle, _ in pixels]
     canvas.draw_x_axis(x_label)
     return canvas.render_svg()
+
+
+def draw_time_chart(title: str, y_label: str, span_label: str, series: Sequence[TimedLine]) -> str:
+    """Return an SVG chart of `series` over seconds, with their spans as bars on top. Equal names share a colour."""
+    names = list(dict.fromkeys(line.name for line in series))
+    canvas = ChartCanvas(title, names if len(names) > 1 else [])
+    x_axis = ChartAxis([0.0, *(time_s for line in series for time_s, _ in line.points)], LEFT, WIDTH - RIGHT)
+    with_spans = sorted((line for line in series if line.spans), key=lambda line: names.index(line.name))
+    if with_spans:
+        y = canvas.top + _SPAN_ROW_HEIGHT * len(with_spans) / 2
+        left = x_axis.to_pixel(min(line.spans[0][0] for line in with_spans))
+        canvas.parts.append(svg_text(left - 6, y + 3, span_label, ' text-anchor="end"'))
+    for line in with_spans:
+        path = "".join(
+            f"M{x_axis.to_pixel(start):g} {canvas.top + 3:g}H{x_axis.to_pixel(end):g}" for start, end in line.spans
+        )
+        canvas.parts.append(f'<path d="{path}" stroke="{COLOURS[names.index(line.name) % len(COLOURS)]}" stroke-width="5"/>')
+        canvas.top += _SPAN_ROW_HEIGHT
+    canvas.top += _SPAN_ROW_HEIGHT
+    canvas.bottom = canvas.top + PLOT_HEIGHT
+    values = [value for line in series for _, value in line.points if value is not None]
+    y_axis = ChartAxis(values or [0.0], canvas.bottom, canvas.top, from_zero=True)
+    canvas.draw_y_axis(y_axis, y_label)
+    for tick in x_axis.ticks:
+        canvas.parts.append(svg_text(x_axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
+    canvas.draw_x_axis("time, s")
+    canvas.parts += [_draw_time_series(line, names.index(line.name), x_axis, y_axis) for line in series]
+    return canvas.render_svg()
+
+
+def _draw_time_series(line: TimedLine, index: int, x_axis: ChartAxis, y_axis: ChartAxis) -> str:
+    """Return the SVG path of `line`, in the style of the legend's entry `index`."""
+    path = ""
+    for is_gap, points in groupby(line.points, key=lambda point: point[1] is None):
+        if not is_gap:
+            path += "M" + "L".join(
+                f"{x_axis.to_pixel(time_s):g} {y_axis.to_pixel(value or 0):g}" for time_s, value in points
+            )
+    style = f'stroke="{COLOURS[index % len(COLOURS)]}" stroke-dasharray="{_DASHES[index % len(_DASHES)]}"'
+    return f'<path d="{path}" fill="none" stroke-width="2" stroke-linejoin="round" {style}/>'
 
 
 def draw_bar_chart(

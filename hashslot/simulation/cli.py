@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import sys
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -21,7 +22,7 @@ _MAX_RUNS_WITH_TEXT = 10
 """Text results are printed for at most this many runs."""
 
 
-class _SimulateCommand(click.Command):
+class ScenarioCommand(click.Command):
     """A command whose unknown options are probably parameters of the scenario."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -43,54 +44,61 @@ class _SimulateCommand(click.Command):
         name = self.make_parser(ctx).parse_args(list(args))[0].get("scenario")
         if not isinstance(name, str):
             return
-        from hashslot.simulation.scenario import load_scenario
-        from hashslot.simulation.scenario_help import format_scenario_help
         from hashslot.simulation.values import ScenarioError
 
         try:
-            click.echo(format_scenario_help(load_scenario(name), ctx.command_path))
+            click.echo(self.format_scenario_help(name, ctx.command_path))
         except ScenarioError as error:
             ctx.fail(str(error))
         ctx.exit()
 
+    def format_scenario_help(self, name: str, command: str) -> str:
+        """Return the help of the scenario `name`, which `command` runs."""
+        from hashslot.simulation.scenario import load_scenario
+        from hashslot.simulation.scenario_help import format_scenario_help
 
-@click.command(cls=_SimulateCommand)
-@click.argument("scenario", required=False, metavar="[NAME|FILE]")
-@click.argument("settings", nargs=-1, metavar="[PARAMETER=VALUE[,VALUE]...]...")
-@click.option("--shards", type=COUNTS, help="The numbers of shards to compare.")
-@click.option("--replicas", type=COUNTS, help="Replicas per primary.")
-@click.option("--nodes", type=COUNTS, help="Total numbers of nodes, instead of --shards.")
-@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Random seed. Runs are reproducible.")
-@click.option(
-    "--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run, from --seed up."
+        return format_scenario_help(load_scenario(name), command)
+
+
+_SWEEP_OPTIONS = (
+    click.argument("scenario", required=False, metavar="[NAME|FILE]"),
+    click.argument("assignments", nargs=-1, metavar="[PARAMETER=VALUE[,VALUE]...]..."),
+    click.option("--shards", type=COUNTS, help="The numbers of shards to compare."),
+    click.option("--replicas", type=COUNTS, help="Replicas per primary."),
+    click.option("--nodes", type=COUNTS, help="Total numbers of nodes, instead of --shards."),
+    click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="The first random seed."),
+    click.option(
+        "--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run, from --seed up."
+    ),
+    click.option(
+        "--out",
+        "-o",
+        "files",
+        multiple=True,
+        type=click.Path(dir_okay=False, path_type=Path),
+        metavar="FILE",
+        help="Write a chart (.svg), or one record per run (.csv, .jsonl). Repeatable.",
+    ),
+    click.option("--figure", default="", help="Metric to plot instead of the default one."),
 )
-@click.option(
-    "--out",
-    "-o",
-    "files",
-    multiple=True,
-    type=click.Path(dir_okay=False, path_type=Path),
-    metavar="FILE",
-    help="Write a chart (.svg), or one record per run (.csv, .jsonl). Repeatable.",
-)
-@click.option("--figure", default="", help="Metric to plot instead of the scenario's default.")
+
+
+def with_sweep_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the arguments and options that `hashslot simulate` and `hashslot experiment` share to a click command."""
+    for option in reversed(_SWEEP_OPTIONS):
+        function = option(function)
+    return function
+
+
+@click.command(cls=ScenarioCommand)
+@with_sweep_options
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes.  [default: one per CPU]")
 @click.option("--show", is_flag=True, help="Print the scenario's source instead of running it.")
-def simulate(
-    scenario: str | None,
-    settings: tuple[str, ...],
-    seed: int,
-    seeds: int,
-    files: tuple[Path, ...],
-    figure: str,
-    jobs: int | None,
-    show: bool,
-    **sizes: list[int] | None,
-) -> None:
+def simulate(scenario: str | None, assignments: tuple[str, ...], show: bool, **flags: Any) -> None:
     """Simulate failures and rebalancing.
 
     Runs hashslot's own cluster logic on a simulated clock and network. Failover times and lost writes describe
-    hashslot, not Redis or Valkey.
+    hashslot, not Redis or Valkey, which `hashslot experiment` measures. The same seed gives the same results.
 
     \b
       hashslot simulate                                      list the built-in scenarios
@@ -103,16 +111,14 @@ def simulate(
     """
     from hashslot.simulation.values import ScenarioError
 
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # A scenario's text may not fit the terminal's encoding.
+    tolerate_unprintable_text()
     try:
         if scenario is None:
             _list_scenarios()
         elif show:
             click.echo(_read_scenario_source(scenario), nl=False)
         else:
-            settings += tuple(f"{name}={count}" for name, counts in sizes.items() for count in counts or ())
-            _run_and_report(scenario, settings, range(seed, seed + seeds), files, figure, jobs or 0)
+            _run_and_report(scenario, parse_assignments(assignments, flags), flags)
     except ScenarioError as error:
         click.echo(f"hashslot simulate: {error}", err=True)
         sys.exit(2)
@@ -138,36 +144,67 @@ def _read_scenario_source(name: str) -> str:
     return Path(path).read_text(encoding="utf-8")
 
 
-def _run_and_report(
-    name: str, settings: tuple[str, ...], seeds: range, files: tuple[Path, ...], figure: str, jobs: int
-) -> None:
-    """Run the scenario `name` with the `PARAMETER=VALUE` pairs in `settings`, print the report, and write `files`.
+def tolerate_unprintable_text() -> None:
+    """Make stdout escape what its encoding lacks, because a scenario's text may have any character."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")
 
-    Each combination of values runs once per seed, in `jobs` processes (0: one per CPU). A file's suffix selects SVG,
-    CSV or JSON Lines, and `figure` names the metric to plot.
+
+def parse_assignments(assignments: Iterable[str], flags: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the values that the PARAMETER=VALUE `assignments` and the sizes among `flags` give to each parameter.
+
+    Raises: ScenarioError if an assignment is malformed.
+    """
+    from hashslot.simulation.values import ScenarioError, split_values
+
+    sizes = [f"{name}={count}" for name in ("shards", "replicas", "nodes") for count in flags[name] or ()]
+    parameters: dict[str, list[str]] = {}
+    for assignment in (*assignments, *sizes):
+        parameter, equals, value = assignment.partition("=")
+        if not equals:
+            raise ScenarioError(f"Invalid argument {assignment!r}. Use PARAMETER=VALUE.")
+        parameters.setdefault(parameter, []).extend(split_values(value))
+    return parameters
+
+
+def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
+    """Run the scenario `name` with `parameters`, print the report, and write the files that the command's `flags` name.
 
     Raises: ScenarioError for invalid input or an output file that cannot be written.
     """
-    from hashslot.formats.output_file import write_output_file
     from hashslot.simulation.report import Report
     from hashslot.simulation.scenario import load_scenario
     from hashslot.simulation.sweep import run_sweep
-    from hashslot.simulation.values import ScenarioError, split_values
+
+    check_output_files(flags["files"])
+    scenario = load_scenario(name)
+    seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
+    with _create_progress_bar() as on_progress:
+        report = Report(scenario, run_sweep(scenario, parameters, seeds, flags["jobs"] or 0, on_progress))
+    _print_report(report)
+    write_report(report, flags["files"], flags["figure"])
+
+
+def check_output_files(files: Iterable[Path]) -> None:
+    """Raise ScenarioError if one of `files` has no known format or no directory, so that no run is wasted."""
+    from hashslot.simulation.values import ScenarioError
 
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
             raise ScenarioError(f"Cannot write {path}: the name must end in .svg, .csv or .jsonl.")
-    parameters: dict[str, list[str]] = {}
-    for setting in settings:
-        parameter, equals, value = setting.partition("=")
-        if not equals:
-            raise ScenarioError(f"Invalid argument {setting!r}. Use PARAMETER=VALUE.")
-        parameters.setdefault(parameter, []).extend(split_values(value))
-    scenario = load_scenario(name)
-    with _create_progress_bar() as on_progress:
-        report = Report(scenario, run_sweep(scenario, parameters, seeds, jobs, on_progress))
-    _print_report(report)
-    for path in files:
+        if not path.parent.is_dir():
+            raise ScenarioError(f"Cannot write {path}: No such file or directory")
+
+
+def write_report(report: Report, files: Iterable[Path], figure: str) -> None:
+    """Write `report` to `files`, whose suffixes select SVG, CSV or JSON Lines. `figure` names the metric to plot.
+
+    Raises: ScenarioError if a file cannot be written, or the chart cannot be drawn. The data is written first.
+    """
+    from hashslot.formats.output_file import write_output_file
+    from hashslot.simulation.values import ScenarioError
+
+    for path in sorted(files, key=lambda path: path.suffix.lower() == ".svg"):
         suffix = path.suffix.lower()
         text = report.svg(figure) if suffix == ".svg" else report.csv() if suffix == ".csv" else report.json_lines()
         try:

@@ -1,7 +1,10 @@
-"""A progress bar for simulation runs. Performs I/O: terminal."""
+"""A progress bar for the runs of a simulation or an experiment. Performs I/O: terminal."""
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from types import TracebackType
 
 from rich.console import Console
@@ -13,14 +16,15 @@ class RunProgressBar:
 
     def __init__(self) -> None:
         """Create a progress bar on stderr that counts simulation runs. It appears when this object is first called."""
-        columns = (TextColumn("runs"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+        stage = TextColumn("{task.description}", markup=False)
+        columns = (TextColumn("runs"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(), stage)
         self._progress = Progress(*columns, console=Console(stderr=True), transient=True)
-        self._task = self._progress.add_task("runs", total=None)
+        self._task = self._progress.add_task("", total=None)
 
-    def __call__(self, done: int, total: int) -> None:
-        """Show that `done` of `total` simulation runs have finished. A single run gets an indeterminate bar."""
+    def __call__(self, done: int, total: int, stage: str = "") -> None:
+        """Show that `done` of `total` runs have finished, and the next one's `stage`. A single run has no total."""
         self._progress.start()
-        self._progress.update(self._task, completed=done, total=total if total > 1 else None)
+        self._progress.update(self._task, completed=done, total=total if total > 1 else None, description=stage)
 
     def __enter__(self) -> RunProgressBar:
         return self
@@ -28,3 +32,21 @@ class RunProgressBar:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         """Remove the progress bar from the terminal."""
         self._progress.stop()
+
+
+@contextmanager
+def show_stages() -> Iterator[Callable[[int, int, str], None]]:
+    """Yield a `RunProgressBar` or, if stderr is not a terminal, a callback that prints the first stage of each run."""
+    if sys.stderr.isatty():
+        with RunProgressBar() as bar:
+            yield bar
+        return
+    announced = set()
+
+    def announce(done: int, total: int, stage: str) -> None:
+        """Print a line if a new run has begun."""
+        if done not in announced:
+            announced.add(done)
+            print(f"Run {done + 1} of {total}: {stage} ...", file=sys.stderr, flush=True)
+
+    yield announce

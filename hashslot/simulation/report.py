@@ -55,7 +55,7 @@ class Report:
         return [
             name
             for name in names
-            if (values := _collect(name, self.runs)) and all(isinstance(v, int | float) for v in values)
+            if (values := collect_values(name, self.runs)) and all(isinstance(v, int | float) for v in values)
         ]
 
     @property
@@ -70,8 +70,15 @@ class Report:
 
     def _summarize(self, figure: str, runs: Iterable[ScenarioRun]) -> tuple[float, float, float]:
         """Return the minimum, median and maximum of the metric `figure` over those `runs` that have it."""
-        values = _collect(figure, runs)
+        values = collect_values(figure, runs)
         return min(values), median(values), max(values)
+
+    def _format_spread(self, metric: str, runs: list[ScenarioRun]) -> str:
+        """Return the median of `metric` over `runs`, with its range if that shows, or "-" if no run has it."""
+        if not collect_values(metric, runs):
+            return "-"
+        lowest, middle, highest = map(format_value, self._summarize(metric, runs))
+        return middle if lowest == highest else f"{middle} ({lowest} to {highest})"
 
     def _group_runs(self) -> dict[tuple[Any, ...], list[ScenarioRun]]:
         """Group the runs that differ only in their seed, keyed by the values of the parameters that vary between runs."""
@@ -93,17 +100,7 @@ class Report:
             return ["metric", "value"], [[format_label(name), format_value(self.runs[0].figures[name])] for name in names]
         rows = []
         for values, runs in self._group_runs().items():
-            cells = []
-            for name in names:
-                if not _collect(name, runs):
-                    cells.append("-")
-                    continue
-                lowest, middle, highest = self._summarize(name, runs)
-                cells.append(
-                    format_value(middle)
-                    if lowest == highest
-                    else f"{format_value(middle)} ({format_value(lowest)} to {format_value(highest)})"
-                )
+            cells = [self._format_spread(name, runs) for name in names]
             rows.append([*map(format_value, values), *cells])
         return [*map(format_heading, self.swept), *map(format_heading, names)], rows
 
@@ -157,20 +154,24 @@ class Report:
         """Return an SVG chart of `metric`: lines if the parameter on the x-axis is numeric, and otherwise bars."""
         x = self._choose_x_parameter()
         xs: list[Any] = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
-        y_label, y_unit = _choose_unit(metric, _collect(metric, self.runs))
+        y_label, y_unit = _choose_unit(self._format_label(metric), collect_values(metric, self.runs))
         summaries = {
             name: {x_value: [value / y_unit for value in self._summarize(metric, runs)] for x_value, runs in row.items()}
             for name, row in self._group_into_series(metric, x).items()
         }
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:
-            x_label, x_unit = _choose_unit(x, xs)
+            x_label, x_unit = _choose_unit(self._format_label(x), xs)
             lines = [
                 ChartLine(name, [(at / x_unit, low, middle, high) for at, (low, middle, high) in sorted(row.items())])
                 for name, row in summaries.items()
             ]
             return draw_line_chart(title, x_label, y_label, lines)
         bars = {name: [row[at][1] if at in row else None for at in xs] for name, row in summaries.items()}
-        return draw_bar_chart(title, format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
+        return draw_bar_chart(title, self._format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
+
+    def _format_label(self, name: str) -> str:
+        """Return the axis label of the parameter or metric `name`."""
+        return format_label(name)
 
     def _group_into_series(self, metric: str, x: str) -> dict[str, dict[Any, list[ScenarioRun]]]:
         """Return the runs that have `metric`, by the legend text of their series and their value of the parameter `x`."""
@@ -178,7 +179,7 @@ class Report:
         series: dict[str, dict[Any, list[ScenarioRun]]] = {}
         for run in self.runs:
             if run.figures.get(metric) is not None:
-                legend = ", ".join(_format_legend_value(name, run.parameters[name]) for name in others)
+                legend = ", ".join(format_legend_value(name, run.parameters[name]) for name in others)
                 series.setdefault(legend or format_label(metric), {}).setdefault(run.parameters.get(x, ""), []).append(run)
         return series
 
@@ -197,20 +198,19 @@ class Report:
         return self.svg()
 
 
-def _collect(metric: str, runs: Iterable[ScenarioRun]) -> list[Any]:
+def collect_values(metric: str, runs: Iterable[ScenarioRun]) -> list[Any]:
     """Return the values of `metric` in those `runs` that have one."""
     return [value for run in runs if (value := run.figures.get(metric)) is not None]
 
 
-def _choose_unit(name: str, values: list[float]) -> tuple[str, int]:
-    """Return the axis label for the parameter or metric `name`, and the number to divide its `values` by."""
-    label = format_label(name)
+def _choose_unit(label: str, values: list[float]) -> tuple[str, int]:
+    """Return the axis `label` in a unit that suits `values`, and the number to divide them by."""
     if label.endswith(", ms") and max(values) >= _MIN_MS_FOR_SECONDS:
         return f"{label.removesuffix('ms')}s", 1000
     return label, 1
 
 
-def _format_legend_value(name: str, value: Any) -> str:
+def format_legend_value(name: str, value: Any) -> str:
     """Return the chart legend text for the parameter `name` at `value`: "nodes 6" for a number, only
     `value` for a string.
     """

@@ -10,18 +10,16 @@ from __future__ import annotations
 
 import importlib
 import inspect
-import re
-import tomllib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 from hashslot.released.scenario_files import execute_user_file, with_old_names
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster, get_world
 from hashslot.simulation.labels import label_value
+from hashslot.simulation.schedule_file import EXPERIMENT_KEYS, TOP_LEVEL_KEYS, ScheduledStep, parse_steps, read_schedule_file
 from hashslot.simulation.timeline import Timeline
 from hashslot.simulation.values import (
     ScenarioError,
@@ -36,13 +34,6 @@ from hashslot.simulation.values import (
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if", "stalls")
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
-FAULT_KEYS = ("kill", "power_off", "restart", "pause", "partition", "lag", "slow", "lose", "failover", "heal")
-"""The faults of a TOML scenario. Each is the name of a method of `SimulatedCluster`."""
-_RELEASED_FAULT_KEYS = ("cut", "start")
-_FAULT_OPTIONS = ("lasts", "by", "clients")
-_FAULT_SYNONYMS = {"isolate": "partition", "crash": "kill", "loss": "lose", "delay": "slow"}
-"""Likely guesses for a fault's key, with the key to suggest instead."""
-_TOP_LEVEL_KEYS = ("question", "lasts", "faults", "chart")
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,130 +241,38 @@ def _load_toml_scenario(path: Path) -> Scenario:
 
     Raises: ScenarioError if the file is invalid.
     """
-    try:
-        text = normalize_text(path.read_bytes()).decode()
-        document = tomllib.loads(text)
-    except UnicodeDecodeError:
-        raise ScenarioError(f"Cannot read {path}: it is not UTF-8. Save it as UTF-8.") from None
-    except tomllib.TOMLDecodeError as error:
-        line = re.search(r"at line (\d+)", str(error))
-        note = explain_invisible_character(text.split("\n")[int(line[1]) - 1]) if line else ""
-        raise ScenarioError(f"{path}: {error}{note}") from None
-    defaults = dict(DEFAULTS)
-    for key, value in document.items():
-        name = resolve_name(key, [*DEFAULTS, *_TOP_LEVEL_KEYS], "key")
-        if name in defaults:
-            values = value if isinstance(value, list) else [value]
-            fitted = tuple(coerce_parameter(name, item, DEFAULTS[name]) for item in values)
-            if not fitted:
-                raise ScenarioError(f"{key} has no value. Example: {key} = {DEFAULTS[name]}")
-            defaults[name] = fitted if len(fitted) > 1 else fitted[0]
-    fault_tables = document.get("faults", [])
-    faults = [
-        _parse_fault(item, index + 1)
-        for index, item in enumerate([fault_tables] if isinstance(fault_tables, dict) else fault_tables)
-    ]
-    lasts_ms = (
-        parse_duration_ms(document["lasts"])
-        if "lasts" in document
-        else max((fault.at_ms for fault in faults), default=0) + 10_000
-    )
+    file = read_schedule_file(path, "simulate")
+    faults = parse_steps(file.steps, "fault")
+    for fault in faults:
+        if fault.action in EXPERIMENT_KEYS:
+            raise ScenarioError(f"The simulator has no step {format_name(fault.action)}. Run `hashslot experiment {path}`.")
+    given = {_resolve_toml_key(key): value for key, value in file.parameters.items()}
+    lasts_ms = parse_duration_ms(given.pop("lasts", max((fault.at_ms for fault in faults), default=0) + 10_000))
 
     def scenario(cluster: SimulatedCluster) -> None:
         """Schedule each fault of the TOML file on `cluster` at its start time, and run for the file's duration."""
         for fault in faults:
-            get_world(cluster).clock.call_later(fault.at_ms, partial(fault.inject, cluster))
+            get_world(cluster).clock.call_later(fault.at_ms, partial(_inject_fault, fault, cluster))
         cluster.run(lasts_ms)
 
-    question = str(document.get("question", f"What happens in {path.name}?"))
-    return Scenario(str(path), question, scenario, defaults, _parse_chart_spec(document.get("chart", {})))
+    loaded = Scenario(str(path), file.question, scenario, DEFAULTS, ChartSpec(**file.chart))
+    values = loaded.resolve_parameters(given)
+    return replace(loaded, defaults={name: tuple(each) if len(each) > 1 else each[0] for name, each in values.items()})
 
 
-def _parse_chart_spec(table: Any) -> ChartSpec:
-    """Parse a TOML scenario's `chart` table, which names the metric `y` and the parameters `x` and `by` to plot.
-
-    Raises: ScenarioError if it is not a table, or has other keys or values that are not strings.
-    """
-    if not isinstance(table, dict) or not set(table) <= {"x", "y", "by"} or not _are_strings(list(table.values())):
-        raise ScenarioError('Invalid chart. Example: chart = { y = "lost", x = "node-timeout", by = "nodes" }')
-    return ChartSpec(**{axis: name.replace("-", "_") for axis, name in table.items()})
-
-
-def _are_strings(items: list[Any]) -> bool:
-    """Return whether every one of `items` is a `str`."""
-    return all(isinstance(item, str) for item in items)
-
-
-@dataclass(frozen=True, slots=True)
-class _ScheduledFault:
-    """One `[[faults]]` table: a call of the cluster's method `action` at `at_ms`. `number` is its position in the file."""
-
-    number: int
-    at_ms: int
-    action: str
-    arguments: list[Any]
-    options: dict[str, Any]
-
-    def inject(self, cluster: SimulatedCluster) -> None:
-        """Call the method of `cluster` that injects this fault.
-
-        Raises: ScenarioError if that method does not accept the options.
-        """
-        try:
-            getattr(cluster, self.action)(*self.arguments, **self.options)
-        except TypeError:
-            names = " with ".join(map(repr, self.options))
-            raise ScenarioError(f"Fault {self.number}: {self.action} does not accept {names}.") from None
-
-
-def _parse_fault(table: Any, number: int) -> _ScheduledFault:
-    """Parse one `[[faults]]` table. `number` is its position in the file, counted from 1, for error messages.
-
-    Raises: ScenarioError if it is invalid.
-    """
-    if not isinstance(table, dict):
-        raise ScenarioError(f'Fault {number} is {table!r}, not a table. Write [[faults]], then at = "2s" and kill = "p1".')
-    fields = _resolve_fault_keys(table, number)
-    action = _find_action(fields, number)
-    options = _parse_fault_options(fields, number)
-    arguments = _parse_fault_arguments(action, fields[action], number)
-    return _ScheduledFault(number, parse_duration_ms(fields.get("at", 0)), action, arguments, options)
-
-
-def _resolve_fault_keys(table: dict[str, Any], number: int) -> dict[str, Any]:
-    """Return a fault's `table` with each key in its standard spelling. Raises: ScenarioError for an unknown key."""
-    # A former name is accepted, but never suggested.
-    released = [key for key in map(str.lower, table) if key in _RELEASED_FAULT_KEYS]
-    keys = [*FAULT_KEYS, *released, "at", *_FAULT_OPTIONS]
+def _resolve_toml_key(key: str) -> str:
+    """Return the standard spelling of a parameter in a TOML file. Raises: ScenarioError if the simulator lacks it."""
     try:
-        return {resolve_name(key, keys, "key", _FAULT_SYNONYMS): value for key, value in table.items()}
+        return resolve_name(key, [*DEFAULTS, "shards", "lasts", *TOP_LEVEL_KEYS], "key")
     except ScenarioError as error:
-        raise ScenarioError(f"Fault {number}: {error}") from None
+        raise ScenarioError(f"{error} Parameters for real servers belong in a table [experiment].") from None
 
 
-def _find_action(fields: dict[str, Any], number: int) -> str:
-    """Return the key of `fields` that names a fault. Raises: ScenarioError unless there is exactly one."""
-    actions = [name for name in fields if name in (*FAULT_KEYS, *_RELEASED_FAULT_KEYS)]
-    if len(actions) != 1:
-        choices = ", ".join(map(format_name, FAULT_KEYS))
-        raise ScenarioError(f"Fault {number} has {len(actions) or 'no'} actions. Give it exactly one of: {choices}.")
-    return actions[0]
-
-
-def _parse_fault_options(fields: dict[str, Any], number: int) -> dict[str, Any]:
-    """Return the keyword arguments among a fault's `fields`. Raises: ScenarioError if `clients` is not a boolean."""
-    options = {name: fields[name] for name in _FAULT_OPTIONS if name in fields}
-    if not isinstance(options.get("clients", False), bool):
-        raise ScenarioError(f"Fault {number}: clients must be true or false, without quotes.")
-    return options
-
-
-def _parse_fault_arguments(action: str, value: Any, number: int) -> list[Any]:
-    """Return the positional arguments for the line `action = value`. Raises: ScenarioError if `value` does not fit."""
-    if action == "heal":
-        if value is not True and value != "all":
-            raise ScenarioError(f'Fault {number}: heal ends all faults. Write heal = "all", or give one fault `lasts`.')
-        return []
-    if action != "lose" and not _are_strings(list_values(value)):
-        raise ScenarioError(f'Fault {number}: {action} = {value!r} is not a host name. Use "p1" or "p1, r1".')
-    return [value]
+def _inject_fault(fault: ScheduledStep, cluster: SimulatedCluster) -> None:
+    """Call the method of `cluster` that injects `fault`. Raises: ScenarioError if it does not accept the options."""
+    arguments = [] if fault.action == "heal" else [fault.value]
+    try:
+        getattr(cluster, fault.action)(*arguments, **fault.options)
+    except TypeError:
+        names = " with ".join(map(repr, fault.options))
+        raise ScenarioError(f"Fault {fault.number}: {fault.action} does not accept {names}.") from None

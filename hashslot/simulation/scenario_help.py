@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from hashslot.formats.tables import format_table
@@ -16,10 +17,10 @@ _MEANINGS = LABELS | {
 }
 
 
-def format_scenario_help(scenario: Scenario, command: str) -> str:
+def format_scenario_help(scenario: Scenario, command: str, meanings: Mapping[str, str] = _MEANINGS) -> str:
     """Return the question, the description and the parameters of `scenario`. `command` is the one that runs it."""
     rows = [
-        [format_name(name), _format_default(default), _MEANINGS.get(name, "")] for name, default in scenario.defaults.items()
+        [format_name(name), _format_default(default), meanings.get(name, "")] for name, default in scenario.defaults.items()
     ]
     paragraphs = [
         f"Usage: {command} {scenario.source} [PARAMETER=VALUE[,VALUE]...]... [OPTIONS]",

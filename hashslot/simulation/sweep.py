@@ -41,8 +41,8 @@ def run_sweep(
     Raises: ScenarioError if a parameter is invalid or the scenario fails.
     """
     choices = scenario.resolve_parameters(given)
-    planned = [(combination, seed) for combination in _combine(choices) for seed in seeds]
-    labelled = _combine({name: label_values(values) for name, values in choices.items()})
+    planned = [(combination, seed) for combination in combine_values(choices) for seed in seeds]
+    labelled = combine_values({name: label_values(values) for name, values in choices.items()})
     jobs = min(jobs or count_usable_cpus(), len(planned))
     results = list[ScenarioRun]()
     if on_progress is not None:
@@ -58,7 +58,7 @@ def run_sweep(
     return results
 
 
-def _combine(choices: Mapping[str, list[Any]]) -> list[dict[str, Any]]:
+def combine_values(choices: Mapping[str, list[Any]]) -> list[dict[str, Any]]:
     """Return every combination of one value for each parameter in `choices`."""
     return [dict(zip(choices, values, strict=True)) for values in itertools.product(*choices.values())]
 

@@ -123,13 +123,18 @@ def format_name(name: str) -> str:
     return name.replace("_", "-")
 
 
+def normalize_name(name: str) -> str:
+    """Return `name` in lower case, with underscores for its hyphens and spaces."""
+    return name.strip().lower().replace("-", "_").replace(" ", "_")
+
+
 def resolve_name(name: str, names: Sequence[str], kind: str, synonyms: Mapping[str, str] | None = None) -> str:
     """Return the entry of `names` that `name` matches, ignoring case and treating hyphens and spaces as underscores.
 
     Raises: ScenarioError if none matches. The message calls the name a `kind`, such as "parameter", and suggests its
         entry in `synonyms` or the most similar of `names`.
     """
-    normalized = name.strip().lower().replace("-", "_").replace(" ", "_")
+    normalized = normalize_name(name)
     if normalized in names:
         return normalized
     suggestions = [synonyms[normalized]] if synonyms and normalized in synonyms else get_close_matches(normalized, names, 1)

@@ -13,10 +13,11 @@ from typing import Any
 import pytest
 
 from hashslot import Cluster
+from hashslot.experiments.schedule import STEP_OPTIONS
 from hashslot.lab.actions import ACTIONS
 from hashslot.lab.web import PAGE_DIR
 from hashslot.simulation.cluster import SimulatedCluster, get_world
-from hashslot.simulation.scenario import FAULT_KEYS
+from hashslot.simulation.schedule_file import FAULT_KEYS
 from hashslot.verify.fault_names import FAULTS
 
 SHARED = {"kill", "pause", "partition", "lag", "slow", "failover", "restart", "move-slot", "heal"}
@@ -27,6 +28,7 @@ TOOLS = {
     "lab": (ACTIONS, set(), LAB_EXTRAS | {"sync", "full-coverage", "balance", "load"}),
     "lab's buttons": (BUTTONS, {"move-slot"}, LAB_EXTRAS),  # A form moves slots.
     "verify": (FAULTS, {"lag", "slow", "restart", "heal"}, {"kill-all", "lagging-replica", "stale-restart"}),
+    "experiment": (STEP_OPTIONS, set(), {"start", "add-shard", "remove-shard", "balance", "load", "command", "call"}),
     "simulator": (FAULT_KEYS, {"move-slot"}, {"power-off", "lose"}),
 }
 """Each tool's names, the shared faults that it lacks, and its other names. None of those is a synonym of a shared fault."""

@@ -21,10 +21,11 @@ FROZEN = set(json.loads((ROOT / "tests/system/released/of_0_5_0/interface.json")
 @pytest.mark.parametrize("name", SECTIONS)
 def test_member_without_an_underscore_is_documented_or_was_frozen_by_0_5_0(name):
     undocumented = list_public_members(load_class(name)) - list_documented_members(name)
-    assert sorted(member for member in undocumented if f"{name}.{member}" not in FROZEN) == []
+    owners = [each for each in SECTIONS if issubclass(load_class(name), load_class(each))]  # Frozen members are inherited.
+    assert sorted(member for member in undocumented if FROZEN.isdisjoint(f"{each}.{member}" for each in owners)) == []
 
 
-@pytest.mark.parametrize("module_name", ["hashslot", "hashslot.plan", "hashslot.simulate"])
+@pytest.mark.parametrize("module_name", ["hashslot", "hashslot.experiment", "hashslot.plan", "hashslot.simulate"])
 def test_every_exported_class_is_checked(module_name):
     module = importlib.import_module(module_name)
     classes = {value for name in module.__all__ if inspect.isclass(value := getattr(module, name))}

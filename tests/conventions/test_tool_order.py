@@ -11,7 +11,8 @@ from tests.support.sources import LAYERS, sources_in, walk
 
 TOOL_ORDER = (
     "__main__ plugin released simulation.ready",  # The built-in scenarios are written like a user's.
-    "cli containers factories simulate __init__",  # the command line and the public modules
+    "cli containers experiment factories simulate __init__",  # the command line and the public modules
+    "experiments",
     "lab",
     "testing verify simulation",
     "plan changes",

@@ -44,6 +44,10 @@ RUN_ELSEWHERE = {
     "docs/test-other-languages.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
     "docs/testing.md": dict.fromkeys(("install", "options"), "tests/hashslot/testing/test_documented_examples.py"),
     **{page: {"install": "tests/system/packaging/test_readme.py"} for page in TUTORIALS},
+    "docs/tutorials/measure-resharding.md": {
+        "install": "tests/system/packaging/test_readme.py",
+        "measure": "tests/hashslot/experiments/test_runner.py",
+    },
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
 

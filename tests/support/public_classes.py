@@ -18,6 +18,7 @@ SECTIONS = {
     "hashslot:NotStarted": ("`NotStarted`",),
     "hashslot:ExplorationError": ("`ExplorationError`",),
     "hashslot.containers:HashslotClusterContainer": ("`HashslotClusterContainer`",),
+    "hashslot.experiment:Report": ("`experiment.Report`", "`simulate.Report`"),
     "hashslot.plan.report:PlanReport": ("`PlanReport`",),
     "hashslot.plan:PlanError": ("`plan.PlanError`",),
     "hashslot.simulate:Cluster": ("`simulate.Cluster`",),

@@ -68,6 +68,7 @@ TIERS = {
         "hashslot/admin",
         "hashslot/changes",
         "hashslot/cli",
+        "hashslot/experiments",
         "hashslot/lab",
         "hashslot/local",
         "hashslot/plan",

@@ -1,0 +1,56 @@
+"""Experiments on real servers, for programs and notebooks. docs/reference/experiments.md has their parameters and metrics.
+
+Example:
+    from hashslot import experiment
+
+    report = experiment.run("add-shard", method=["atomic", "classic"])  # a notebook displays the chart
+    print(report)
+    report.rows()
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from hashslot.experiments.catalog import ExperimentSource, load_experiment
+from hashslot.experiments.ready import BUILT_IN
+from hashslot.experiments.report import ExperimentReport
+from hashslot.experiments.sweep import perform_sweep, plan_sweep
+from hashslot.simulation.progress import show_stages
+from hashslot.simulation.values import ScenarioError
+
+__all__ = ["READY", "Report", "ScenarioError", "run"]
+
+READY = tuple(BUILT_IN)
+Report = ExperimentReport
+
+
+def run(
+    experiment: ExperimentSource, *, seed: int = 1, seeds: int = 1, record: str | Path | None = None, **parameters: Any
+) -> Report:
+    """Run an experiment on a new cluster for every combination of parameter values and seeds, and return the results.
+
+    The progress is shown on stderr. Python's garbage collector is turned off while a run measures.
+
+    Args:
+        experiment: The name of a built-in experiment (one of `READY`), the path of a .toml file, a list of steps, or a
+            function that returns such a list. The function's arguments become parameters.
+        seed: The first random seed, which determines the generated requests.
+        seeds: The number of runs for each combination.
+        record: A file to record to, for `hashslot lab --replay`. Several runs get numbered files.
+        **parameters: Values for parameters or redis.conf settings, such as `shards=6`. A list is swept value by value.
+
+    Raises: ScenarioError if the experiment or a parameter is invalid, a server cannot do a step, or a run fails.
+
+    Example:
+        report = experiment.run([{"at": "2s", "pause": "p1", "lasts": "200ms"}], server="valkey-server", seeds=3)
+        worst_ms = max(row["during_p99_ms"] for row in report.rows())
+    """
+    if seeds < 1:
+        raise ScenarioError("seeds must be at least 1.")
+    scenario = load_experiment(experiment)
+    plans = plan_sweep(scenario, parameters)
+    recording = None if record is None else Path(record)
+    with show_stages() as on_progress:
+        return Report(scenario, list(perform_sweep(plans, range(seed, seed + seeds), recording, on_progress)))

@@ -1,0 +1,152 @@
+"""The `hashslot experiment` command. Performs I/O: terminal, files and signals.
+
+Heavy modules are imported inside the functions, because `hashslot --help` imports this module.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hashslot.formats.option_types import SETTING
+from hashslot.local.cluster_options import CommandWithSettings
+from hashslot.simulation.cli import (
+    ScenarioCommand,
+    check_output_files,
+    parse_assignments,
+    tolerate_unprintable_text,
+    with_sweep_options,
+    write_report,
+)
+
+if TYPE_CHECKING:
+    from hashslot.experiments.run_plan import ExperimentPlan
+    from hashslot.simulation.scenario import Scenario
+
+
+class _ExperimentCommand(ScenarioCommand, CommandWithSettings):
+    """A command that takes an experiment's parameters as NAME=VALUE, and redis.conf settings also as options."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse `args` into `ctx`. Raises: click.UsageError for a parameter that is written as an option."""
+        from hashslot.experiments.parameters import DEFAULTS
+
+        own_flags = {flag for parameter in self.params for flag in parameter.opts}
+        for flag in (argument.partition("=")[0] for argument in args if argument.startswith("--")):
+            if flag not in own_flags and flag[2:].replace("-", "_") in DEFAULTS:
+                ctx.fail(f"No such option {flag}. For this parameter, write {flag[2:]}=VALUE.")
+        return super().parse_args(ctx, args)
+
+    def format_scenario_help(self, name: str, command: str) -> str:
+        """Return the help of the experiment `name`, which `command` runs."""
+        from hashslot.experiments.catalog import load_experiment
+        from hashslot.experiments.parameters import MEANINGS
+        from hashslot.simulation.scenario_help import format_scenario_help
+
+        text = format_scenario_help(load_experiment(name), command, MEANINGS)
+        return f"{text}\nA redis.conf setting is a parameter too, as in appendfsync=everysec,always."
+
+
+@click.command(cls=_ExperimentCommand)
+@with_sweep_options
+@click.option("--setting", "settings", type=SETTING, multiple=True, help="A redis.conf setting for all runs. Repeatable.")
+@click.option(
+    "--record",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Record for `hashslot lab --replay`. Several runs get numbered files.",
+)
+@click.option("--show", is_flag=True, help="Print the first run's schedule as TOML instead of running it.")
+def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any) -> None:
+    """Measure resharding and failures on real servers.
+
+    Each run starts a cluster of hashslot, Redis or Valkey, fills it, applies a load and a schedule, and reports what the
+    clients saw before, during and after each event.
+
+    \b
+      hashslot experiment                                    list the built-in experiments
+      hashslot experiment add-shard --help                   list an experiment's parameters
+      hashslot experiment add-shard method=atomic,classic rate=5000 -o latency.svg
+      hashslot experiment failover server=hashslot,valkey-server node-timeout=1s,5s --out runs.csv
+      hashslot experiment steady appendfsync=everysec,always --seeds 3
+      hashslot experiment mine.toml                          run your own (docs/experiments.md)
+
+    Every combination of parameter values is run with every seed. Durations are in ms unless they have a unit.
+    """
+    from hashslot.experiments.catalog import load_experiment
+    from hashslot.experiments.parameters import SETTING_PREFIX, find_setting
+    from hashslot.experiments.ready import BUILT_IN
+    from hashslot.experiments.sweep import plan_sweep
+    from hashslot.simulation.values import ScenarioError
+
+    tolerate_unprintable_text()
+    if scenario is None:
+        for name in BUILT_IN:
+            click.echo(f"{name:<14} {load_experiment(name).question}")
+        click.echo("\nRun one with `hashslot experiment NAME`. Add --help to list its parameters.")
+        return
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        given = parse_assignments(assignments, flags)
+        given |= {find_setting(name) or SETTING_PREFIX + name: [value] for name, value in flags["settings"]}
+        loaded = load_experiment(scenario)
+        plans = plan_sweep(loaded, given)
+        if flags["show"]:
+            click.echo(_format_as_toml(loaded, plans[0]))
+        else:
+            _run_and_report(loaded, plans, flags)
+    except ScenarioError as error:
+        click.echo(f"hashslot experiment: {error}", err=True)
+        sys.exit(2)
+    except KeyboardInterrupt:
+        click.echo("hashslot experiment: interrupted.", err=True)
+        sys.exit(130)
+    finally:
+        signal.signal(signal.SIGTERM, previous_handler)
+
+
+def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict[str, Any]) -> None:
+    """Perform `plans` as the command-line `flags` say. The finished runs are reported even after an error or Ctrl-C."""
+    from hashslot.experiments.report import ExperimentReport, parse_figure
+    from hashslot.experiments.sweep import name_recordings, perform_sweep
+    from hashslot.simulation.progress import show_stages
+
+    check_output_files(flags["files"])
+    if figure := flags["figure"] or scenario.chart.y:
+        parse_figure(figure)
+    seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
+    report = ExperimentReport(scenario, [])
+    try:
+        with show_stages() as on_progress:
+            for run in perform_sweep(plans, seeds, flags["record"], on_progress):
+                report.runs.append(run)
+    finally:
+        if report.runs:
+            click.echo(str(report))
+            write_report(report, flags["files"], flags["figure"])
+    if flags["record"] is not None:
+        for path in name_recordings(flags["record"], len(report.runs)):
+            click.echo(f"Wrote {path}")
+
+
+def _format_as_toml(scenario: Scenario, plan: ExperimentPlan) -> str:
+    """Return the text of a schedule file that has the parameters and the steps of `plan`."""
+    from hashslot.experiments.parameters import DEFAULTS, find_setting
+    from hashslot.experiments.run_plan import list_step_tables
+    from hashslot.simulation.values import format_name
+
+    def format_pairs(table: dict[str, Any]) -> list[str]:
+        """Return a line of TOML for each item of `table`."""
+        return [f"{format_name(name)} = {json.dumps(value, ensure_ascii=False)}" for name, value in table.items()]
+
+    changed = {
+        name: value for name, value in plan.parameters.items() if find_setting(name) or value != DEFAULTS.get(name, value)
+    }
+    lines = format_pairs({"question": scenario.question, **changed})
+    for step in list_step_tables(scenario, plan.parameters):
+        lines += ["", "[[steps]]", *format_pairs(step)]
+    return "\n".join(lines)

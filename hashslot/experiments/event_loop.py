@@ -1,0 +1,55 @@
+"""Runs a coroutine on an event loop with precise timers, in a thread of its own. Performs I/O: a thread.
+
+The thread lets a notebook, whose own loop is running, call an experiment. It also keeps Ctrl-C out of the cleanup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import selectors
+import sys
+from collections.abc import Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, TypeVar
+
+ResultT = TypeVar("ResultT")
+
+if sys.platform == "linux":
+
+    class _PreciseSelector(selectors.EpollSelector):
+        """epoll rounds a timeout up to a millisecond, which would make requests late by more than a node takes to reply."""
+
+        def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+            """Wait for events on the epoll descriptor with `select`, which counts microseconds, and return them."""
+            if timeout is not None and timeout > 0:
+                with suppress(ValueError):  # The descriptor's number is too high for `select`.
+                    select.select([self], [], [], timeout)
+                    timeout = 0
+            return super().select(timeout)
+
+
+def _create_loop() -> asyncio.AbstractEventLoop:
+    """Return a new event loop, with precise timers on Linux."""
+    if sys.platform == "linux":
+        return asyncio.SelectorEventLoop(_PreciseSelector())
+    return asyncio.new_event_loop()
+
+
+def run_in_thread(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
+    """Run `coroutine` and return its result. After Ctrl-C, cancel it and wait for its cleanup before raising."""
+    loop = _create_loop()
+    task = loop.create_task(coroutine)
+
+    def run() -> ResultT:
+        """Run the task, and close the loop."""
+        with asyncio.Runner(loop_factory=lambda: loop):
+            return loop.run_until_complete(task)
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            return pool.submit(run).result()
+        finally:
+            with suppress(RuntimeError):  # The loop is closed, because the task has ended.
+                loop.call_soon_threadsafe(task.cancel)

@@ -1,0 +1,174 @@
+"""Computes the metrics of any span of a run from what its clients have observed. No I/O."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from itertools import accumulate
+from operator import attrgetter
+from typing import Any
+
+from msgspec import Struct
+
+from hashslot.cluster.slots import key_slot
+from hashslot.experiments.phases import MIN_OUTAGE_S, TimeSpan, find_outages
+from hashslot.lab.load import get_quantile
+from hashslot.lab.request_log import RequestLog, RequestRecord
+from hashslot.verify.history import Operation, Outcome
+
+SpanMetrics = dict[str, float | None]
+
+METRIC_LABELS = {
+    "length_s": "length, s",
+    "throughput": "requests served per second",
+    "p50_ms": "p50 latency, ms",
+    "p99_ms": "p99 latency, ms",
+    "max_ms": "longest latency, ms",
+    "send_delay_ms": "p99 delay in sending, ms",
+    "errors": "errors",
+    "skipped": "requests not sent",
+    "redirects": "redirects",
+    "outage_ms": "longest outage, ms",
+    "acknowledged": "checked writes acknowledged",
+    "lost": "checked writes lost later",
+    "write_p50_ms": "p50 of checked writes, ms",
+    "stale_percent": "stale reads, %",
+    "staleness_ms": "stalest read, ms",
+    "hit_percent": "hit rate, %",
+    "busiest_percent": "busiest node, % of requests",
+}
+"""The metrics of every span, in the order of the report."""
+
+
+class RunObservations(Struct):
+    """What a run has observed. Times are monotonic.
+
+    Attributes:
+        span: The measured part of the run.
+        events: For each time in the schedule, the span from the start of its steps until they were complete or undone.
+        groups: For each slot, a value that is equal for the slots that have always had the same owner.
+        appends: The checked writes. `lost` has the acknowledged ones that are missing, or is None if that is unknown.
+        generator_cores: The CPU time that the load generator has used per second, and `server_cores` that of all nodes.
+        totals: Further metrics of the whole run.
+        notes: Sentences about the run that the reader must know.
+    """
+
+    span: TimeSpan
+    log: RequestLog
+    groups: Sequence[Hashable]
+    events: list[TimeSpan] = []
+    appends: list[Operation] = []
+    lost: list[Operation] | None = None
+    generator_cores: float = 0.0
+    server_cores: float = 0.0
+    totals: SpanMetrics = {}
+    notes: list[str] = []
+
+
+class SpanMeter:
+    """Measures spans of one run. A request belongs to the span in which it was due, except for the throughput."""
+
+    def __init__(self, observed: RunObservations, *, uses_wait: bool = False) -> None:
+        """Index what was `observed`. With `uses_wait`, checked writes that WAIT does not confirm make an outage too."""
+        self._observed = observed
+        self._records = sorted(observed.log.records, key=attrgetter("due_s"))
+        self._served_s = sorted(record.ended_s for record in self._records if record.is_served)
+        self._stale_reads = sorted(find_stale_reads(self._records))
+        self._acknowledged = sorted(
+            (append.end_s, append.end_s - append.start_s) for append in observed.appends if append.outcome is Outcome.OK
+        )
+        self.failures_s = [record.due_s for record in self._records if record.has_failed]
+        self.outages = find_outages(self._records, observed.groups)
+        if uses_wait:
+            self.outages += find_outages(map(_convert_append, observed.appends), observed.groups)
+            self.outages.sort(key=attrgetter("start_s"))
+
+    def measure(self, span: TimeSpan) -> SpanMetrics:
+        """Return the metrics of `METRIC_LABELS` for `span`. One that nothing in the span has measured is None."""
+        first = bisect_left(self._records, span.start_s, key=attrgetter("due_s"))
+        records = self._records[first : bisect_left(self._records, span.end_s, key=attrgetter("due_s"))]
+        served_count = bisect_left(self._served_s, span.end_s) - bisect_left(self._served_s, span.start_s)
+        latencies_ms = sorted(1000 * (record.ended_s - record.due_s) for record in records)
+        outage_s = max(map(span.measure_overlap_s, self.outages), default=0.0)
+        write_times_ms = sorted(1000 * time_s for time_s in _select_values(self._acknowledged, span))
+        lost = self._observed.lost
+        by_node = Counter(record.node for record in records if record.is_served)
+        busiest_count = max((count for node, count in by_node.items() if node is not None), default=0)
+        return {
+            "length_s": round(span.length_s, 2),
+            "throughput": round(served_count / span.length_s),
+            "p50_ms": get_quantile(latencies_ms, 0.5),
+            "p99_ms": get_quantile(latencies_ms, 0.99),
+            "max_ms": get_quantile(latencies_ms, 1),
+            "send_delay_ms": get_quantile(sorted(1000 * (record.sent_s - record.due_s) for record in records), 0.99),
+            "errors": sum(record.has_failed or not record.is_served for record in records),
+            "skipped": sum(_select_values(self._observed.log.skipped, span)),
+            "redirects": sum(record.redirects for record in records),
+            "outage_ms": round(1000 * outage_s) if outage_s >= MIN_OUTAGE_S else 0,
+            "acknowledged": len(write_times_ms),
+            "lost": None if lost is None else sum(append.end_s in span for append in lost),
+            "write_p50_ms": get_quantile(write_times_ms, 0.5),
+            **self._measure_reads([record for record in records if record.is_hit is not None], span),
+            "busiest_percent": _compute_percent(busiest_count, by_node.total()),
+        }
+
+    def _measure_reads(self, reads: Sequence[RequestRecord], span: TimeSpan) -> SpanMetrics:
+        """Return the staleness and the hit rate of `reads`, the served GETs of `span`."""
+        ages_s = _select_values(self._stale_reads, span)
+        judged_count = sum(read.version is not None for read in reads)
+        return {
+            "stale_percent": _compute_percent(len(ages_s), judged_count),
+            "staleness_ms": round(1000 * max(ages_s, default=0.0), 1) if judged_count else None,
+            "hit_percent": _compute_percent(sum(bool(read.is_hit) for read in reads), len(reads)),
+        }
+
+
+def _select_values(pairs: Sequence[tuple[float, float]], span: TimeSpan) -> list[float]:
+    """Return the values of those sorted (time, value) `pairs` that lie in `span`."""
+    return [value for _, value in pairs[bisect_left(pairs, (span.start_s,)) : bisect_left(pairs, (span.end_s,))]]
+
+
+def _compute_percent(part: int, total: int) -> float | None:
+    """Return `part` as a percentage of `total`, or None if that is 0."""
+    return round(100 * part / total, 4) if total else None
+
+
+def _convert_append(append: Operation) -> RequestRecord:
+    """Return the checked write `append` as a request of the load."""
+    is_served = append.outcome is Outcome.OK
+    return RequestRecord(
+        key_slot(append.key.encode()), False, append.start_s, append.start_s, append.end_s, is_served, (append.node, 0),
+        has_failed=not is_served,
+    )  # fmt: skip
+
+
+def find_stale_reads(records: Iterable[RequestRecord]) -> Iterator[tuple[float, float]]:
+    """Yield the due time of each stale read, and for how many seconds its value had been overwritten when it was sent.
+
+    A value is overwritten once a write is acknowledged that was sent after the value's own write was acknowledged.
+    Concurrent writes have no known order. A write with a failed attempt may run at any time, so its value is never stale.
+    """
+    by_key = defaultdict[Any, list[RequestRecord]](list)
+    for record in records:
+        if record.is_served and record.version is not None:
+            by_key[record.key].append(record)
+    for requests in by_key.values():
+        overwritten_s = _find_overwrite_times([record for record in requests if not record.is_read])
+        for read in requests:
+            if read.is_read and (age_s := read.sent_s - overwritten_s.get(read.version, read.sent_s)) > 0:
+                yield read.due_s, age_s
+
+
+def _find_overwrite_times(writes: Sequence[RequestRecord]) -> dict[int | None, float]:
+    """Return the time from which each version was known to be overwritten, given the acknowledged `writes` of one key."""
+    if not writes:
+        return {}
+    writes = sorted(writes, key=attrgetter("sent_s"))
+    first_ends_s = list(accumulate((write.ended_s for write in reversed(writes)), min))[::-1]
+    times_s: dict[int | None, float] = {0: first_ends_s[0]}
+    for write in writes:
+        later = bisect_right(writes, write.ended_s, key=attrgetter("sent_s"))
+        if later < len(writes) and not write.has_failed:
+            times_s[write.version] = first_ends_s[later]
+    return times_s

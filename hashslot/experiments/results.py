@@ -1,0 +1,64 @@
+"""Reduces the observations of a run to its results. No I/O."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+from typing import Any
+
+from hashslot.experiments.limits import LIMIT_NOTES, find_limit
+from hashslot.experiments.metrics import RunObservations, SpanMeter, SpanMetrics
+from hashslot.experiments.phases import TimeSpan, divide_run
+from hashslot.simulation.scenario import ScenarioRun
+
+_INTERVAL_S = 0.25
+_MAX_INTERVALS = 240
+"""A long run has intervals of a multiple of `_INTERVAL_S`."""
+
+
+@dataclass(frozen=True, slots=True)
+class MeasuredRun(ScenarioRun):
+    """One run on real servers. Its `figures` have the metrics of the whole run and, with a prefix, of each phase.
+
+    Times are in seconds from the start of the measurement.
+    """
+
+    events: list[TimeSpan] = field(default_factory=list)
+    phases: dict[TimeSpan, SpanMetrics] = field(default_factory=dict)
+    intervals: dict[TimeSpan, SpanMetrics] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+
+def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: int, metadata: dict[str, Any]) -> MeasuredRun:
+    """Return the results of the run that has `observed`. `metadata` has the versions, the machine and its "cores"."""
+    meter = SpanMeter(observed, uses_wait=bool(parameters["wait"]))
+    run = observed.span
+
+    def shift(span: TimeSpan) -> TimeSpan:
+        """Return `span` in seconds from the start of the run."""
+        return TimeSpan(round(span.start_s - run.start_s, 3), round(span.end_s - run.start_s, 3), span.name)
+
+    spans = divide_run(run, observed.events, meter.outages, meter.failures_s, parameters["settle"] / 1000)
+    phases = {shift(span): meter.measure(span) for span in spans}
+    whole = meter.measure(run)
+    limit = find_limit([whole, *phases.values()], observed.generator_cores, observed.server_cores, metadata["cores"])
+    notes = list(observed.notes)
+    if limit:
+        notes.append(LIMIT_NOTES[limit])
+    by_phase = {f"{span.name}_{name}": value for span, metrics in phases.items() for name, value in metrics.items()}
+    return MeasuredRun(
+        parameters,
+        seed,
+        {**whole, **observed.totals, **by_phase, "limit": limit, "notes": " ".join(notes), **metadata},
+        events=list(map(shift, observed.events)),
+        phases=phases,
+        intervals={shift(span): meter.measure(span) for span in _list_intervals(run)},
+        notes=notes,
+    )
+
+
+def _list_intervals(run: TimeSpan) -> list[TimeSpan]:
+    """Return the equal intervals of `run` for a chart over time."""
+    length_s = min(run.length_s, _INTERVAL_S * math.ceil(run.length_s / _INTERVAL_S / _MAX_INTERVALS))
+    starts_s = (run.start_s + index * length_s for index in range(int(run.length_s / length_s)))
+    return [TimeSpan(start_s, start_s + length_s) for start_s in starts_s]

@@ -1,0 +1,171 @@
+"""Turns one value for each parameter into the checked plan of a run. No I/O."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from hashslot.experiments.parameters import DEFAULTS, GENERATED_LOAD, find_setting
+from hashslot.experiments.schedule import MAX_NODES, PlannedStep, SchedulePlanner, check_load
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.lab.definitions import choose_hot_slot
+from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, escape_commas, parse_load
+from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS
+from hashslot.local.node_options import SYNC_SETTINGS
+from hashslot.local.server_programs import ServerProgram
+from hashslot.simulation.scenario import Scenario
+from hashslot.simulation.values import ScenarioError, format_name, resolve_name
+
+_MAX_RUN_MS = 20 * 60_000
+"""The checked writes must be read back well before they expire."""
+MAX_REQUESTS = 3_000_000
+"""Each request takes about 400 bytes until its run has been analysed."""
+_RANGES = {
+    "shards": (1, MAX_NODES),
+    "nodes": (1, MAX_NODES),
+    "replicas": (0, MAX_NODES),
+    "zones": (1, MAX_NODES),
+    "node_timeout": (100, 120_000),
+    "sync": (0, 1),
+    "fill": (0, 1),
+    "lag": (0, MAX_LAG_MS),
+    "latency": (0, MAX_SLOW_MS),
+    "writes": (0, 1000),
+    "wait": (0, MAX_NODES),
+    "warmup": (0, _MAX_RUN_MS),
+    "settle": (0, _MAX_RUN_MS),
+    "after": (100, _MAX_RUN_MS),
+    "lasts": (0, _MAX_RUN_MS),
+}
+_NODE_SETTINGS = {"save": "", "appendonly": "no", "repl-diskless-sync-delay": "0", "cluster-allow-replica-migration": "no"}
+"""As in the simulator, nodes keep no data on disk, and a replica stays in its shard. Replicas sync without delay."""
+_RESERVED_SETTINGS = (
+    "port", "bind", "dir", "daemonize", "cluster-enabled", "cluster-port", "requirepass", "tls-port", "unixsocket"
+)  # fmt: skip
+_SETTINGS_WITH_PARAMETERS = {"cluster-node-timeout": "node-timeout", **dict.fromkeys(SYNC_SETTINGS, "sync")}
+
+
+class ExperimentPlan(Struct, frozen=True):
+    """Everything that a run needs. `SchedulePlanner` explains `shards` and `shard_counts`."""
+
+    parameters: dict[str, Any]
+    server: ServerProgram
+    settings: dict[str, str]
+    load: LoadSpec
+    steps: list[PlannedStep]
+    shards: list[list[str]]
+    shard_counts: list[int]
+
+    @property
+    def loads(self) -> list[LoadSpec]:
+        """The first load, and those that the steps set."""
+        return [self.load, *(step.value for step in self.steps if step.action == "load")]
+
+    def get_seconds(self, name: str) -> float:
+        """Return the duration that the parameter `name` holds, in seconds."""
+        return float(self.parameters[name]) / 1000
+
+
+def plan_run(scenario: Scenario, parameters: dict[str, Any], server: ServerProgram) -> ExperimentPlan:
+    """Return the plan for running `scenario` with `parameters` on `server`. Raises: ScenarioError if it cannot be run."""
+    _check_parameters(parameters, server)
+    shards = _count_shards(parameters)
+    load = _build_load(parameters, shards)
+    check_load(load, parameters["replicas"])
+    planner = SchedulePlanner(server, shards, parameters["replicas"], parameters["zones"], load)
+    steps = planner.plan(list_step_tables(scenario, parameters))
+    settings = _build_settings(parameters)
+    if any(step.action == "balance" for step in steps):
+        if parameters["method"] != "auto":
+            raise ScenarioError("The balancer chooses how it moves slots. Leave out method.")
+        settings.setdefault("cluster-slot-stats-enabled", "yes")
+    plan = ExperimentPlan(parameters, server, settings, load, steps, planner.shards, planner.shard_counts)
+    _check_length(plan)
+    return plan
+
+
+def list_step_tables(scenario: Scenario, parameters: Mapping[str, Any]) -> Any:
+    """Call the function of `scenario` with those `parameters` that it takes, and return its unchecked steps."""
+    accepted = inspect.signature(scenario.function).parameters
+    if "cluster" in accepted:
+        raise ScenarioError("An experiment's function returns its steps. Only `simulate` passes a cluster to a function.")
+    arguments = {**parameters, "shards": _count_shards(parameters)}
+    return scenario.function(**{name: value for name, value in arguments.items() if name in accepted})
+
+
+def _check_parameters(parameters: Mapping[str, Any], server: ServerProgram) -> None:
+    """Raise ScenarioError if one of `parameters` is out of range, or asks for something that `server` lacks."""
+    for name, (low, high) in _RANGES.items():
+        value = parameters.get(name, low)
+        if not low <= value <= high or value != int(value):
+            raise ScenarioError(f"{format_name(name)} must be a whole number from {low} to {high:,}, not {value}.")
+    for name in ("sync", "lag", "latency"):
+        if parameters[name] and not server.is_hashslot:
+            raise ScenarioError(f"{server} cannot run with {name}, which only hashslot has. Leave it out for this server.")
+    if parameters["wait"] > parameters["replicas"] or (parameters["lag"] and not parameters["replicas"]):
+        raise ScenarioError("There are too few replicas for wait or lag. Raise replicas.")
+    method = resolve_name(parameters["method"], ("auto", "atomic", "classic"), "method")
+    if method == "atomic" and not server.has_atomic_migration:
+        raise ScenarioError(f"{server} has no atomic slot migration. Use method=classic, Redis 8.4, Valkey 9 or hashslot.")
+
+
+def _count_shards(parameters: Mapping[str, Any]) -> int:
+    """Return the number of shards at the start. Raises: ScenarioError unless they are whole and few enough."""
+    shard_size = 1 + parameters["replicas"]
+    nodes = parameters["nodes"] if "nodes" in parameters else parameters["shards"] * shard_size
+    if nodes % shard_size:
+        raise ScenarioError(f"{nodes} nodes do not make shards of {shard_size}. Give shards instead of nodes.")
+    if nodes > MAX_NODES:
+        raise ScenarioError(f"A run can have up to {MAX_NODES} nodes, not {nodes}. Try `hashslot simulate`.")
+    return int(nodes // shard_size)
+
+
+def _build_load(parameters: Mapping[str, Any], shards: int) -> LoadSpec:
+    """Return the lab's load for `parameters`. Raises: ScenarioError if it is invalid."""
+    pairs = [("replica_reads", parameters["replica_reads"])]
+    if "log" in parameters:
+        pairs += [("file", parameters["log"]), ("speed", parameters["speed"])]
+        pairs += [("tag", rule) for rule in parameters["tag"].split() if rule != "none"]
+        if parameters["rdb"]:
+            pairs.append(("rdb", parameters["rdb"]))
+    else:
+        values = {name: parameters[name] for name in GENERATED_LOAD if name in parameters}
+        values["fill"] = "yes" if values["fill"] else "no"
+        if values["hot"]:
+            values["hotslot"] = choose_hot_slot(0, SLOT_COUNT // shards - 1)
+        unused = [name for name in ("tags", "split") if values[name] == DEFAULTS[name]]  # Keys of a file refuse these.
+        pairs += [(name, value) for name, value in values.items() if name not in unused]
+    try:
+        return parse_load(",".join(escape_commas(f"{name}={value}") for name, value in pairs))
+    except InvalidLoadError as error:
+        raise ScenarioError(str(error).replace("--load", "load")) from None
+
+
+def _build_settings(parameters: Mapping[str, Any]) -> dict[str, str]:
+    """Return the redis.conf settings of all nodes. Raises: ScenarioError for one that the experiment must control."""
+    given = {find_setting(name): value for name, value in parameters.items() if find_setting(name)}
+    for name in given:
+        if name in _SETTINGS_WITH_PARAMETERS:
+            raise ScenarioError(f"Use the parameter {_SETTINGS_WITH_PARAMETERS[name]} instead of the setting {name}.")
+        if name in _RESERVED_SETTINGS:
+            raise ScenarioError(f"An experiment chooses its nodes' addresses, files and login. Leave out {name}.")
+    settings = _NODE_SETTINGS | {"cluster-node-timeout": str(parameters["node_timeout"])}
+    if parameters["sync"]:
+        settings |= SYNC_SETTINGS
+    if "appendfsync" in given:
+        settings["appendonly"] = "yes"
+    return settings | given
+
+
+def _check_length(plan: ExperimentPlan) -> None:
+    """Raise ScenarioError if the schedule of `plan` is too long, or its load sends too many requests to record."""
+    last_ms = max((step.at_ms + (step.lasts_ms or 0) for step in plan.steps), default=0)
+    parameters = plan.parameters
+    length_ms = parameters["warmup"] + max(parameters["lasts"], last_ms + parameters["settle"] + parameters["after"])
+    if length_ms > _MAX_RUN_MS or max(load.rate for load in plan.loads) * length_ms / 1000 > MAX_REQUESTS:
+        raise ScenarioError(
+            f"A run can last {_MAX_RUN_MS // 60_000} minutes, and send {MAX_REQUESTS:,} requests. Shorten it, or lower rate."
+        )

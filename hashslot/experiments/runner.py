@@ -1,0 +1,213 @@
+"""Performs one run: starts a cluster, applies the load and the steps, and cleans up. Performs I/O: through the lab."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
+from itertools import groupby
+from pathlib import Path
+
+from hashslot.client.asynchronous import NoReplyError
+from hashslot.client.replies import NodeReplyError
+from hashslot.experiments.metrics import RunObservations, SpanMetrics
+from hashslot.experiments.phases import TimeSpan
+from hashslot.experiments.run_plan import MAX_REQUESTS, ExperimentPlan
+from hashslot.experiments.schedule import PlannedStep
+from hashslot.experiments.testbed import ExperimentCluster
+from hashslot.formats.quantities import format_count
+from hashslot.lab.definitions import MIN_PRIMARIES
+from hashslot.lab.load import REQUEST_TIMEOUT_S
+from hashslot.lab.monitor import ClusterNotFoundError
+from hashslot.lab.own_nodes import ActionError
+from hashslot.lab.session import LabOptions, LabParts, open_lab
+from hashslot.local.messages import NotStarted
+from hashslot.simulation.values import ScenarioError
+from hashslot.verify.history import Operation
+
+_DRAIN_S = 1.25 * REQUEST_TIMEOUT_S
+"""The load continues for this long after the measured span, so that the span's last requests end."""
+_CHECK_TIMEOUT_S = 10.0
+_WATCH_INTERVAL_S = 0.1
+
+
+async def perform_run(
+    plan: ExperimentPlan, seed: int, recording: Path | None, show: Callable[[str], None]
+) -> RunObservations:
+    """Run `plan` on a new cluster, and return what was observed. `show` receives the name of each stage.
+
+    Raises: ScenarioError if the cluster cannot be started, or a step fails.
+    """
+    replicas = plan.parameters["replicas"]
+    nodes = plan.shard_counts[0] * (1 + replicas)
+    options = LabOptions(
+        nodes=nodes, replicas=replicas, settings=plan.settings, load=plan.load, server=plan.server, seed=seed
+    )
+    try:
+        async with AsyncExitStack() as exit_stack:
+            show(f"starting {format_count(nodes, 'node')} of {plan.server}")
+            lab = await open_lab(options, exit_stack, lambda _: None)
+            cluster = ExperimentCluster(lab, plan)
+            await cluster.name_hosts()
+            await cluster.fill(lambda count: show(f"writing keys: {count:,}"))
+            await cluster.apply_delays()
+            if recording is not None:
+                await lab.monitor.poll_heat()
+                lab.record_frames(exit_stack.enter_context(recording.open("w", encoding="utf-8")))
+            if gc.isenabled():  # A collection would stall the load, and show as latency.
+                gc.disable()
+                exit_stack.callback(gc.enable)
+            return await _RunMeasurement(lab, cluster, plan, show).run(is_recorded=recording is not None)
+    except (ActionError, NotStarted, ClusterNotFoundError, NoReplyError, NodeReplyError, OSError) as error:
+        raise ScenarioError(f"The run on {plan.server} has failed: {error}") from error
+
+
+class _RunMeasurement:
+    """The part of a run that is under load."""
+
+    def __init__(self, lab: LabParts, cluster: ExperimentCluster, plan: ExperimentPlan, show: Callable[[str], None]) -> None:
+        """Prepare to apply the load and the steps of `plan` to the filled `cluster`."""
+        self._lab = lab
+        self._cluster = cluster
+        self._plan = plan
+        self._show = show
+        self._log = lab.generator.start_log()
+        self._notes: list[str] = []
+        self._replay_error = ""
+        self._tasks = asyncio.TaskGroup()
+
+    async def run(self, *, is_recorded: bool) -> RunObservations:
+        """Measure, and return the observations. If `is_recorded`, the lab's monitor runs meanwhile."""
+        try:
+            async with self._tasks:
+                watchers = [self._tasks.create_task(self._watch_load())]
+                if is_recorded:
+                    watchers.append(self._tasks.create_task(self._lab.monitor.run(with_heat=False)))
+                    self._notes.append("Recording polls the nodes, which raises the p99. Measure latency without it.")
+                await self._warm_up()
+                observed = await self._measure()
+                for watcher in watchers:
+                    watcher.cancel()
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        await self._lab.generator.close()
+        observed.totals = self._compute_totals()
+        observed.appends = self._lab.writes.list_appends()
+        observed.lost = await self._find_lost_writes()
+        observed.notes = self._notes + self._describe_load()
+        return observed
+
+    async def _warm_up(self) -> None:
+        """Start the load, and wait until its initial data is loaded and the warm-up has passed."""
+        generator = self._lab.generator
+        generator.set_load(self._plan.load, self._add_replay_event)
+        while generator.replay is not None and generator.replay.describe()["state"] == "loading":
+            self._show(f"loading keys: {generator.replay.log.stats.keys_loaded:,}")
+            await asyncio.sleep(_WATCH_INTERVAL_S)
+        self._show("warming up")
+        await self._lab.monitor.poll()
+        await asyncio.sleep(self._plan.get_seconds("warmup"))
+
+    def _add_replay_event(self, kind: str, text: str) -> None:
+        """Pass an event of the log's replay to the timeline, and keep it in case that it explains a failure."""
+        self._lab.monitor.add_event(kind, text)
+        self._replay_error = text
+
+    async def _watch_load(self) -> None:
+        """Raise ActionError once the replay has failed or too many requests are recorded. Runs until cancelled."""
+        while len(self._log.records) <= 2 * MAX_REQUESTS:  # Only a slow step or a log gets here.
+            replay = self._lab.generator.replay
+            if replay is not None and replay.describe()["state"] == "failed":
+                raise ActionError(self._replay_error)
+            await asyncio.sleep(_WATCH_INTERVAL_S)
+        raise ActionError("it has sent too many requests to record. Lower the load.")
+
+    async def _measure(self) -> RunObservations:
+        """Send checked writes while the schedule runs, and return the run's span, events and CPU use."""
+        parameters = self._plan.parameters
+        self._show("measuring")
+        start_s = time.monotonic()
+        start_cpu_s = time.thread_time()
+        write_rate = parameters["writes"] * self._plan.shard_counts[0]
+        stop_writing = asyncio.Event()
+        if write_rate:
+            self._tasks.create_task(self._lab.writes.write(write_rate, parameters["wait"], stop_writing))
+        events = await self._run_schedule(start_s)
+        stop_writing.set()
+        span = TimeSpan(start_s, time.monotonic())
+        observed = RunObservations(span, self._log, (), events)
+        observed.generator_cores = (time.thread_time() - start_cpu_s) / span.length_s
+        await asyncio.sleep(_DRAIN_S)
+        await self._lab.monitor.poll()
+        observed.server_cores = sum(node["cpu"] for node in self._lab.monitor.frame["nodes"]) / 100
+        observed.groups = list(zip(*self._cluster.layouts, strict=True))
+        return observed
+
+    async def _run_schedule(self, start_s: float) -> list[TimeSpan]:
+        """Perform each step at its time from `start_s` on, wait until the run's end, and return the events."""
+        plan = self._plan
+        tasks = []
+        for at_ms, steps in groupby(plan.steps, key=lambda step: step.at_ms):
+            await asyncio.sleep(start_s + at_ms / 1000 - time.monotonic())
+            tasks.append(self._tasks.create_task(self._perform_event(list(steps))))
+        events = [await task for task in tasks]
+        if events and not await self._cluster.wait_for_recovery():
+            self._notes.append(
+                "The cluster had not recovered when the run ended, so the outage is a lower bound. A failover needs an "
+                f"eligible replica, and a majority of at least {MIN_PRIMARIES} primaries."
+            )
+        if events or not plan.parameters["lasts"]:
+            self._show("measuring")
+            await asyncio.sleep(plan.get_seconds("settle") + plan.get_seconds("after"))
+        await asyncio.sleep(start_s + plan.get_seconds("lasts") - time.monotonic())
+        return events
+
+    async def _perform_event(self, steps: Sequence[PlannedStep]) -> TimeSpan:
+        """Perform `steps` together, and return the span until all are complete."""
+        text = "; ".join(step.text for step in steps)
+        self._show(text)
+        start_s = time.monotonic()
+        await asyncio.wait([self._tasks.create_task(self._cluster.perform(step)) for step in steps])
+        return TimeSpan(start_s, time.monotonic(), text)
+
+    def _compute_totals(self) -> SpanMetrics:
+        """Return the metrics that only the whole run has."""
+        cluster = self._cluster
+        frame = self._lab.monitor.frame
+        totals: SpanMetrics = {"memory_mb": round(max(node["memory"] for node in frame["nodes"]) / 1e6, 1)}
+        if len(cluster.layouts) > 1:
+            totals["slots_moved"] = len(cluster.moved_slots)
+            if cluster.key_counts and not frame["figures"]["evictions_in_all"]:
+                totals["keys_moved"] = sum(cluster.key_counts[slot] for slot in cluster.moved_slots)
+        return totals
+
+    async def _find_lost_writes(self) -> list[Operation] | None:
+        """Read the checked writes back, after healing a cluster that is down. Return the lost ones, or None if unknown."""
+        if not self._plan.parameters["writes"]:
+            return None
+        monitor = self._lab.monitor
+        if monitor.frame["figures"]["evictions_in_all"]:
+            self._notes.append("Lost writes are not counted, because an evicted key looks like a lost one.")
+            return None
+        self._show("checking writes")
+        if monitor.frame["unserved"]:
+            await self._cluster.heal()
+            await self._cluster.wait_for_recovery()
+        start_s = time.monotonic()
+        while not await self._lab.writes.check(start_s):
+            if time.monotonic() - start_s > _CHECK_TIMEOUT_S:
+                self._notes.append("Lost writes are not counted, because some slots were not served even after healing.")
+                return None
+            await asyncio.sleep(_WATCH_INTERVAL_S)
+        await monitor.publish_lost_writes()
+        return self._lab.writes.list_lost_appends()
+
+    def _describe_load(self) -> list[str]:
+        """Return a note if the cluster has rejected requests of the log."""
+        replay = self._lab.generator.replay
+        if replay is not None and replay.log.stats.rejected:
+            kinds = ", ".join(sorted(replay.log.stats.rejected))
+            return [f"The errors include requests of the log that a cluster rejects ({kinds}). `hashslot plan` lists them."]
+        return []

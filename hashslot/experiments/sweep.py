@@ -1,0 +1,90 @@
+"""Plans all runs of an experiment, and performs one after another. Performs I/O: files, and through the runner."""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+from hashslot.experiments.event_loop import run_in_thread
+from hashslot.experiments.limits import warn_of_shared_cores
+from hashslot.experiments.parameters import resolve_values
+from hashslot.experiments.results import MeasuredRun, summarize_run
+from hashslot.experiments.run_plan import ExperimentPlan, plan_run
+from hashslot.experiments.runner import perform_run
+from hashslot.lab.load_spec import InvalidLoadError
+from hashslot.lab.user_load import check_sources
+from hashslot.local.messages import NotStarted
+from hashslot.local.server_programs import ServerProgram, find_server_program
+from hashslot.node.base.cpu_affinity import count_usable_cpus
+from hashslot.node.base.version import HASHSLOT_VERSION
+from hashslot.node.native.choice import ENGINE
+from hashslot.simulation.scenario import Scenario
+from hashslot.simulation.sweep import combine_values
+from hashslot.simulation.values import ScenarioError
+
+
+def plan_sweep(scenario: Scenario, given: Mapping[str, Any]) -> list[ExperimentPlan]:
+    """Return a plan for each combination of the `given` values. Raises: ScenarioError if any of them cannot be run."""
+    values = resolve_values(scenario, given)
+    for keys in values.get("keys", ()):
+        if isinstance(keys, str) and not Path(keys).expanduser().is_file():
+            raise ScenarioError(f"keys must be a number such as 100000, or a file with keys. There is no file {keys!r:.60}.")
+    try:
+        servers = {name: find_server_program(name) for name in values["server"]}
+        plans = [plan_run(scenario, parameters, servers[parameters["server"]]) for parameters in combine_values(values)]
+        for load in {load for plan in plans for load in plan.loads}:
+            check_sources(load)
+    except (NotStarted, InvalidLoadError) as error:
+        raise ScenarioError(str(error)) from None
+    return plans
+
+
+def name_recordings(path: Path, count: int) -> list[Path]:
+    """Return the files for the recordings of `count` runs: `path`, with each run's number if there are several."""
+    return [path] if count == 1 else [path.with_stem(f"{path.stem}-{index + 1}") for index in range(count)]
+
+
+def perform_sweep(
+    plans: Sequence[ExperimentPlan], seeds: range, recording: Path | None, on_progress: Callable[[int, int, str], None]
+) -> Iterator[MeasuredRun]:
+    """Run each of `plans` with each of `seeds`, and yield the results.
+
+    The plans take turns, so that a change in the machine's load affects all alike. `on_progress` receives the numbers of
+    finished and of all runs, and the current stage.
+
+    Raises: ScenarioError if a run fails.
+    """
+    if recording is not None and not recording.parent.is_dir():
+        raise ScenarioError(f"Cannot write {recording}: No such file or directory")
+    count = len(plans) * len(seeds)
+    note = warn_of_shared_cores((shards for plan in plans for shards in plan.shard_counts), count_usable_cpus())
+    for index, (seed, plan) in enumerate(product(seeds, plans)):
+        path = None if recording is None else name_recordings(recording, count)[index]
+        observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
+        if note:
+            observed.notes.append(note)
+        yield summarize_run(observed, plan.parameters, seed, _collect_metadata(plan.server))
+
+
+def _collect_metadata(server: ServerProgram) -> dict[str, Any]:
+    """Return the versions and the machine of a run on `server`."""
+    system = f"{platform.system()} {platform.release()} {platform.machine()}"
+    return {
+        "server_version": f"{server} ({ENGINE} engine)" if server.is_hashslot else str(server),
+        "hashslot_version": HASHSLOT_VERSION,
+        "machine": ", ".join(filter(None, [_read_cpu_model(), system, f"Python {platform.python_version()}"])),
+        "cores": count_usable_cpus(),
+    }
+
+
+def _read_cpu_model() -> str:
+    """Return the name of the processor, or "" if the system does not reveal it."""
+    try:
+        lines = Path("/proc/cpuinfo").read_text(encoding="utf-8", errors="replace").splitlines()
+    except OSError:
+        return platform.processor()
+    return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), "")

@@ -1,0 +1,247 @@
+"""The cluster of one run: prepares it, and performs steps with the lab's actions. Performs I/O: through the lab.
+
+The nodes are polled only when a step needs their state, because a poll delays the load that is being measured.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import Any
+
+from hashslot.client.replies import NodeReplyError, Request
+from hashslot.cluster.slots import key_slot
+from hashslot.experiments.run_plan import ExperimentPlan
+from hashslot.experiments.schedule import MOVING_ACTIONS, PlannedStep
+from hashslot.lab.definitions import compute_step_timeout_s, is_healthy, is_replaced
+from hashslot.lab.load import RequestSampler
+from hashslot.lab.own_nodes import ActionError
+from hashslot.lab.session import LabParts
+from hashslot.lab.timeline import find_owner_changes
+from hashslot.lab.user_load import read_key_weights
+
+_POLL_INTERVAL_S = 0.25
+_REQUEST_TIMEOUT_S = 60.0
+_FILL_BATCH_KEYS = 2000
+_FILL_BATCH_BYTES = 1 << 20
+_RECOVERY_TIMEOUTS = 5
+_RECOVERY_MARGIN_S = 5.0
+"""A cluster gets this long, and `_RECOVERY_TIMEOUTS` node timeouts, to recover. That allows for a second election."""
+
+
+class ExperimentCluster:
+    """The nodes of a run, under the host names of its plan.
+
+    Attributes:
+        layouts: The ID of each slot's owner at the start, and after each step that has moved slots.
+        moved_slots: The slots that those steps have moved.
+        key_counts: The number of keys that `fill` has written to each slot.
+    """
+
+    def __init__(self, lab: LabParts, plan: ExperimentPlan) -> None:
+        """Take control of the cluster that `lab` has started for `plan`."""
+        assert lab.actions.own_nodes is not None
+        self._lab = lab
+        self._monitor = lab.monitor
+        self._nodes = lab.actions.own_nodes
+        self._plan = plan
+        self._ids: dict[str, str] = {}
+        self._spare_primaries = [shard[0] for shard in plan.shards[plan.shard_counts[0] :]]
+        self._moving = asyncio.Lock()
+        self._step_timeout_s = compute_step_timeout_s(plan.get_seconds("node_timeout"))
+        self.layouts: list[Sequence[str]] = []
+        self.moved_slots: list[int] = []
+        self.key_counts = Counter[int]()
+
+    # Preparing --------------------------------------------------------------------------------------------------------
+
+    async def name_hosts(self) -> None:
+        """Name the nodes, and start the shards that the schedule adds, so that their start does not disturb the load."""
+        await self._wait_until_healthy()
+        primaries = [owner for _, _, owner in self._monitor.sample.ranges]
+        for _ in self._spare_primaries:
+            await self._lab.actions.add_nodes(len(self._plan.shards[0]))
+            await self._wait_until_healthy()
+            primaries += [shard["nodes"][0] for shard in self._monitor.frame["shards"] if shard["nodes"][0] not in primaries]
+        shards = {shard["nodes"][0]: shard["nodes"] for shard in self._monitor.frame["shards"]}
+        for hosts, primary in zip(self._plan.shards, primaries, strict=True):
+            self._ids.update(zip(hosts, shards[primary], strict=True))
+        self.layouts.append(self._monitor.sample.owners)
+
+    async def fill(self, on_progress: Callable[[int], None]) -> None:
+        """Write the keys of all generated loads, except a cache's, and wait until the replicas have them."""
+        written: set[str | bytes] = set()
+        for load in self._plan.loads:
+            if load.replay is not None or load.fill:
+                continue
+            sampler = RequestSampler(load, random.Random(), read_key_weights(load.key_source) if load.key_source else None)
+            keys = (key for key in sampler.list_keys() if key not in written)
+            while batch := list(islice(keys, min(_FILL_BATCH_KEYS, _FILL_BATCH_BYTES // (load.size + 1)))):
+                await self._write_keys(sampler, batch)
+                written.update(batch)
+                on_progress(len(written))
+        await self._wait_until_healthy()
+
+    async def _write_keys(self, sampler: RequestSampler, keys: Iterable[str | bytes]) -> None:
+        """Write the initial values of `keys`, with one pipeline per primary."""
+        requests = defaultdict[str, list[Request]](list)
+        for key in keys:
+            slot = key_slot(key if isinstance(key, bytes) else key.encode())
+            self.key_counts[slot] += 1
+            requests[self._monitor.sample.owners[slot]].append(sampler.build_write(key))
+        await asyncio.gather(*(self._send(node, pipeline) for node, pipeline in requests.items()))
+
+    async def _send(self, node: str, requests: Sequence[Request]) -> None:
+        """Send `requests` to the node with ID `node`. Raises: ActionError if a reply is an error."""
+        connection = self._lab.connections.get_connection(self._monitor.get_address(node))
+        for reply in await connection.execute_all(requests, _REQUEST_TIMEOUT_S):
+            if isinstance(reply, NodeReplyError):
+                raise ActionError(f"a node has refused {requests[0][0]}: {reply}")
+
+    async def apply_delays(self) -> None:
+        """Give all nodes the `lag` and the `latency` of the plan's parameters."""
+        for action in ("lag", "slow"):
+            self._reset_delay(action, list(self._ids.values()))
+        await self._nodes.update_running_nodes()
+
+    def _reset_delay(self, action: str, nodes: Sequence[str]) -> None:
+        """Set the "lag" or the "slow" fault of `nodes` back to what the plan's parameters ask for."""
+        if action == "lag":
+            self._nodes.faults.lag(nodes, self._plan.parameters["lag"])
+        else:
+            self._nodes.faults.slow(nodes, self._plan.parameters["latency"], clients=False)
+
+    # Steps ------------------------------------------------------------------------------------------------------------
+
+    async def perform(self, step: PlannedStep) -> None:
+        """Perform `step`, and return when it is complete or, if it has a duration, undone. Raises: ActionError."""
+        nodes = [self._ids[host] for host in step.hosts]
+        if step.action in ("load", "command", "call", *MOVING_ACTIONS):  # The lab logs its own actions.
+            self._monitor.add_event("done", f"experiment: {step.text}")
+        if step.action in MOVING_ACTIONS:
+            await self._move_slots(step, nodes)
+        elif step.action == "load":
+            self._lab.generator.set_load(step.value, self._monitor.add_event)
+        elif step.action == "command":
+            await asyncio.gather(*(self._send(node, [step.value]) for node in nodes))
+        elif step.action == "call":
+            await asyncio.to_thread(step.value, self._list_handles())
+        elif step.action == "heal":
+            await self.heal()
+        elif step.action == "failover":
+            await self._monitor.poll()
+            for node in nodes:
+                await self._perform_action("failover", node=node)
+        else:
+            await self._inject_fault(step, nodes)
+
+    def _list_handles(self) -> dict[str, Any]:
+        """Return the `NodeHandle` of each host."""
+        assert self._lab.cluster is not None
+        handles = {node.id: node for node in self._lab.cluster.nodes}
+        return {host: handles[node] for host, node in self._ids.items()}
+
+    async def _perform_action(self, action: str, **arguments: str) -> None:
+        """Perform the lab's `action`, such as "kill"."""
+        await self._lab.actions.perform(action, arguments, actor="experiment")
+
+    async def heal(self) -> None:
+        """End the faults of all steps, and bring back all nodes."""
+        await self._perform_action("heal")
+        await self.apply_delays()
+
+    async def _inject_fault(self, step: PlannedStep, nodes: Sequence[str]) -> None:
+        """Inject the fault of `step` into `nodes`, and undo it after its duration, if it has one."""
+        if step.action == "lag":
+            await self._monitor.poll()  # Only the current replicas lag.
+        await self._perform_action(step.action, node=",".join(nodes), **step.arguments)
+        if step.lasts_ms is not None:
+            await asyncio.sleep(step.lasts_ms / 1000)
+            await self._undo_fault(step, nodes)
+        if step.action in ("kill", "restart"):  # A lag ends with its process.
+            self._reset_delay("lag", nodes)
+            await self._nodes.update_running_nodes()
+
+    async def _undo_fault(self, step: PlannedStep, nodes: Sequence[str]) -> None:
+        """End the fault that `step` has injected into `nodes`, and leave their other faults alone."""
+        if step.action in ("kill", "pause"):
+            await self._perform_action("start", node=",".join(nodes))
+            return
+        self._monitor.add_event("done", f"experiment: end of {step.text}")
+        if step.action == "partition":
+            self._nodes.faults.reconnect(nodes)
+        else:
+            self._reset_delay(step.action, nodes)
+        await self._nodes.update_running_nodes()
+
+    async def _move_slots(self, step: PlannedStep, nodes: Sequence[str]) -> None:
+        """Perform `step`, which moves slots, after any earlier such step, and note the slots that have moved."""
+        actions = self._lab.actions
+        method = ("--method", self._plan.parameters["method"].lower())
+        async with self._moving:
+            await self._monitor.poll()
+            before = self._monitor.sample
+            if step.action == "add_shard":
+                self._spare_primaries = [host for host in self._spare_primaries if host not in step.hosts]
+                await actions.even_out_slots(*method, *(f"--weight={self._ids[host]}=0" for host in self._spare_primaries))
+            elif step.action == "remove_shard":
+                await actions.run_admin_command("del-shard", actions.find_entry_node(*nodes), *nodes, *method)
+            elif step.action == "move_slot":
+                flags = ("--to", nodes[0], "--ranges", step.value, *method)
+                await actions.run_admin_command("reshard", actions.find_entry_node(), *flags)
+            else:
+                await self._balance()
+            await self._monitor.poll()
+            self.layouts.append(self._monitor.sample.owners)
+            for slots in find_owner_changes(before, self._monitor.sample).values():
+                self.moved_slots += slots
+
+    async def _balance(self) -> None:
+        """Run the lab's balancer until it has finished. Raises: ActionError if it fails or takes too long."""
+        balancer = self._lab.balancer
+        await self._perform_action("balance", state="on")
+        deadline_s = time.monotonic() + self._step_timeout_s
+        while not balancer.has_finished and time.monotonic() < deadline_s:
+            await asyncio.sleep(_POLL_INTERVAL_S)
+        if balancer.has_failed or not balancer.has_finished:
+            raise ActionError(f"the balancer has not finished: {balancer.text}")
+        await self._perform_action("balance", state="off")
+
+    # Waiting ----------------------------------------------------------------------------------------------------------
+
+    async def wait_for_recovery(self) -> bool:
+        """Wait until all slots are served, and none by a node that is still down. Return whether that has happened."""
+        faults = self._nodes.list_faults()
+        down = [*faults["killed"], *faults["paused"], *faults["partitioned"]]
+
+        def has_recovered() -> bool:
+            """Return whether the latest poll shows the recovery."""
+            frame = self._monitor.frame
+            return not frame["unserved"] and all(is_replaced(frame, node) for node in down)
+
+        limit_s = _RECOVERY_TIMEOUTS * self._plan.get_seconds("node_timeout") + _RECOVERY_MARGIN_S
+        return await self._poll_until(has_recovered, limit_s)
+
+    async def _wait_until_healthy(self) -> None:
+        """Wait until all nodes are up, and all replicas have all data. Raises: ActionError if that takes too long."""
+
+        def is_ready() -> bool:
+            """Return whether the latest poll shows that."""
+            frame = self._monitor.frame
+            return is_healthy(frame, self._nodes.is_synchronous) and not any(node["lag"] for node in frame["nodes"])
+
+        if not await self._poll_until(is_ready, self._step_timeout_s):
+            raise ActionError("the new cluster has not become healthy. On a busy machine, raise node-timeout.")
+
+    async def _poll_until(self, condition: Callable[[], bool], limit_s: float) -> bool:
+        """Poll the nodes until `condition()` is true or `limit_s` has passed, and return whether it is true."""
+        deadline_s = time.monotonic() + limit_s
+        await self._monitor.poll()
+        while not condition() and time.monotonic() < deadline_s:
+            await asyncio.sleep(_POLL_INTERVAL_S)
+            await self._monitor.poll()
+        return condition()

@@ -1,0 +1,167 @@
+"""Experiments on hashslot, Redis and Valkey. A busy machine only lengthens times, so none has a ceiling."""
+
+import asyncio
+import csv
+import json
+import os
+import signal
+import subprocess
+import sys
+
+import psutil
+import pytest
+
+from hashslot import experiment
+from hashslot.experiments.phases import MIN_OUTAGE_S
+from hashslot.lab.recording import read_frames
+from tests.support.manual import shell_blocks
+from tests.support.planted_faults import LOST_WRITES, PAUSE_MS, PlantedPause, lose_writes
+from tests.support.processes.polling import until
+from tests.support.tools import INSTALL, find, skip_or_fail
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+SHORT = {"warmup": "300ms", "after": "1s", "node_timeout": "15s"}
+SMALL = {"rate": 500, "keys": 1000}
+HASHSLOT = [sys.executable, "-m", "hashslot"]
+
+
+def find_server(kind):
+    return kind if kind == "hashslot" else find(kind) or skip_or_fail(INSTALL[kind])
+
+
+def run_once(source, **parameters):
+    report = experiment.run(source, **SHORT | ({} if "log" in parameters else SMALL) | parameters)
+    print(report)
+    assert report.svg().startswith("<svg")
+    (row,) = report.rows()
+    return row
+
+
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_planted_pause_and_planted_loss_are_reported(kind):
+    steps = [{"at": "1s", "call": PlantedPause().pause}, {"at": "3s", "call": lose_writes}]
+    row = run_once(steps, server=find_server(kind), shards=1, replicas=0)
+    assert row["lost"] == LOST_WRITES
+    assert row["during_max_ms"] >= 0.9 * PAUSE_MS
+    certain_ms = 0.9 * PAUSE_MS - row["during_send_delay_ms"]  # An outage begins when a request has been sent.
+    assert max(row["during_outage_ms"], 1000 * MIN_OUTAGE_S) >= certain_ms
+    assert (row["hit_percent"], row["stale_percent"]) == (100, 0)
+
+
+@pytest.mark.parametrize("kind", ["hashslot", "redis8", "valkey"])
+def test_shards_are_added_and_removed_without_loss(kind):
+    steps = [{"at": 500, "add-shard": 1}, {"at": 600, "add-shard": 1}, {"at": 700, "remove-shard": "p1"}]
+    row = run_once(steps, server=find_server(kind), shards=1, replicas=0, method="atomic")
+    assert row["slots_moved"] == pytest.approx(16384 * (1 / 2 + 1 / 3 + 1 / 3), abs=3)
+    assert row["before_busiest_percent"] == 100 and 50 <= row["after3_busiest_percent"] < 65
+    assert (row["lost"], row["hit_percent"]) == (0, 100) and row["redirects"] > 0
+
+
+def test_killed_redis_is_replaced_and_the_run_can_be_replayed(tmp_path):
+    path = tmp_path / "run.jsonl"
+    row = run_once("failover", server=find_server("redis"), node_timeout="2s", before=500, record=path)
+    assert row["during_errors"] > 0 and row["outage_ms"] > 0 and "not recovered" not in row["notes"]
+    events = "\n".join(event["text"] for frame in read_frames(path) for event in frame["events"])
+    assert "experiment: kill" in events and "is promoted" in events
+    replayed = subprocess.check_output([*HASHSLOT, "lab", "--replay", path, "--json", "--speed", "1000"])
+    assert json.loads(replayed.splitlines()[-1])["writes"]["lost"] == row["lost"]
+
+
+@pytest.mark.parametrize(("parameters", "loses"), [({}, True), ({"wait": 1}, False), ({"sync": True}, False)])
+def test_delayed_replication_loses_writes_unless_they_wait_for_it(parameters, loses):
+    row = run_once("failover", lag="400ms", node_timeout="3s", before="2s", **parameters)
+    assert row["before_acknowledged"] > 0 and (row["lost"] > 0) == loses
+
+
+def test_cluster_that_cannot_recover_says_so_and_counts_its_losses():
+    row = run_once("failover", shards=1, replicas=0, node_timeout=200, before="1s")
+    assert "had not recovered" in row["notes"] and "after_errors" not in row
+    assert row["lost"] == row["acknowledged"] > 0
+
+
+@pytest.mark.parametrize("cure", ["replica-reads", "local-cache"])
+def test_cure_relieves_the_primary_at_the_price_of_stale_reads(cure):
+    row = run_once("hot-key", cure=cure, shards=1, lag="500ms", ttl="500ms", reads=0.8, before="1s")
+    assert (row["before_busiest_percent"], row["before_stale_percent"]) == (100, 0)
+    assert row["after_busiest_percent"] < 80 and row["after_stale_percent"] > 5
+
+
+def test_faults_with_a_duration_end():
+    steps = [
+        {"at": 100, "lag": "r1", "by": "50ms", "lasts": 300},
+        {"at": 100, "slow": "p2", "by": "50ms", "lasts": 300},
+        {"at": 200, "partition": "p3, r3", "clients": True, "lasts": 300},
+        {"at": 300, "kill": "r2", "lasts": 300},
+        {"at": 1500, "pause": "p1", "lasts": 200},
+    ]
+    row = run_once(steps)
+    assert row["lost"] == 0 and "not recovered" not in row["notes"] and row["after4_throughput"] > 0
+
+
+def test_log_is_replayed_on_replicas_from_a_running_event_loop(tmp_path):
+    requests = ['"SET" "a" "1"', '"MGET" "a" "b"', *['"get" "a"'] * 98]
+    path = tmp_path / "shop.log"
+    path.write_text("".join(f"{1700000000 + n / 200:.6f} [0 127.0.0.1:5] {text}\n" for n, text in enumerate(requests)))
+
+    async def run_in_notebook():
+        return run_once("replica-reads", log=path, shards=1, before="1s")
+
+    row = asyncio.run(run_in_notebook())
+    assert row["before_busiest_percent"] == 100 and row["after_busiest_percent"] < 75
+    assert row["after_hit_percent"] == 100 and row["errors"] > 0 and "cross-slot" in row["notes"]
+
+
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_refusal_by_a_server_ends_the_run_with_its_reason(kind):
+    small = {"server": find_server(kind), "shards": 1, "replicas": 0}
+    with pytest.raises(experiment.ScenarioError, match="appendfsync"):
+        run_once("steady", appendfsync="sometimes", **small)
+    with pytest.raises(experiment.ScenarioError, match="refused NOTHING: ERR unknown command"):
+        run_once([{"command": "NOTHING"}], **small)
+
+
+@pytest.mark.timeout(900)
+def test_tutorials_comparison_runs_as_printed(tmp_path):
+    (block,) = (each for each in shell_blocks("docs/tutorials/measure-resharding.md") if each.marker == "measure")
+    subprocess.run([sys.executable, "-m", *block.text.split()], cwd=tmp_path, check=True)
+    rows = csv.DictReader((tmp_path / "runs.csv").read_text().splitlines())
+    assert [(row["method"], row["slots_moved"], row["lost"]) for row in rows] == [
+        ("atomic", "4096", "0"),
+        ("classic", "4096", "0"),
+    ]
+    assert "p99 latency" in (tmp_path / "resharding.svg").read_text()
+
+
+def is_alive(process):
+    try:
+        return process.status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+@pytest.mark.parametrize(
+    ("kind", "send", "number"),
+    [("hashslot", os.killpg, signal.SIGINT), ("valkey", os.killpg, signal.SIGINT), ("valkey", os.kill, signal.SIGKILL)],
+)
+def test_interrupted_run_leaves_no_process_or_file(tmp_path, kind, send, number):
+    (tmp_path / "a.toml").write_text("shards = 1\nlasts = '5min'\n[[steps]]\npause = 'r1'")
+    temporary = tmp_path / "tmp"
+    temporary.mkdir()
+    command = [*HASHSLOT, "experiment", tmp_path / "a.toml", f"server={find_server(kind)}"]
+    environment = os.environ | {"TMPDIR": str(temporary)}
+    with psutil.Popen(command, env=environment, stderr=subprocess.PIPE, text=True, start_new_session=True) as process:
+
+        def has_paused_node():
+            children = {child.pid for child in process.children(recursive=True)}
+            stopped = {each.pid for each in psutil.process_iter(["status"]) if each.info["status"] == psutil.STATUS_STOPPED}
+            return children & stopped
+
+        try:
+            until(has_paused_node, "the pause", timeout_s=120)
+            children = process.children(recursive=True)
+        finally:
+            send(process.pid, number)
+        _, errors = process.communicate()
+    assert "Traceback" not in errors and process.returncode in (130, -signal.SIGKILL)
+    until(lambda: not any(map(is_alive, children)), "the end of all nodes")
+    assert list(temporary.rglob("node.log")) == []
