@@ -69,13 +69,14 @@ _SHARED_MEMBERS = {
     "Starting and connecting": "start close host port ports url connect node",
     "Seed data and the reset": "reset renew load read_changes keep_changes drop_changes",
     "The clock": "advance set_time freeze unfreeze time",
-    "Faults of nodes": "kill pause partition lag slow restart lose_writes checkpoint heal",
+    "Faults of nodes": "kill pause partition lag slow drop_connections restart lose_writes checkpoint heal",
     "Faults of requests": "answer delay",
     "Exploration and reports": "explore explore_runs report",
 }
 _OWN_MEMBERS = {
     Cluster: (
-        "get_client get_async_client replicas_of failover move_slot start_move finish_move undo_move add_shard remove_shard"
+        "get_client get_async_client endpoint endpoint_url change_addresses replicas_of failover "
+        "move_slot start_move finish_move undo_move unassign_slot add_shard remove_shard"
     ),
     Server: "get_client get_async_client unixsocket",
     SentinelGroup: "get_client get_async_client service_name primary replicas sentinels sentinel_password failover",

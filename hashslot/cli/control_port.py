@@ -41,7 +41,7 @@ from hashslot.node.state.adjustable_clock import apply_clock_command, seconds_to
 from hashslot.testing.cluster import Cluster
 from hashslot.testing.durations import convert_to_ms, parse_seconds
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S
-from hashslot.testing.parts.request_faults import RequestFault
+from hashslot.testing.parts.request_faults import UNTIL_HEALED, RequestFault
 from hashslot.testing.servers import ManagedServers
 from hashslot.testing.standalone import Server
 
@@ -65,7 +65,11 @@ _HELP = {
     "SLOW [node] duration": "Delays all that the node receives. A duration is in seconds, or has a unit: 500ms, 2min.",
     "FAILOVER node [FORCE]": "Promotes a replica in the node's shard. With FORCE, a synchronous shard may lose writes.",
     "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
-    "HEAL": "Brings all nodes back in their current roles, and ends lag and latency.",
+    "DROPCONNECTIONS [node ...]": "Silently drops the clients' connections to these nodes, or to all. New ones work.",
+    "CHANGEADDRESSES [node ...]": "Restarts these nodes, or all, with their data on new ports.",
+    "ENDPOINT": "Returns a host and port that never change, and lead to a reachable node.",
+    "UNASSIGNSLOT key": "Leaves the key's slot without an owner.",
+    "HEAL": "Brings all nodes and slots back, ends lag, latency and ANSWER ALWAYS, and closes dropped connections.",
     "MOVESLOT key node": "Migrates the key's slot to another primary.",
     "STARTMOVE key [key ...] [TO node]": "Leaves a slot half migrated: only these keys move. Returns the target.",
     "FINISHMOVE key": "Moves the rest of a half-migrated slot.",
@@ -74,7 +78,7 @@ _HELP = {
     "REMOVESHARD node": "Moves the slots of the node's shard to the other shards, and removes its nodes.",
     "LOSEWRITES node": "Crashes a primary, and loses its writes since the last RESET, CHECKPOINT or node failure.",
     "CHECKPOINT": "Marks all writes so far as safe from LOSEWRITES.",
-    ANSWER_SYNTAX: ANSWER_SUMMARY,
+    f"{ANSWER_SYNTAX} [ON node]": f"{ANSWER_SUMMARY} times may be ALWAYS. With ON, only that node has the fault.",
     "FIRED name": "Returns how many requests the fault with this ID has affected.",
     "CLOCK [ADVANCE duration | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
     **EXPLORE_HELP,
@@ -164,6 +168,8 @@ class RehearseCommands:
                 servers.lose_writes(which)
             case b"FAILOVER", [] | [_] if failover and save:
                 self._require_cluster().failover(which, force=b"FORCE" in flags)
+            case b"DROPCONNECTIONS", _ if not flags:
+                servers.drop_connections(names or None)
             case b"HEAL", [] if not flags:
                 servers.heal()
             case _:
@@ -171,7 +177,7 @@ class RehearseCommands:
         return resp.OK
 
     def _run_resharding(self, name: bytes, arguments: Args) -> resp.Reply:
-        """Run a subcommand that moves slots or changes the number of shards. Return None for any other."""
+        """Run a subcommand that changes slots, shards or addresses. Return None for any other."""
         match name, arguments:
             case b"MOVESLOT", [key, target]:
                 self._require_cluster().move_slot(key, target)
@@ -183,6 +189,15 @@ class RehearseCommands:
                 self._require_cluster().finish_move(key)
             case b"UNDOMOVE", [key]:
                 self._require_cluster().undo_move(key)
+            case b"UNASSIGNSLOT" | b"CHANGEADDRESSES", _ if self._is_persistent:
+                raise CommandError("ERR This fault would outlast the cluster's restart. Start the cluster without --dir.")
+            case b"UNASSIGNSLOT", [key]:
+                self._require_cluster().unassign_slot(key)
+            case b"CHANGEADDRESSES", _:
+                self._require_cluster().change_addresses(arguments or None)
+            case b"ENDPOINT", []:
+                host, port = self._require_cluster().endpoint
+                return {b"host": host.encode(), b"port": port}
             case b"ADDSHARD" | b"REMOVESHARD", _ if self._is_persistent:
                 raise CommandError("ERR With --dir, add and remove nodes with `hashslot cluster add-node` and `del-node`.")
             case b"ADDSHARD", [] | [_, _] | [_, _, _, _]:
@@ -216,9 +231,11 @@ class RehearseCommands:
                     raise CommandError(UNKNOWN_FAULT)
                 return self._named_faults[fault_name].fired
             case b"ANSWER", [pattern, _, _, *_]:
-                args = _convert_delay(args)
+                args, on = _convert_answer(args)
                 fault = parse_fault(args)
-                self._named_faults[fault.name] = self._parts.request_faults.inject(pattern, fault.times, args[4:])
+                self._named_faults[fault.name] = self._parts.request_faults.inject(
+                    pattern, fault.times, args[4:], on or None
+                )
             case b"CHECKPOINT", []:
                 servers.checkpoint()
             case (b"KEEP" | b"RESET", []) | (b"EXPLORE", _) if self._is_persistent:
@@ -269,13 +286,24 @@ class RehearseCommands:
         return self._servers
 
 
-def _convert_delay(args: Args) -> Args:
-    """Return the request `REHEARSE ANSWER ...` with the duration of any DELAY in milliseconds, which the nodes need."""
-    match args[4:]:
-        case [action, duration, *options] if action.upper() == b"DELAY" and has_time_unit(duration.decode(errors="replace")):
-            delay_ms = max(1, seconds_to_ms(parse_seconds(duration)))
-            return [*args[:5], b"%d" % delay_ms, *options]
-    return args
+def _convert_answer(args: Args) -> tuple[Args, Args]:
+    """Return the request `REHEARSE ANSWER ...` in the form that the nodes take, and the values of its ON options."""
+    action = args[4].upper()
+    has_duration = action in (b"DELAY", b"TRICKLE")
+    options_start = 6 if has_duration or action == b"ERROR" else 5
+    request = args[:options_start]
+    if request[3].upper() == b"ALWAYS":
+        request[3] = b"%d" % UNTIL_HEALED
+    if has_duration and has_time_unit(request[-1].decode(errors="replace")):
+        request[-1] = b"%d" % max(1, seconds_to_ms(parse_seconds(request[-1])))
+    nodes = []
+    for index in range(options_start, len(args), 2):
+        match args[index : index + 2]:
+            case [option, node] if option.upper() == b"ON":
+                nodes.append(node)
+            case other:
+                request += other
+    return request, nodes
 
 
 @dataclass(slots=True)

@@ -29,6 +29,7 @@ class ChildNode(SupervisedProcess):
         """
         super().__init__(format_address(address), str(directory / LOG_FILE))
         self.address = address
+        self.initial_address = address
         self.directory = directory
         self.id = id
         self.is_joining = is_joining
@@ -41,6 +42,11 @@ class ChildNode(SupervisedProcess):
         self.is_adopted = False
         """Whether `pid` was taken from that process."""
         self.restart_at = 0.0
+
+    def set_address(self, address: Address) -> None:
+        """Make the node listen on `address` from its next start on."""
+        self.address = address
+        self.name = format_address(address)
 
 
 def format_node_command(arguments: Sequence[str]) -> str:

@@ -443,7 +443,7 @@ class ClusterSetup:
 
     def get_zone(self, child: ChildNode) -> str:
         """Return the availability zone of `child`, or "" if it has none."""
-        return self.manifest.node_zones.get(child.address.port, "")
+        return self.manifest.node_zones.get(child.initial_address.port, "")
 
     def write_topology(self, children: Sequence[ChildNode], planned: Sequence[PlannedNode]) -> None:
         """Overwrite the nodes.conf of each of `children` with the `planned` roles and slots."""

@@ -144,6 +144,8 @@ def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherRep
     elif do == "start":
         launcher.start_node(child, request.options)
         command = format_node_command(launcher.setup.build_node_arguments(child))
+    elif do == "readdress":
+        launcher.assign_new_port(child)
     elif do in ("stop", "continue"):
         if os.name != "posix":
             raise LaunchError("This system cannot suspend a process. Partition the node instead (partition).")

@@ -23,11 +23,13 @@ class NodeConditions(Struct, frozen=True):
         lag_ms: How late the node, a replica, applies its primary's writes. None if it applies none.
         delay_ms: The delay of its input from other nodes.
         delays_clients: Whether that delay also applies to its clients.
+        drop_count: How often the connections of its clients have been dropped silently.
     """
 
     lag_ms: int | None = 0
     delay_ms: int = 0
     delays_clients: bool = True
+    drop_count: int = 0
 
     def build_requests(self) -> list[FaultRequest]:
         """Return one idempotent request for each kind of fault, which turns that fault on or off."""
@@ -37,7 +39,7 @@ class NodeConditions(Struct, frozen=True):
         lag: FaultRequest = ("REHEARSE", "LAG", "0" if self.lag_ms == 0 else "1")
         if self.lag_ms:
             lag += (str(self.lag_ms),)
-        return [lag, slow]
+        return [lag, slow, ("REHEARSE", "DROP", str(self.drop_count))]
 
 
 _HEALTHY = NodeConditions()
@@ -95,6 +97,11 @@ class InjectedFaults:
     def slow(self, nodes: Iterable[str], delay_ms: int, *, clients: bool) -> None:
         """Delay what `nodes` receive from other nodes and, if `clients` is true, from their clients. 0 ends the delay."""
         self._change_conditions(nodes, delay_ms=delay_ms, delays_clients=clients)
+
+    def drop_connections(self, nodes: Iterable[str]) -> None:
+        """Silently drop the connections that clients have to `nodes` now."""
+        for node in nodes:
+            self._change_conditions([node], drop_count=self.get_conditions(node).drop_count + 1)
 
     def _change_conditions(self, nodes: Iterable[str], **changes: Any) -> None:
         """Set the fields `changes` in the `NodeConditions` of each of `nodes`."""

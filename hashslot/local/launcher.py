@@ -61,6 +61,8 @@ class Launcher(NodeSupervisor):
         """Keeps a second `hashslot up` from starting nodes until this launcher supervises them."""
         self._spare_addresses: list[Address] = []
         """The addresses of added nodes that have been deleted. Using them again keeps the reserved ports few."""
+        self._new_ports: ports.PortReservation | None = None
+        """The ports that `assign_new_port` has given out."""
         self.serve_control_port: Callable[[float], None] | None = None
         """Serves the control port for up to the given time, if there is one. The launcher then outlives its nodes."""
 
@@ -127,7 +129,7 @@ class Launcher(NodeSupervisor):
 
         Raises: LaunchError if its ports are unavailable, or it does not start. In the latter case it counts as removed.
         """
-        port = max(child.address.port for child in self.children) + 1 if self.setup.manifest.port else 0
+        port = max(child.initial_address.port for child in self.children) + 1 if self.setup.manifest.port else 0
         address = self._spare_addresses.pop(0) if self._spare_addresses else self.setup.allocate_addresses(port, 1)[0]
         if problem := ports.find_bind_problem(address):
             raise LaunchError(problem)
@@ -147,8 +149,18 @@ class Launcher(NodeSupervisor):
             raise
         return child
 
+    def assign_new_port(self, child: ChildNode) -> None:
+        """Give the stopped `child` a free client port. It keeps its bus port, on which the others learn of the change."""
+        self._new_ports = self._new_ports or ports.PortReservation(child.address.ip)
+        (free,) = self._new_ports.reserve(1)
+        child.set_address(Address(free.ip, free.port, child.address.bus_port))
+
     def restore_initial_members(self) -> None:
-        """Kill and delete the nodes that `add_node` has started, and count the removed initial nodes as members again."""
+        """Kill and delete the nodes that `add_node` has started, and restore the initial members and their addresses."""
+        for child in self.children:
+            child.set_address(child.initial_address)
+        if self._new_ports is not None:
+            self._new_ports.close()
         added = self.children[len(self.setup.planned) :]
         for child in added:
             child.kill_and_wait()
@@ -320,5 +332,5 @@ class Launcher(NodeSupervisor):
     def shut_down(self) -> None:
         """Stop all nodes, delete the temporary directory if there is one, and release the reserved ports."""
         super().shut_down()
-        if self.setup.free_ports is not None:
-            self.setup.free_ports.close()
+        for reservation in filter(None, (self.setup.free_ports, self._new_ports)):
+            reservation.close()

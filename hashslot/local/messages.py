@@ -16,7 +16,7 @@ from typing import Literal
 
 from msgspec import Struct, field, to_builtins
 
-LauncherAction = Literal["add", "remove", "kill", "start", "stop", "continue", "status", "keep", "renew"]
+LauncherAction = Literal["add", "remove", "kill", "start", "readdress", "stop", "continue", "status", "keep", "renew"]
 
 
 class NotStarted(Exception):
@@ -56,7 +56,8 @@ class LauncherCommand(Struct, frozen=True):
     The actions are "add" (in the availability `zone`), "remove" (kill it, and leave it out of replies), "kill", "start"
     (with the additional arguments `options`), "stop" (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep"
     (copy every node's RDB file to kept.rdb) and "renew" (restart the initial nodes from those copies, and delete the added
-    ones; or, without waiting, restart `only` some, above the cluster's current `epoch`).
+    ones; or, without waiting, restart `only` some, above the cluster's current `epoch`). "readdress" gives a killed
+    node a new client port, until all nodes are renewed.
     """
 
     do: LauncherAction
@@ -72,7 +73,7 @@ class NodeHandle:
     """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
 
     Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
-    PID.
+    PID and port.
 
     Attributes:
         number: The node's index in `nodes`, unless a shard has been removed. It never changes.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from hashslot.local.messages import NodeHandle
 from hashslot.local.node_options import SYNC_SETTINGS
 from hashslot.testing.cluster_clients import ClusterClientFactory
+from hashslot.testing.endpoints import format_url
 from hashslot.testing.options import DataLoader, Version, format_target, resolve_cluster_size
 from hashslot.testing.parts.assembly import ServerParts, assemble_parts
 from hashslot.testing.parts.clock import ServerClock
@@ -21,7 +22,8 @@ from hashslot.testing.parts.network import GroupNetwork
 from hashslot.testing.parts.partial_renewal import PartialRenewal
 from hashslot.testing.parts.resizing import ShardResizer
 from hashslot.testing.parts.slot_moves import SlotMoves
-from hashslot.testing.parts.topology import NodeName
+from hashslot.testing.parts.topology import NodeName, NodeNames
+from hashslot.testing.parts.unassigned_slots import UnassignedSlots
 from hashslot.testing.servers import ManagedServers
 
 if TYPE_CHECKING:
@@ -106,6 +108,8 @@ class Cluster(ManagedServers):
         parts = assemble_parts(group, history, clock, topology, network, writes, self._failover, renewal)
         self._moves = SlotMoves(group, topology, history, writes)
         self._resizer = ShardResizer(group, topology, history, writes, parts.restorer, parts.node_faults, self._moves)
+        self._topology = topology
+        self._unassigned = UnassignedSlots(group, topology, history)
         return parts
 
     # Clients ----------------------------------------------------------------------------------------------------------
@@ -147,6 +151,41 @@ class Cluster(ManagedServers):
         super()._run_loader(fill, client)
         if self._moves.count != count:
             raise ValueError("A load function cannot move slots or change the shards. Do that in the test.")
+
+    # Addresses --------------------------------------------------------------------------------------------------------
+
+    @property
+    def endpoint(self) -> tuple[str, int]:
+        """A host and port that never change and lead to a reachable node, like the endpoint of a managed service."""
+        return self._parts.endpoint.open()
+
+    @property
+    def endpoint_url(self) -> str:
+        """The URL of `endpoint`, with any password and TLS files."""
+        return format_url(*self.endpoint, self.password, self.tls_options)
+
+    def change_addresses(self, which: NodeNames | None = None) -> None:
+        """Restart nodes with their data on new ports, as in an upgrade of a managed service. Only `endpoint` stays.
+
+        The old ports refuse connections until `reset` is called. As in `restart`, a primary is replaced if one of its
+        replicas keeps running.
+
+        Args:
+            which: As for `kill`. The default is all nodes at once.
+
+        Raises: ValueError if a node has a fault other than `slow`, or a slot has no owner.
+
+        Example:
+            client = redis.RedisCluster.from_url(cluster.endpoint_url, dynamic_startup_nodes=False)
+            cluster.change_addresses()
+            client.set("a", 1)  # Without that option, the client has forgotten the endpoint.
+        """
+        self._topology.require_assigned_slots("change addresses")
+        self._parts.group.require_states("change addresses", "up", "slow")
+        nodes = self.nodes if which is None else self._topology.select_nodes(which)
+        self._topology.mark_reshaped()
+        self._parts.node_faults.restart_on_new_ports(nodes)
+        self._topology.wait_until_listed()
 
     # Roles ------------------------------------------------------------------------------------------------------------
 
@@ -229,6 +268,24 @@ class Cluster(ManagedServers):
         slot then moves back as a whole. The argument and the errors are those of `finish_move`.
         """
         self.move_slot(key, to=self._moves.close_slot(key, "undo"))
+
+    def unassign_slot(self, key: Key) -> None:
+        """Leave the slot of `key` without an owner until `heal` gives it back, with its keys.
+
+        CLUSTER SLOTS omits the slot, and requests for it get CLUSTERDOWN. As in Redis, so do those for all other slots,
+        unless `cluster-require-full-coverage` is off. Meanwhile, no node can be taken down, and no role or owner changed.
+
+        Args:
+            key: Any key in the slot.
+
+        Raises: ValueError if the slot is half migrated or its owner's only one, or a node is killed, paused or partitioned.
+        """
+        self._unassigned.unassign(key)
+
+    def heal(self) -> None:
+        """End the faults as `ManagedServers.heal` describes, including those of slots."""
+        super().heal()
+        self._unassigned.heal()
 
     def add_shard(self, *, replicas: int | None = None, slots: int | None = None) -> NodeHandle:
         """Start a new primary and its replicas, move slots to it, and wait until every node knows the new owners.

@@ -114,6 +114,7 @@ class ManagedServers(ABC):
             self.tls_options = build_tls_options(parts.group.details.tls)
             parts.resetter.record_initial_state(may_have_clients)
             self._closing.callback(parts.request_faults.forget)
+            self._closing.callback(parts.endpoint.close)
             self._closing.enter_context(parts.clock.follow_mocks())
             parts.clock.restore(ClockState())
             if self._load is not None:
@@ -396,6 +397,18 @@ class ManagedServers(ABC):
             raise TypeError("slow() needs a node and a duration, such as slow('orders', '200ms').")
         self._parts.node_faults.slow(which, convert_to_seconds(seconds))
 
+    def drop_connections(self, which: NodeNames | None = None) -> None:
+        """Silently drop the connections that clients have now, as a firewall or a load balancer can. New ones work.
+
+        Neither side notices. Requests on these connections never run, and replies and messages are lost. `heal` closes them.
+
+        Args:
+            which: As for `kill`. The default is all nodes.
+
+        Raises: ValueError if all these nodes are killed or paused.
+        """
+        self._parts.node_faults.drop_connections(which)
+
     def restart(self, which: NodeNames | None = None, *, save: bool = True) -> None:
         """Restart a node, killing it first if it is running, and wait until it has rejoined and is in sync.
 
@@ -432,9 +445,11 @@ class ManagedServers(ABC):
     def heal(self) -> None:
         """Restart killed nodes, resume paused ones, end partitions, lag and latency, and wait until all nodes are healthy.
 
-        The current data, roles and clock are kept. Use `reset` to return to the initial state.
+        Dropped connections are closed, unassigned slots return to their owners, and faults with `times=None` end.
+        The current data, roles, addresses and clock are kept. Use `reset` to return to the initial state.
         """
         self._parts.node_faults.heal()
+        self._parts.request_faults.heal()
 
     # Faults of requests -----------------------------------------------------------------------------------------------
 
@@ -443,9 +458,10 @@ class ManagedServers(ABC):
         key: Key = "*",
         what: InjectedFault | str = "",
         *,
-        times: int = 1,
+        times: int | None = 1,
         command: str = "",
         to: NodeName | None = None,
+        on: NodeNames | None = None,
     ) -> RequestFault:
         """Make the next matching requests fail with an error reply or a closed connection.
 
@@ -457,10 +473,11 @@ class ManagedServers(ABC):
                 "CLOSED": the connection is closed before the request runs.
                 "LOST": the request runs, and the connection is closed before the reply is sent. In a transaction,
                 this happens to EXEC.
-            times: The number of requests to affect, on all nodes together.
+            times: The number of requests to affect, on all nodes together. None affects all until `heal` is called.
             command: Affect only this command, such as "INCRBY", "EXEC" or "XGROUP CREATE". With the default pattern,
                 it need not have a key.
             to: The redirect target. Defaults to the node that serves the key, which then serves the retry.
+            on: Affect only the requests that reach this node, such as a replica. It takes the same forms as in `kill`.
 
         Returns an object whose `fired` is the number of requests that were affected.
 
@@ -471,14 +488,24 @@ class ManagedServers(ABC):
             client.incr("visits")  # redis-py retries, so the counter is incremented twice.
             assert fault.fired == 1
         """
-        return self._parts.request_faults.answer(key, what, times, command, to)
+        return self._parts.request_faults.answer(key, what, times, command, to, on)
 
-    def delay(self, key: Key, seconds: Duration, *, times: int = 1, command: str = "") -> RequestFault:
+    def delay(
+        self,
+        key: Key,
+        seconds: Duration,
+        *,
+        times: int | None = 1,
+        command: str = "",
+        on: NodeNames | None = None,
+        trickle: bool = False,
+    ) -> RequestFault:
         """Make the next matching requests wait for `seconds` of real time, at least 1 ms, before they run.
 
+        With `trickle`, they run at once, and each reply arrives in small pieces that are spread evenly over `seconds`.
         The other arguments and the result are those of `answer`.
         """
-        return self._parts.request_faults.delay(key, convert_to_seconds(seconds), times, command)
+        return self._parts.request_faults.delay(key, convert_to_seconds(seconds), times, command, on, trickle=trickle)
 
     # Exploration and reports ------------------------------------------------------------------------------------------
 

@@ -11,13 +11,14 @@ from collections import deque
 from collections.abc import Callable
 from itertools import groupby, islice
 from operator import itemgetter, length_hint
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 from hashslot.node.base.logs import log
 from hashslot.node.clients.idle_timer import IdleTimer
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net import clock
+from hashslot.node.net.certificate_login import authenticate_tls_client
 from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.interrupted_transport import OrphanedTransport, PartitionedTransport
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
@@ -27,10 +28,9 @@ from hashslot.node.protocol.output_labels import Reveals, add_label, get_label, 
 from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.protocol.registry import Args
 from hashslot.node.replies.gate import GuardVerdict
-from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.client import SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.assembly.node import Node
     from hashslot.node.net.server import NodeServer
 
 
@@ -127,7 +127,7 @@ class Connection(asyncio.Protocol):
         self.client.created_ms = self.client.last_seen_ms = self._node.now_ms
         init_client_socket(self.client, transport, self._node.config)
         if self.register(transport):
-            self._parser.limited = not _authenticate_tls_client(self._node, self.client, transport)
+            self._parser.limited = not authenticate_tls_client(self._node, self.client, transport)
 
     def register(self, transport: asyncio.Transport) -> bool:
         """Register the connection, whose socket is set up, with the server. Return whether it was accepted.
@@ -246,6 +246,17 @@ class Connection(asyncio.Protocol):
             self._partition = PartitionedTransport(self.transport)
             self.transport = cast(asyncio.Transport, self._partition)
             self.client.recheck_fast_path()
+
+    def bypass_native_engine(self, is_bypassed: bool) -> None:
+        """Make Python run this client's requests and hold its output until it is safe, or leave both to the engine again."""
+        self._delay_natively = None if is_bypassed else getattr(self.transport, "follow_stream", None)
+        self.client.set_slow_path_flag(SlowPathFlags.FAULT_INJECTION, is_bypassed)
+        self.client.recheck_fast_path()
+
+    @property
+    def is_holding_output(self) -> bool:
+        """Whether output waits here, and not in the native engine, until the writes that it reveals are safe."""
+        return self._delayed_output is not None
 
     def _release_delayed_input(self) -> None:
         """Immediately process all of this client's input that a test's injected latency is still delaying."""
@@ -776,15 +787,3 @@ class Connection(asyncio.Protocol):
         self.client.closing = True
         self.flush_delayed_output()
         self.transport.close()
-
-
-def _authenticate_tls_client(node: Node, client: Client, transport: Any) -> bool:
-    """Authenticate a TLS client as the first enabled user named in its certificate, if `tls-auth-clients-user` is set.
-
-    Returns whether the client is authenticated, by this or any other means.
-    """
-    if client.tls and (field := node.config.tls_auth_clients_user) != "off":
-        names = transport.get_extra_info("encryption").get_peer_names(field)
-        if names and not any(node.users.authenticate_by_certificate(client, name) for name in names):
-            node.users.log_certificate_failure(client, names[-1])
-    return client.authenticated

@@ -8,22 +8,41 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 
-class PartitionedTransport:
-    """Holds back all output, and the closing of the connection, until `reconnect`. Anything else goes to `inner`."""
+class TransportWrapper:
+    """A stand-in for the transport `inner`, to which it passes all that a subclass does not define."""
+
+    def __init__(self, inner: asyncio.Transport) -> None:
+        """Wrap a client's transport `inner`."""
+        self.inner = inner
+
+    def __getattr__(self, name: str) -> Any:
+        """Return the attribute of `inner`."""
+        return getattr(self.inner, name)
+
+
+def insert_wrapper(transport: asyncio.Transport, wrap: Callable[[asyncio.Transport], TransportWrapper]) -> asyncio.Transport:
+    """Apply `wrap` to the real transport beneath any wrappers in `transport`, and return the outermost transport.
+
+    The new wrapper therefore stays when a partition ends.
+    """
+    if isinstance(transport, TransportWrapper):
+        transport.inner = insert_wrapper(transport.inner, wrap)
+        return transport
+    return cast(asyncio.Transport, wrap(transport))
+
+
+class PartitionedTransport(TransportWrapper):
+    """Holds back all output, and the closing of the connection, until `reconnect`."""
 
     def __init__(self, inner: asyncio.Transport) -> None:
         """Wrap a client's transport `inner`, to hold back its output during a simulated network partition."""
-        self.inner = inner
+        super().__init__(inner)
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._is_closing = False
-
-    def __getattr__(self, name: str) -> Any:
-        """Return the wrapped transport's attribute."""
-        return getattr(self.inner, name)
 
     def write(self, data: bytes, *, is_first: bool = False) -> None:
         """Hold `data` until the simulated partition ends, or drop it if the connection is closing.

@@ -114,7 +114,7 @@ class _TcpPort:
 
     def _bind_sockets(self) -> list[socket.socket]:
         """Return listening sockets for the current settings. Connections queue in their backlog until they are accepted."""
-        sockets = listen_for_clients(self._config, encrypted=self._encrypted)
+        sockets = listen_for_clients(self._config, encrypted=self._encrypted, port=self._port_number)
         self._bound_address = (self._config.bind, self._port_number)
         return sockets
 
@@ -156,6 +156,22 @@ class _TcpPort:
         task.add_done_callback(self._rebind_tasks.discard)
 
 
+class _EndpointPort(_TcpPort):
+    """The listeners for a test cluster's stable endpoint, a further port that the node does not announce."""
+
+    _number = 0
+
+    @property
+    def _port_number(self) -> int:
+        """The endpoint's port, or 0 if this node does not have the endpoint."""
+        return self._number
+
+    def move_to(self, port: int) -> str | None:
+        """Listen on `port`, or with 0 on none. Return an error message if it cannot be bound."""
+        self._number = port
+        return self._rebind(f"Unable to listen on port {port}. Check server logs.")
+
+
 class ClientListeners:
     """All client listeners of one node. Existing connections survive a change of address."""
 
@@ -168,6 +184,7 @@ class ClientListeners:
         """
         self._config = config
         self._ports = [_TcpPort(config, create_listener, encrypted=encrypted) for encrypted in (False, True)]
+        self.endpoint = _EndpointPort(config, create_listener, encrypted=not config.port)
         self._create_unix_listener = create_unix_listener
         self._unix: Listener | None = None
         self._unix_path = Path(config.dir, config.unixsocket)
@@ -196,7 +213,7 @@ class ClientListeners:
 
     def close(self) -> None:
         """Close all listeners and remove the Unix socket file."""
-        for port in self._ports:
+        for port in (*self._ports, self.endpoint):
             port.close()
         if self._unix is not None:
             self._unix.close()

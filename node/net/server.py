@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import cached_property
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -39,6 +40,7 @@ from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.cron_timer import CronTimer
 from hashslot.node.net.debug_sessions import DebugSessions
+from hashslot.node.net.dropped_connections import DroppedConnections
 from hashslot.node.net.housekeeping import Housekeeping
 from hashslot.node.net.listeners import PROTECTED_MODE_ERROR, ClientListeners
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
@@ -48,6 +50,7 @@ from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.sockets import ClientSockets, is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
 from hashslot.node.net.transports import TransportFactory
+from hashslot.node.net.trickling_output import trickle_next_output
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage, get_written_aof_storage
 from hashslot.node.protocol.errors import CommandError, ProtocolError, UnexpectedTlsError
@@ -432,8 +435,14 @@ class NodeServer:
         """Send a request to the client port of a cluster member. Return a function that cancels it."""
         return self._peer_pool.send(node_id, args, done, timeout_s)
 
+    @cached_property
+    def _dropped(self) -> DroppedConnections:
+        """The connections that a test has dropped."""
+        return DroppedConnections()
+
     def apply_network_faults(self) -> None:
-        """Update all connections after a test has changed the partition, the latency or the lag."""
+        """Update all connections after a test has changed the partition, the latency, the lag or the drops."""
+        self._dropped.update(self.node.fault_injection.drop_count, self.connections.values())
         for connection in self.connections.values():
             connection.apply_network_faults()
         self._listeners.set_vanished(self.node.fault_injection.has_vanished)
@@ -442,6 +451,15 @@ class NodeServer:
             self.bus.apply_network_faults()
         if self._link is not None:
             self._link.apply_network_faults()
+
+    def trickle_next_output(self, client_id: int, duration_ms: int) -> None:
+        """Spread the next output for a client over `duration_ms`."""
+        if (connection := self.connections.get(client_id)) is not None:
+            trickle_next_output(connection, duration_ms)
+
+    def set_endpoint_port(self, port: int) -> str | None:
+        """Also accept clients on `port`, or with 0 stop doing so. Return an error message if that fails."""
+        return self._listeners.endpoint.move_to(port)
 
     def list_bus_links(self) -> list[LinkView]:
         """Return the open cluster bus links to known nodes, for CLUSTER LINKS. Empty on a standalone server."""

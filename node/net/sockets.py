@@ -62,12 +62,14 @@ async def open_listeners(
         raise ListenError(f"Failed listening on port {port} ({name}): {describe_listen_error(error)}") from error
 
 
-def listen_for_clients(config: Config, *, encrypted: bool) -> list[socket.socket]:
-    """Return a listening socket for each `bind` address, on `tls-port` if `encrypted`, otherwise on `port`.
+def listen_for_clients(config: Config, *, encrypted: bool, port: int | None = None) -> list[socket.socket]:
+    """Return a listening socket for each `bind` address, on `port` or else on the configured TLS or plain port.
 
     Raises: ListenError if the port is unavailable.
     """
     number, name = (config.tls_port, "TLS") if encrypted else (config.port, "TCP")
+    if port is not None:
+        number = port
     sockets = bind_sockets(config.bind, number, name) if number and config.bind else []
     try:
         for sock in sockets:

@@ -45,6 +45,7 @@ class InjectedFault(Struct, eq=False):
         redirect: "MOVED" or "ASK" to reply with a redirect, or "".
         target: The `host:port` of the redirect, or "" for this node.
         delay_ms: How long to delay each request.
+        trickle_ms: The time over which each reply is spread.
         closes: Whether to close the client's connection. Without `error` the request still runs, and only its reply is lost.
         name: The name under which REHEARSE FIRED reports it, or b"".
         is_shared: Whether `times` counts the requests on all nodes, in `rehearse-dir`.
@@ -58,28 +59,29 @@ class InjectedFault(Struct, eq=False):
     redirect: str = ""
     target: str = ""
     delay_ms: int = 0
+    trickle_ms: int = 0
     closes: bool = False
     name: bytes = b""
     is_shared: bool = False
     fired: int = 0
 
     @property
-    def loses_reply(self) -> bool:
-        """Whether the request runs, and only its reply is lost."""
-        return self.closes and not self.error
+    def affects_reply(self) -> bool:
+        """Whether the request runs, and only its reply is lost or trickles."""
+        return bool(self.trickle_ms) or (self.closes and not self.error)
 
     def match(self, command: Command, args: Args, queued: Sequence[tuple[Command, Args]] | None) -> bytes | None:
         """Check whether this fault applies to a request. Return the matching key, b"" for a keyless match, or else None.
 
-        Inside MULTI, `queued` holds the client's queued requests. A fault that loses a reply then applies to EXEC, because
+        Inside MULTI, `queued` holds the client's queued requests. A fault of the reply then applies to EXEC, because
         nothing runs earlier. Any other fault applies when the matching request is queued, as a real error would.
         """
         if queued is not None and command.name == "exec":
             if self.command == "exec":
                 return self._match_keys([key for request in queued for key in _get_keys(*request)])
-            matches = (self.match(*request, None) for request in queued if self.loses_reply)
+            matches = (self.match(*request, None) for request in queued if self.affects_reply)
             return next((key for key in matches if key is not None), None)
-        if queued is not None and self.loses_reply and command.name not in NOT_QUEUED_IN_MULTI:
+        if queued is not None and self.affects_reply and command.name not in NOT_QUEUED_IN_MULTI:
             return None
         if self.command and self.command not in (command.name, command.name.partition("|")[0]):
             return None
@@ -145,7 +147,7 @@ class FaultInjector:
         """For each client ID with a delayed request, whether the delay has elapsed."""
         self._orphans: set[Client] = set()
         self._reply_fault: InjectedFault | None = None
-        """The fault that would lose the reply to the request that has just been admitted."""
+        """The fault that would affect the reply to the request that has just been admitted."""
         self._losing_replies: set[Client] = set()
         """The clients whose connections are about to be closed. One pipeline uses up a fault only once."""
         self.tracer: RequestTracer | None = None
@@ -159,6 +161,8 @@ class FaultInjector:
         """Whether `latency_ms` also applies to clients."""
         self.lag_ms: float = 0
         """How long input from this node's primary is delayed, in addition to `latency_ms`. May be infinite."""
+        self.drop_count = 0
+        """How often the existing connections have been dropped since they were last healed."""
         self.monitored: MonitoredService | None = None
         """Set if this node serves as a Sentinel endpoint."""
         self._update_slow_path_flag()
@@ -200,13 +204,20 @@ class FaultInjector:
     def add_fault(self, fault: InjectedFault) -> None:
         """Queue `fault` after the faults that are already queued. It replaces one of the same name."""
         if fault.name:
-            self._faults = [queued for queued in self._faults if queued.name != fault.name]
+            self.cancel_fault(fault.name)
             self.named_faults[fault.name] = fault
         self._faults.append(fault)
         self._update_slow_path_flag()
 
+    def cancel_fault(self, name: bytes) -> None:
+        """Remove the queued fault `name`, if there is one."""
+        self._faults = [queued for queued in self._faults if queued.name != name]
+        self._update_slow_path_flag()
+
     def clear_faults(self) -> None:
-        """Remove all queued faults, the latency and the lag. Only connected clients keep their delayed requests."""
+        """Remove all faults except the partition. Only connected clients keep their delayed requests."""
+        if self.drop_count:
+            self.set_drop_count(0)
         if self.latency_ms or self.lag_ms:
             self.set_lag(0)
             self.set_latency(0, delays_clients=False)
@@ -258,7 +269,7 @@ class FaultInjector:
                 continue
             # A request that is redirected anyway must meet the fault on the node that serves it.
             self._executor.bind_context(client, command, args, client.slow_path_flags)
-            if fault.loses_reply and not self._is_used_up(fault):
+            if fault.affects_reply and not self._is_used_up(fault):
                 self._reply_fault = fault
                 return
             if self._consume_fault(fault):
@@ -266,26 +277,30 @@ class FaultInjector:
                 return
 
     def run_request(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
-        """Execute a request by calling `run`, and return its reply. Apply any tracing and any fault that loses the reply.
+        """Execute a request by calling `run`, and return its reply. Apply any tracing and any fault of the reply.
 
         Call this directly after `inject_fault` has let the request pass.
 
         Raises: The CommandError of `run`, or Postponed at a breakpoint.
         """
         if self._reply_fault is not None:
-            run = partial(run_with_reply_hook, client, run, partial(self._lose_reply, self._reply_fault, client))
+            run = partial(run_with_reply_hook, client, run, partial(self._disturb_reply, self._reply_fault, client))
         if self.tracer is None or not client.is_application:
             return run()
         return self.tracer.run(client, command, args, run)
 
-    def _lose_reply(self, fault: InjectedFault, client: Client, reply: Deferred) -> None:
-        """Inject the `fault` "LOST": withhold `reply`, and close the connection of `client`.
+    def _disturb_reply(self, fault: InjectedFault, client: Client, reply: Deferred) -> None:
+        """Inject `fault`: let `reply` trickle, or withhold it and close the connection of `client`.
 
         Does nothing if `fault` is used up, or if `reply` only asks the client to retry, as a redirect does.
         """
         with suppress(CommandError):  # The fault cannot be counted, so it does not fire.
             is_first = client not in self._losing_replies
-            if is_first and fault in self._faults and not asks_for_retry(reply.value) and self._consume_fault(fault):
+            if not (is_first and fault in self._faults and not asks_for_retry(reply.value) and self._consume_fault(fault)):
+                return
+            if fault.trickle_ms:
+                self._core.io.trickle_next_output(client.id, fault.trickle_ms)
+            else:
                 reply.withhold()
                 self._losing_replies.add(client)
                 self._core.io.call_later(0, partial(self._close_without_reply, client))
@@ -370,6 +385,11 @@ class FaultInjector:
         Input that is still delayed when the link breaks, or when this node is promoted, is lost.
         """
         self.lag_ms = lag_ms
+        self._core.io.apply_network_faults()
+
+    def set_drop_count(self, count: int) -> None:
+        """Silently drop the connections that applications have now, unless `count` is unchanged. 0 closes dropped ones."""
+        self.drop_count = count
         self._core.io.apply_network_faults()
 
     def get_input_delay_ms(self, client: Client) -> int:

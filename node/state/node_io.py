@@ -79,10 +79,16 @@ class NodeIO(Protocol):
         """
 
     def apply_network_faults(self) -> None:
-        """Update all connections after a test has changed the partition, the latency or the lag.
+        """Update all connections after a test has changed the partition, the latency, the lag or the drops.
 
         See `node/rehearse/fault_injection.py`.
         """
+
+    def trickle_next_output(self, client_id: int, duration_ms: int) -> None:
+        """Spread the next output for a client over `duration_ms`, as an injected fault."""
+
+    def set_endpoint_port(self, port: int) -> str | None:
+        """Also accept clients on `port`, a test cluster's stable endpoint. 0 ends that. Return any error message."""
 
     def list_bus_links(self) -> list[LinkView]:
         """Return the bus links to known nodes, for CLUSTER LINKS."""

@@ -23,6 +23,8 @@ LONGER_FUNCTIONS: dict[str, str] = {}
 """Functions that may be longer ("module:name"), each with the reason."""
 
 EMPTY_BODIES = {
+    "hashslot.node.net.dropped_connections:resume_reading": "A dropped connection has no input.",
+    "hashslot.node.net.dropped_connections:write": "A dropped connection loses its output.",
     "hashslot.node.memory.eviction:begin_round": "The Python engine's search for a key to evict has no rounds.",
     "hashslot.node.memory.key_access:tick": "The Python engine's access records have no clock.",
     "hashslot.node.memory.native_memory:forget": "A native access record is part of its key.",

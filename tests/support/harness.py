@@ -100,6 +100,13 @@ class RecordingIO:
     def apply_network_faults(self) -> None:
         self.calls.append(("apply_network_faults",))
 
+    def trickle_next_output(self, client_id: int, duration_ms: int) -> None:
+        self.calls.append(("trickle_next_output", client_id, duration_ms))
+
+    def set_endpoint_port(self, port: int) -> str | None:
+        self.calls.append(("set_endpoint_port", port))
+        return None
+
     def list_bus_links(self) -> list[LinkView]:
         return []
 

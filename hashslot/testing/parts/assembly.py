@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from hashslot.testing.parts.clock import ServerClock
+from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.history import FaultHistory
@@ -35,6 +36,7 @@ class ServerParts:
     restorer: NodeRestorer
     node_faults: NodeFaults
     resetter: Resetter
+    endpoint: StableEndpoint
 
 
 def assemble_parts(
@@ -52,8 +54,11 @@ def assemble_parts(
     seeds = SeedState(group, clock)
     request_faults = RequestFaults(group, topology, history)
     restorer = NodeRestorer(group, reporter, seeds, clock, request_faults)
-    node_faults = NodeFaults(group, topology, history, reporter, network, writes, failover, restorer)
-    resetter = Resetter(group, topology, history, reporter, clock, seeds, request_faults, writes, failover, renewal)
+    endpoint = StableEndpoint(group)
+    node_faults = NodeFaults(group, topology, history, reporter, network, writes, failover, restorer, endpoint)
+    resetter = Resetter(
+        group, topology, history, reporter, clock, seeds, request_faults, writes, failover, endpoint, renewal
+    )
     return ServerParts(
-        group, topology, history, reporter, clock, seeds, request_faults, writes, restorer, node_faults, resetter
+        group, topology, history, reporter, clock, seeds, request_faults, writes, restorer, node_faults, resetter, endpoint
     )

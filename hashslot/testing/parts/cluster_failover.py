@@ -90,6 +90,7 @@ class ClusterFailover(FailoverPolicy):
 
     def fail_over(self, node: NodeHandle, force: bool) -> None:
         """Promote a replica in the shard of `node`. `Cluster.failover` documents `force` and the errors."""
+        self._topology.require_assigned_slots("fail over")
         primary = self._find_shard_primary(node)
         replicas = self._topology.find_replicas(primary)
         if primary in self._topology.list_fenced():

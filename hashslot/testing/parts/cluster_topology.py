@@ -31,7 +31,8 @@ class ClusterTopology(GroupTopology):
     Attributes:
         shard_count: The current number of shards that own slots.
         initial_layout: The slots and roles that the nodes started with.
-        is_resized: Whether a shard has been added or removed since all nodes were started.
+        is_reshaped: Whether the cluster has changed in a way that only a restart of all nodes undoes.
+        unassigned: The former owner of each slot that the test has unassigned.
     """
 
     is_clustered = True
@@ -42,17 +43,27 @@ class ClusterTopology(GroupTopology):
         self._primary_count = primary_count
         self.shard_count = primary_count
         self.initial_layout: Layout = {}
-        self.is_resized = False
+        self.unassigned: dict[int, NodeHandle] = {}
+        self.is_reshaped = False
 
     def record_initial_roles(self) -> None:
         """Record the roles and slots of the nodes, which have all just started."""
         self.shard_count = self._primary_count
-        self.is_resized = False
+        self.is_reshaped = False
+        self.unassigned.clear()
         self.initial_layout = self.fetch_layout(self._group.nodes[0])
 
-    def mark_resized(self) -> None:
-        """Note that a shard is being added or removed."""
-        self.is_resized = True
+    def mark_reshaped(self) -> None:
+        """Note that a shard is being added or removed, an address changed, or a slot unassigned."""
+        self.is_reshaped = True
+
+    def require_assigned_slots(self, action: str) -> None:
+        """Check that the test has unassigned no slot. A change of roles or owners could discard its keys.
+
+        Raises: ValueError, saying that `action` is not possible, otherwise.
+        """
+        if self.unassigned:
+            raise ValueError(f"Cannot {action} while slot {min(self.unassigned)} has no owner. Call heal() first.")
 
     def count_shards(self) -> None:
         """Update `shard_count` after a move, which may have given a shard its first slot or taken its last."""
@@ -90,7 +101,9 @@ class ClusterTopology(GroupTopology):
         return int(self._group.execute(self._group.reachable_nodes[:1], ["CLUSTER", "KEYSLOT", key])[0][0])
 
     def find_slot_owner(self, slot: int) -> NodeHandle:
-        """Return the owner of `slot` according to the first reachable node."""
+        """Return the owner of `slot` according to the first reachable node, or its former owner if it is unassigned."""
+        if slot in self.unassigned:
+            return self.unassigned[slot]
         view = self.fetch_view(self._group.reachable_nodes[0])
         return next(
             member for member in self._group.nodes if any(low <= slot <= high for low, high in view[member.id].slots)
@@ -189,8 +202,8 @@ class ClusterTopology(GroupTopology):
         )
 
     def wait_for_client_addresses(self) -> None:
-        """Wait until all nodes give clients the addresses that the others announce with `cluster-announce-client-*`."""
-        if self._group.may_announce_client_addresses:
+        """Wait until all nodes give clients the addresses that the others have moved to, or announce."""
+        if self._group.may_announce_client_addresses or self.is_reshaped:
             wait_until(self._do_client_addresses_agree, "the nodes disagree about their addresses for clients")
 
     def _do_client_addresses_agree(self) -> bool:

@@ -15,7 +15,8 @@ from functools import partial
 
 from hashslot.client.replies import NodeReplyError
 from hashslot.local.faults import InjectedFaults
-from hashslot.local.messages import NodeHandle
+from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until
 from hashslot.testing.parts.history import FaultHistory
@@ -40,11 +41,13 @@ class NodeFaults:
     _writes: WriteGuard
     _failover: FailoverPolicy
     _restorer: NodeRestorer
+    _endpoint: StableEndpoint
 
     # Taking nodes down ------------------------------------------------------------------------------------------------
 
     def kill(self, which: NodeNames | None, *, failover: bool, save: bool) -> None:
         """Kill nodes, and let the others react."""
+        self._topology.require_assigned_slots("kill a node")
         nodes = self._topology.select_nodes(which)
         self._history.record("kill", nodes, failover)
         self.shut_down(nodes, save)
@@ -52,6 +55,7 @@ class NodeFaults:
 
     def pause(self, which: NodeNames | None, *, failover: bool) -> None:
         """Partition and suspend nodes, and let the others react."""
+        self._topology.require_assigned_slots("pause a node")
         if nodes := self._topology.select_running_nodes(which):
             self._history.record("pause", nodes, failover)
             self._isolate(nodes, keeps_clients=False, failover=failover)
@@ -62,6 +66,7 @@ class NodeFaults:
 
     def partition(self, which: NodeNames | None, *, failover: bool, clients: bool, vanish: bool) -> None:
         """Partition nodes from all others, and let those react."""
+        self._topology.require_assigned_slots("partition a node")
         if vanish and not clients:
             raise ValueError("A node cannot both vanish and keep its clients. Remove one of the two options.")
         nodes = self._topology.select_running_nodes(which)
@@ -98,6 +103,14 @@ class NodeFaults:
         inject = partial(InjectedFaults.slow, delay_ms=delay_ms, clients=True)
         self.change_conditions("slow", which, inject, note=f"by {seconds} s")
 
+    def drop_connections(self, which: NodeNames | None) -> None:
+        """Silently drop the connections that clients have to some nodes, or to all."""
+        self._group.refresh_nodes()
+        nodes = self._topology.select_running_nodes(self._group.nodes if which is None else which)
+        if not nodes:
+            raise ValueError("Cannot drop the connections of a node that is killed or paused. Call heal() first.")
+        self.change_conditions("silently drop the connections to", nodes, InjectedFaults.drop_connections)
+
     def change_conditions(
         self, action: str, which: NodeNames | None, inject: Callable[[InjectedFaults, list[str]], None], note: str = ""
     ) -> None:
@@ -112,6 +125,7 @@ class NodeFaults:
 
     def lose_writes(self, which: NodeName | None) -> None:
         """Roll a primary back to the last checkpoint, and crash it."""
+        self._topology.require_assigned_slots("lose writes")
         node = self._topology.find_node(which)
         if node not in self._group.reachable_nodes or self._group.fetch_info(node, "replication")["role"] != "master":
             raise ValueError(f"{node.host}:{node.port} is not a reachable primary. Pass a key to select its primary.")
@@ -153,6 +167,7 @@ class NodeFaults:
             self._group.processes.kill(node)
             self._group.faults.heal([node.id])
             self._group.connections.drop([node.address])
+        self._endpoint.update()
 
     def _prepare_for_kill(self, node: NodeHandle, save: bool) -> None:
         """Secure the writes of the running `node` and what the report needs of it. With `save`, also write its RDB file."""
@@ -195,6 +210,7 @@ class NodeFaults:
                     other_ids = [other.id for other in self._group.nodes if other not in group]
                     self._group.execute(group, ["REHEARSE", "FAILED", *other_ids])
         self._writes.on_isolated(nodes)
+        self._endpoint.update()
 
     def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool, *, force: bool = False) -> None:
         """Let the reachable nodes react to the loss of `nodes`, and promote replicas if `failover` is true."""
@@ -208,12 +224,22 @@ class NodeFaults:
 
     def restart(self, which: NodeNames | None, *, save: bool) -> None:
         """Restart nodes, killing them first if they are running."""
+        self._topology.require_assigned_slots("restart a node")
         nodes = self._topology.select_nodes(which)
         self._history.record("restart", nodes)
         if running := [node for node in nodes if node.pid]:
             self.shut_down(running, save)
             self._on_nodes_lost(running, failover=True)
         self._recover(nodes, [])
+
+    def restart_on_new_ports(self, nodes: list[NodeHandle]) -> None:
+        """Restart the running `nodes` of a cluster together, with their data, on free client ports."""
+        self._history.record("change the address of", nodes)
+        self.shut_down(nodes, save=True)
+        self._on_nodes_lost(nodes, failover=True)
+        for node in nodes:
+            self._group.send_to_launcher(LauncherCommand("readdress", node.number))
+        self._recover(self._topology.select_nodes(nodes), [])
 
     def heal(self) -> None:
         """End all faults of nodes and of the network, and wait until all nodes are healthy."""
@@ -258,6 +284,7 @@ class NodeFaults:
         self._group.faults.reconnect([node.id for node in (*killed, *isolated)])
         self._network.apply_conditions()
         self._failover.rejoin(isolated)
+        self._endpoint.update()
         self._writes.checkpoint()
 
 

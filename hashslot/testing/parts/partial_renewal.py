@@ -25,9 +25,9 @@ class PartialRenewal:
     def choose_kept_nodes(self, initial_pids: list[int]) -> list[NodeHandle]:
         """Return the nodes that can keep running. `initial_pids` are the processes that have the initial state.
 
-        The list is empty if the cluster has been resized or holds elections, or if slots have moved or are moving.
+        The list is empty if the cluster has been reshaped or holds elections, or if slots have moved or are moving.
         """
-        if self._topology.is_resized or self._topology.has_elections:
+        if self._topology.is_reshaped or self._topology.has_elections:
             return []
         self._group.refresh_nodes()
         intact = [node for node in self._group.reachable_nodes if node.pid == initial_pids[node.number]]

@@ -7,6 +7,7 @@ from typing import Any
 
 from hashslot.local.messages import NodeHandle
 from hashslot.testing.parts.clock import ServerClock
+from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.history import FaultHistory
@@ -31,6 +32,7 @@ class Resetter:
     _request_faults: RequestFaults
     _writes: WriteGuard
     _failover: FailoverPolicy
+    _endpoint: StableEndpoint
     _partial: PartialRenewal | None
     _baseline: dict[int, Any] = field(default_factory=dict, init=False)
     """The replies to the first REHEARSE RESET or BASELINE. Different replies later mean a changed topology."""
@@ -125,6 +127,7 @@ class Resetter:
 
         They must have loaded the data of the last `load`, with their clock set to the seed's `kept_clock`.
         """
+        self._endpoint.update()
         self._seeds.adopt_restarted(restarted, self._topology.get_initial_primaries())
         self._clock.restore(self._seeds.get_seeded_clock())
         self._baseline = self._seeds.restore_data(self._group.nodes)

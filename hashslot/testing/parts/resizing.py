@@ -46,7 +46,7 @@ class ShardResizer:
         zones = choose_zones_for_shard([[node.zone for node in shard] for shard in shards], size)
         count = SLOT_COUNT // (self._topology.shard_count + 1) if slots is None else slots
         self._history.mark_disturbed()
-        self._topology.mark_resized()
+        self._topology.mark_reshaped()
         for zone in zones:
             self._group.send_to_launcher(LauncherCommand("add", zone=zone))
             self._restorer.restore_volatile_state(self._group.nodes[-1])
@@ -75,7 +75,7 @@ class ShardResizer:
             raise ValueError("Cannot remove the only shard. Call add_shard() first.")
         leaving = next(shard for shard in shards if member in shard)
         self._history.record("remove the shard of", leaving)
-        self._topology.mark_resized()
+        self._topology.mark_reshaped()
         with self._moves.administer(next(node for node in self._group.nodes if node not in leaving)) as remote:
             self._moves.run_moves(remote, plan_evacuation(remote.observed.slots, NodeId(leaving[0].id)))
             resizing.remove_nodes(remote, [NodeId(node.id) for node in leaving], checks_copies=False)
@@ -92,6 +92,7 @@ class ShardResizer:
         Raises: ValueError, which names `action`, if a slot is half migrated, or a node has a fault that would make it miss
         the change.
         """
+        self._topology.require_assigned_slots(action)
         self._group.require_states(action, "up", "slow")
         views = self._topology.fetch_primary_views()
         if slots := [slot for view in views.values() for slot in (*view.migrating, *view.importing)]:

@@ -57,6 +57,7 @@ class SlotMoves:
 
     def move_slot(self, key: Key, to: NodeName) -> None:
         """Migrate the slot of `key` to the primary `to`."""
+        self._topology.require_assigned_slots("move a slot")
         target = self._topology.find_node(to)
         source = self._topology.find_primary(key)
         if source == target:
@@ -81,6 +82,7 @@ class SlotMoves:
 
     def start_move(self, key: Key, *more: Key, to: NodeName | None = None) -> NodeHandle:
         """Open the slot of `key`, move only the given keys, and return the target."""
+        self._topology.require_assigned_slots("move keys")
         self._group.require_states("move keys", "up", "slow", "killed")
         slot = self._topology.fetch_slot(key)
         if strays := [other for other in more if self._topology.fetch_slot(other) != slot]:
@@ -123,6 +125,7 @@ class SlotMoves:
 
         `verb`, such as "finish", is used in error messages and in the report.
         """
+        self._topology.require_assigned_slots(f"{verb} a move")
         self._group.require_states(f"{verb} a move", "up", "slow", "killed")
         slot = self._topology.fetch_slot(key)
         source = self._find_running_owner(slot)

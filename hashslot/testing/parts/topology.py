@@ -126,6 +126,10 @@ class GroupTopology:
         port = int(info["master_port"])
         return f"replica of node {self.find_node(port).number}" if port in self._group.ports else f"replica of port {port}"
 
+    def require_assigned_slots(self, action: str) -> None:
+        """Check that the test has unassigned no slot, which would prevent `action`. Only a cluster has slots."""
+        return
+
     def record_initial_roles(self) -> None:
         """Take note of the roles, because all nodes have just started. Those of a standalone server never change."""
         return

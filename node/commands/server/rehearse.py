@@ -31,7 +31,7 @@ group: CommandGroup = CommandGroup("server")
 ANSWER_SYNTAX = "ANSWER pattern times fault [COMMAND name] [TO host:port] [ID name]"
 ANSWER_SUMMARY = (
     "Injects a fault into the next requests for keys that match. The fault is MOVED, ASK, TRYAGAIN, CLUSTERDOWN, LOADING, "
-    "READONLY, ERROR text, DELAY ms, CLOSED (before the request runs) or LOST (after it has run)."
+    "READONLY, ERROR text, DELAY ms, TRICKLE ms (of the reply), CLOSED (before the request runs) or LOST (after it has run)."
 )
 UNKNOWN_FAULT = "ERR no fault has this ID. Name a fault with REHEARSE ANSWER ... ID name."
 _ERROR_REPLIES = {
@@ -44,7 +44,7 @@ _NAME_BYTES_MAX = 100
 _DELAY_MS_MAX = 24 * 3600 * 1000
 _CONTROL_PORT_ONLY = frozenset(
     b"EXPLORE NODES KILL PAUSE PARTITION FAILOVER RESTART HEAL MOVESLOT LOSEWRITES REPORT "
-    b"STARTMOVE FINISHMOVE UNDOMOVE ADDSHARD REMOVESHARD".split()
+    b"STARTMOVE FINISHMOVE UNDOMOVE ADDSHARD REMOVESHARD DROPCONNECTIONS UNASSIGNSLOT CHANGEADDRESSES ENDPOINT".split()
 )
 
 
@@ -68,6 +68,8 @@ def parse_fault(args: Args) -> InjectedFault:
         fault.error = to_text(take_value())
     elif action == b"DELAY":
         fault.delay_ms = parse_integer(take_value())
+    elif action == b"TRICKLE":
+        fault.trickle_ms = _check_delay(parse_integer(take_value()))
     elif action in _ERROR_REPLIES:
         fault.error = _ERROR_REPLIES[action]
     elif action in (b"MOVED", b"ASK"):
@@ -122,6 +124,12 @@ def _rehearse_fired(ctx: Context, args: Args) -> Reply:
     return fault.fired
 
 
+def _rehearse_cancel(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE CANCEL name`: let the named fault affect no further request."""
+    ctx.node.fault_injection.cancel_fault(args[2])
+    return OK
+
+
 def _rehearse_record(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE RECORD`: record the last requests of clients from now on. REHEARSE RESET forgets them."""
     ctx.node.recent_requests.restart()
@@ -167,6 +175,26 @@ def _rehearse_lag(ctx: Context, args: Args) -> Reply:
         case _:
             raise CommandError(SYNTAX)
     ctx.node.fault_injection.set_lag(lag_ms)
+    return OK
+
+
+def _rehearse_drop(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE DROP count`: silently drop the applications' connections, or with 0 close the dropped ones.
+
+    Repeating a count does nothing, so that the request is idempotent.
+    """
+    if (count := parse_integer(args[2])) and ctx.client.is_application:  # It would drop its own connection.
+        raise build_control_port_error(ctx.node, "DROPCONNECTIONS")
+    ctx.node.fault_injection.set_drop_count(count)
+    return OK
+
+
+def _rehearse_listen(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE LISTEN port`: also accept clients on this port, without announcing it. 0 ends that."""
+    if not 0 <= (port := parse_integer(args[2])) <= 65535:
+        raise CommandError("ERR the port must be between 0 and 65535")
+    if problem := ctx.node.io.set_endpoint_port(port):
+        raise CommandError(f"ERR {problem}")
     return OK
 
 
@@ -227,16 +255,19 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"AGREED": (2, 2, _rehearse_agreed),
     b"ANSWER": (5, _ANY, _rehearse_answer),
     b"BASELINE": (2, 2, rehearse_state.rehearse_baseline),
+    b"CANCEL": (3, 3, _rehearse_cancel),
     b"CHANGES": (2, 3, rehearse_state.rehearse_changes),
     b"CHECKPOINT": (2, 2, rehearse_state.rehearse_checkpoint),
     b"CLOCK": (2, 4, rehearse_clock),
     b"CUT": (3, _ANY, _rehearse_cut),
     b"DOCUMENTS": (3, _ANY, rehearse_state.rehearse_documents),
+    b"DROP": (3, 3, _rehearse_drop),
     b"FAILED": (2, _ANY, _rehearse_failed),
     b"FIRED": (3, 3, _rehearse_fired),
     b"HELP": (2, 2, _rehearse_help),
     b"KEEP": (2, 3, rehearse_state.rehearse_keep),
     b"LAG": (3, 4, _rehearse_lag),
+    b"LISTEN": (3, 3, _rehearse_listen),
     b"MONITOR": (10, _ANY, sentinel.rehearse_monitor),
     b"PIN": (2, 2, rehearse_state.rehearse_pin),
     b"RECENT": (2, 2, _rehearse_recent),

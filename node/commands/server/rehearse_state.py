@@ -30,6 +30,7 @@ from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.settings.config import BY_NAME, ConfigError
 from hashslot.node.settings.setting_types import AnySetting, to_bytes
 from hashslot.node.state.adjustable_clock import ClockState
+from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.string import STRING_TYPES
@@ -480,6 +481,7 @@ def _close_stateful_clients(ctx: Context, spared: Container[int]) -> None:
             continue
         is_waiting = client.postponed or client.blocked_on is not None or node.blocking.is_blocked(client)
         is_listening = client.subscriptions or client.is_monitor or client.tracking is not None
-        if is_waiting or is_listening or client.transaction is not None or client.database.index:
+        is_trickling = client.slow_path_flags & SlowPathFlags.FAULT_INJECTION
+        if is_waiting or is_trickling or is_listening or client.transaction is not None or client.database.index:
             node.blocking.remove_client(client)
             disconnect_client(node.core, node.pubsub, client)

@@ -57,7 +57,7 @@ def test_everything_is_sent_again_after_a_failed_update():
     with pytest.raises(ConnectionError), faults.track_requests("a", faults.build_requests("a", "ab")):
         raise ConnectionError
     faults.heal()
-    assert update(faults, "a") == ["CUT BUS", "LAG 0", "SLOW 0"]
+    assert update(faults, "a") == ["CUT BUS", "LAG 0", "SLOW 0", "DROP 0"]
 
 
 def test_healing_one_node_leaves_the_faults_of_the_others():

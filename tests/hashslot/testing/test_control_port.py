@@ -180,6 +180,39 @@ def test_half_migrated_slot_and_shards(hashslot):
     assert not is_alive(added["pid"])
 
 
+def test_faults_that_clients_meet(hashslot):
+    up = start(hashslot, "--rehearse", "--nodes", 2, "--replicas", 1)
+    rehearse = connect_control(up, protocol=3)
+    client = redis.RedisCluster(**rehearse("ENDPOINT"), dynamic_startup_nodes=False)
+    primary, replica = (redis.Redis(port=node["port"], **ONCE) for node in up["nodes"])
+    rehearse("ANSWER a 1 TRICKLE 50ms ID slowly")
+    assert client.incr("a") == 1 and rehearse("FIRED slowly") == 1
+    rehearse(f"ANSWER * always LOADING on {up['nodes'][1]['port']} COMMAND ping")
+    for _ in range(2):
+        with pytest.raises(redis.BusyLoadingError):
+            replica.ping()
+    assert primary.ping()
+    rehearse("UNASSIGNSLOT a")
+    with pytest.raises(redis.exceptions.ClusterDownError):
+        primary.get("a")
+    dropped = primary.connection_pool.get_connection()
+    rehearse("DROPCONNECTIONS")
+    dropped.send_command("PING")
+    assert not dropped.can_read(0.2) and primary.ping()
+    assert rehearse("HEAL") == "OK" and replica.ping()
+    for line in ("ANSWER a 1 LOST ON", "ANSWER a 1 TRICKLE", "ANSWER a 1 TRICKLE -1", "UNASSIGNSLOT", "LAG a DELAY -1"):
+        with pytest.raises(redis.ResponseError):
+            rehearse(line)
+    for is_reset in (True, False):
+        client.set("b", 1)
+        rehearse("CHANGEADDRESSES")
+        assert not is_listening(up["port"]) and client.get("b") == b"1"
+        assert not is_reset or (rehearse("RESET") and is_listening(up["port"]))
+    pids = [node["pid"] for node in rehearse("NODES")]
+    hashslot("down")
+    assert not any(map(is_alive, pids))
+
+
 def test_standalone_server_with_password_and_tls(hashslot):
     up = start(hashslot, "--rehearse", "--standalone", "--tls", "--requirepass", "secret")
     tls = {"ssl": True, "ssl_ca_certs": up["tls"]["cacert"]}

@@ -39,7 +39,7 @@ def command(mark: str) -> list[str]:
 
 
 def test_example_tests_pass(pytester: pytest.Pytester) -> None:
-    assert len(TESTS) == 15
+    assert len(TESTS) == 16
     require_library("freezegun", "freezegun")
     pytester.makepyfile(**{f"test_{number}": text for number, text in enumerate(TESTS)})
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function")

@@ -1,12 +1,8 @@
 """The option `retry` with old releases of redis-py. Outside CI, HASHSLOT_APPS=all installs them."""
 
-import os
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.processes.environments import ensure_python_environment, is_installed
+from tests.system.applications.old_clients import run_with_release
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
@@ -31,10 +27,5 @@ with hashslot.Server() as server:
 
 @pytest.mark.parametrize("version", ["3.5.3", "4.6.0", "5.0.1"])
 def test_command_pipeline_and_transaction_are_repeated(version: str) -> None:
-    packages = (f"redis=={version}",)
-    if not (os.environ.get("CI") or os.environ.get("HASHSLOT_APPS") or is_installed("python", packages)):
-        pytest.skip("its packages are not installed yet: HASHSLOT_APPS=all does that")
-    libraries = next(ensure_python_environment(packages).parents[1].glob("lib/*/site-packages"))
-    environment = os.environ | {"PYTHONPATH": str(libraries)}
-    result = subprocess.run([sys.executable, "-c", SCRIPT, version], env=environment, capture_output=True, text=True)
+    result = run_with_release(f"redis=={version}", "-c", SCRIPT, version)
     assert result.returncode == 0 and result.stderr.count("A write took effect twice") == 3, result.stderr

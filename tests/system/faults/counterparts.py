@@ -3,11 +3,13 @@
 Each fault is a context manager that affects the primary of `TAG`. When it ends, the fault is healed.
 """
 
+import os
 import select
 import signal
 import socket
 import socketserver
 import threading
+import time
 from contextlib import contextmanager, suppress
 
 import redis
@@ -20,6 +22,7 @@ TAG = "{b}"
 KEYS = {name: TAG + name for name in ("command", "pipeline", "transaction", "script", "queue")}
 CHANNEL = TAG + "channel"
 STALL_S = 1.5
+TRICKLE_S = 0.2
 
 
 class InjectedFaults:
@@ -92,6 +95,26 @@ class InjectedFaults:
         faults.append(self._cluster.answer(what=what, command="SUBSCRIBE"))
         yield
         assert [fault.fired for fault in faults] == [1] * len(faults)
+
+    def drop_connections(self):
+        return self._inject("drop_connections")
+
+    def unassign_slot(self):
+        return self._inject("unassign_slot")
+
+    @contextmanager
+    def trickle(self):
+        fault = self._cluster.delay("*", TRICKLE_S, trickle=True, times=None)
+        yield
+        assert fault.fired >= len(KEYS)
+        self._cluster.heal()
+
+    @contextmanager
+    def load_replica(self):
+        (replica,) = self._cluster.replicas_of(TAG)
+        self._cluster.answer("*", "LOADING", on=replica, times=None)
+        yield replica.address
+        self._cluster.heal()
 
 
 class RealFaults:
@@ -205,12 +228,49 @@ class RealFaults:
         self._proxy.fault = what
         yield
 
+    def trickle(self):
+        return self.answer("TRICKLE")
+
+    @contextmanager
+    def drop_connections(self):
+        self._proxy.dropped = set(self._proxy.clients)
+        try:
+            yield
+        finally:
+            self._proxy.close_dropped()
+
+    @contextmanager
+    def unassign_slot(self):
+        cluster, slot = self._cluster, key_slot(TAG.encode())
+        for node in sorted(cluster.all, key=lambda node: node != self._node):
+            cluster.execute(node, "CLUSTER", "DELSLOTS", slot)
+        yield
+        cluster.execute(self._node, "CLUSTER", "ADDSLOTS", slot)
+        cluster.until_healthy()
+
+    @contextmanager
+    def load_replica(self):
+        """Make the replica load its data slowly. It answers clients after each kilobyte."""
+        cluster = self._cluster
+        with cluster.client(self._node, 20, single_connection_client=True) as client:
+            assert client.mset({f"{TAG}{number}": os.urandom(1024) for number in range(2000)}) and client.wait(1, 15_000)
+        cluster.execute(
+            self._replica, "CONFIG", "SET", "key-load-delay", 20_000, "loading-process-events-interval-bytes", 1024
+        )
+        with socket.create_connection(cluster.addresses[self._replica], 60) as loader:
+            loader.sendall(b"DEBUG RELOAD\r\n")
+            until(lambda: cluster.info(self._replica, "persistence")["loading"], "loading")
+            yield cluster.addresses[self._replica]
+            cluster.execute(self._replica, "CONFIG", "SET", "key-load-delay", 0)
+            assert loader.recv(100) == b"+OK\r\n"
+
 
 class FaultyProxy(socketserver.ThreadingTCPServer):
     """Forwards connections to `target` inside a `with` block.
 
     Requests wait until the event `forwards` is set. With the `fault` "CLOSED", a connection ends in place of a request that
-    has `TAG`; with "LOST", in place of its reply, unless that is NOSCRIPT.
+    has `TAG`; with "LOST", in place of its reply, unless that is NOSCRIPT. With "TRICKLE", replies pass byte by byte.
+    Nothing passes for those `clients` that are in `dropped`.
     """
 
     daemon_threads = True
@@ -218,6 +278,7 @@ class FaultyProxy(socketserver.ThreadingTCPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), None)
         self.target, self.fault, self.forwards = None, "", threading.Event()
+        self.clients, self.dropped = [], set()
         self.forwards.set()
         threading.Thread(target=self.serve_forever, args=(0.01,)).start()
 
@@ -225,10 +286,23 @@ class FaultyProxy(socketserver.ThreadingTCPServer):
         self.shutdown()
         self.server_close()
 
+    def close_dropped(self):
+        for client in self.dropped:
+            with suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
+
     def finish_request(self, client, _address):
+        self.clients.append(client)
         matches = False
         with suppress(OSError), socket.create_connection(self.target) as server:
             while data := (source := select.select([client, server], [], [])[0][0]).recv(65536):
+                if client in self.dropped:
+                    continue
+                if source is server and self.fault == "TRICKLE":
+                    for byte in data:
+                        time.sleep(TRICKLE_S / len(data))
+                        client.sendall(bytes([byte]))
+                    continue
                 if source is client:
                     matches = TAG.encode() in data
                     if matches and self.fault == "CLOSED":

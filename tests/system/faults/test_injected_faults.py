@@ -4,6 +4,7 @@ import re
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from operator import methodcaller
 from typing import NamedTuple
 
@@ -12,9 +13,10 @@ import redis
 
 from hashslot import Cluster
 from tests.support import tools
-from tests.support.processes.cluster import CLIENT, NODES, NamespaceCluster
+from tests.support.processes.cluster import CLIENT, NODES, NamespaceCluster, ProcessCluster
 from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
 from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
 from tests.system.faults.counterparts import CHANNEL, KEYS, FaultyProxy, InjectedFaults, RealFaults
 
 pytestmark = pytest.mark.real
@@ -55,6 +57,9 @@ CASES = {
         methodcaller("answer", "LOST"), "ConnectionError", EVERYTHING, is_running=True, has_proxy=True, affects_requests=True
     ),
     "closed": Case(methodcaller("answer", "CLOSED"), "ConnectionError", NOTHING, has_proxy=True, affects_requests=True),
+    "drop": Case(methodcaller("drop_connections"), "TimeoutError", NOTHING, is_running=True, has_proxy=True),
+    "trickle": Case(methodcaller("trickle"), 1, EVERYTHING, is_running=True, has_proxy=True, affects_requests=True),
+    "unassign-slot": Case(methodcaller("unassign_slot"), "ClusterDownError", NOTHING, is_running=True),
     "failover": Case(methodcaller("failover"), "MovedError", NOTHING, is_running=True),
     "move-slot": Case(methodcaller("move_slot"), "MovedError", NOTHING, is_running=True),
 }
@@ -82,7 +87,7 @@ def attempt(action):
     """Return the result of `action`, or the name of its exception. An error without a class of its own gives its code."""
     try:
         return action()
-    except (redis.RedisError, OSError) as error:
+    except (redis.RedisError, redis.exceptions.RedisClusterException, OSError) as error:
         return str(error).split()[0] if type(error) is redis.ResponseError else type(error).__name__
 
 
@@ -174,3 +179,52 @@ def test_injected_fault_has_the_effects_of_the_real_one(cluster, real_cluster, c
         injected = observe(InjectedFaults(cluster), case)
     assert (real.result()["command"], real.result()["counters"]) == (case.result, case.counters)
     assert injected == real.result()
+
+
+def observe_loading_replica(faults):
+    """Return what reads get from the primary and from its loading replica, before and after READONLY."""
+    key = KEYS["command"]
+    with faults.load_replica() as replica:
+        seen = []
+        for address, is_readonly in ((faults.address, False), (replica, False), (replica, True)):
+            with redis.Redis(*address, retry=None, socket_timeout=PATIENT_S) as client:
+                if is_readonly:
+                    client.readonly()
+                seen.append(attempt(partial(client.get, key)))
+    return seen
+
+
+def test_error_on_one_replica_looks_like_a_replica_that_loads(cluster, real_cluster):
+    with real_cluster.hosts.entered(CLIENT):
+        real = observe_loading_replica(RealFaults(real_cluster))
+    assert observe_loading_replica(InjectedFaults(cluster)) == real == [None, "MovedError", "BusyLoadingError"]
+
+
+def observe_new_addresses(endpoint, change_addresses):
+    """Return what a client that forgets the endpoint, and one that keeps it, read after all addresses have changed."""
+    with redis.RedisCluster(*endpoint) as default, redis.RedisCluster(*endpoint, dynamic_startup_nodes=False) as cured:
+        default.set("a", 1)
+        change_addresses()
+        return [attempt(partial(client.get, "a")) for client in (default, cured)]
+
+
+def test_new_addresses_have_the_effects_of_a_real_restart_on_other_ports(cluster, tmp_path):
+    def restart_on_other_ports():
+        for node in real.all:
+            real.execute(node, "SAVE")
+        real.kill(*real.all)
+        for node, (ip, port) in real.addresses.items():
+            real.settings["cluster-port"] = port + 10_000
+            real.addresses[node] = ip, free_port()
+            real.restart(node)
+        proxy.target = real.addresses[0]
+        ports = {port for _, port in real.addresses.values()}
+        until(lambda: {entry[2][1] for entry in real.execute(0, "CLUSTER", "SLOTS")} == ports, "announced")
+        real.until_healthy()
+
+    with ProcessCluster(tmp_path, ["redis8"] * 3, timeout_ms=15_000) as real, FaultyProxy() as proxy:
+        proxy.target = real.addresses[0]
+        expected = observe_new_addresses(proxy.server_address, restart_on_other_ports)
+    cluster.reset()
+    assert observe_new_addresses(cluster.endpoint, cluster.change_addresses) == expected
+    assert expected[0].startswith("RedisCluster") and expected[1] == b"1"

@@ -23,6 +23,7 @@ from redis.retry import Retry
 from hashslot import Cluster, NodeHandle
 from hashslot.admin.planning.observed import NodesReply, parse_nodes_reply
 from hashslot.cluster.slots import key_slot
+from tests.support.processes.polling import until
 from tests.support.simulated.actors import Finding
 from tests.system.generated.plan import Plan, Result
 from tests.system.generated.world import PASSWORD
@@ -153,6 +154,8 @@ class FixtureRun:
 
     def _check(self) -> None:
         self._read_layout()
+        with Redis.from_url(self._cluster.endpoint_url, socket_timeout=_WRITE_TIMEOUT_S) as endpoint:
+            endpoint.ping()
         views = [view for view in self._read_views().values() if view.nodes[view.myself].is_primary]
         expected = sorted(key_slot(tag.encode()) for tag in self._open_tags)
         for side in ("migrating", "importing"):
@@ -237,6 +240,52 @@ class FixtureRun:
         self._cluster.heal()
         self._cluster.restart(self._random.choice(self._cluster.nodes))
         return True
+
+    def change_addresses(self) -> bool:
+        self._cluster.heal()
+        self._cluster.change_addresses(self._random.choice([None, self._random.choice(self._cluster.nodes)]))
+        return True
+
+    def _wait_for_writes(self) -> None:
+        """Wait until the client has written to each key once more."""
+        goal = self._counts["requests"] + len(_KEYS)
+        until(lambda: self._counts["requests"] > goal, "writing", 2 * _WRITE_TIMEOUT_S)
+
+    def drop_connections(self) -> bool:
+        self._wait_for_writes()
+        self._cluster.drop_connections()
+        self._wait_for_writes()
+        return True
+
+    def trickle(self) -> bool:
+        """Let some replies trickle, also during later steps."""
+        self._cluster.delay(self._random.choice(_KEYS), "50ms", times=20, trickle=True)
+        self._wait_for_writes()
+        return True
+
+    def fail_one_node(self) -> bool:
+        fault = self._cluster.answer("*", "LOADING", on=self._random.choice(_KEYS), times=None)
+        until(lambda: fault.fired > 1 or self._open_tags, "refusing")  # The node may only redirect a half-migrated slot.
+        self._cluster.heal()
+        return True
+
+    def unassign_slot(self) -> bool:
+        self._settle()
+        key = self._random.choice(_KEYS)
+        _, slots = self._read_layout()[self._cluster.node(key).id]
+        if sum(high - low + 1 for low, high in slots) == 1:
+            return False
+        self._cluster.unassign_slot(key)
+        self._read_layout()
+        self._cluster.heal()
+        return True
+
+    def delay_replication(self) -> bool:
+        if primary := self._choose_replicated_primary():
+            self._cluster.lag(primary, delay="20ms")
+            self._wait_for_writes()
+            self._cluster.heal()
+        return primary is not None
 
     def reset(self) -> None:
         self._cluster.reset()

@@ -154,7 +154,8 @@ ROUND_OPENINGS = {
 """The first steps of the special rounds. `_choose_opening` says which."""
 FIXTURE_METHODS = {
     "start_move": 5, "finish_move": 2, "undo_move": 2, "add_shard": 3, "remove_shard": 3, "kill": 2, "failover": 1,
-    "restart": 2, "reset": 1,
+    "restart": 2, "reset": 1, "change_addresses": 2, "drop_connections": 1, "trickle": 1, "unassign_slot": 1,
+    "fail_one_node": 1, "delay_replication": 1,
 }  # fmt: skip
 _FOCUSED_SHARE = 0.7
 _ROUNDS = 6

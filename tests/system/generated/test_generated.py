@@ -36,7 +36,7 @@ SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 4, 5, 126, 161)
 OPERATOR_SEEDS = (0, 1, 3, 6, 7, 32)
-FIXTURE_SEEDS = (359, 116)  # A multiple of four runs with a target.
+FIXTURE_SEEDS = (32342, 436)  # A multiple of four runs with a target.
 
 _WITHOUT_TEMPLATE = {
     "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
@@ -93,6 +93,14 @@ def test_operator_plan_replays_exactly(runner: Runner) -> None:
 def test_resharding_a_fixture_keeps_every_write(runner: Runner, seed: int) -> None:
     counts = require_success(runner, generate_fixture_plan(seed, native=NATIVE)).counts
     assert all(counts[name] for name in ("start_move", "finish_move", "undo_move", "add_shard", "remove_shard"))
+
+
+@pytest.mark.real
+@pytest.mark.timeout(900)
+def test_faults_that_clients_meet_keep_every_write_of_a_fixture(runner: Runner) -> None:
+    counts = require_success(runner, generate_fixture_plan(7532, native=NATIVE)).counts
+    faults = "change_addresses drop_connections trickle unassign_slot fail_one_node delay_replication"
+    assert all(counts[name] for name in faults.split())
 
 
 @pytest.mark.timeout(900)
