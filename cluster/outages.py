@@ -13,7 +13,7 @@ from msgspec import Struct
 from hashslot.cluster import health, inquiry
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import elections, lease, restarts
+from hashslot.cluster.failover import elections, file_candidates, lease, restarts
 from hashslot.cluster.outage_advice import Reason, explain_outage
 from hashslot.cluster.synchronous import sync_queries, sync_waits
 from hashslot.cluster.voters import voter_list
@@ -72,7 +72,9 @@ def _find_missing_data(core: ClusterCore, now_ms: int) -> Outage | None:
         return None
     if not sync_queries.is_in_sync(core, core.myself):
         return Outage(Reason.LACKS_DATA, sync_waits.list_awaited_nodes(core))
-    return Outage(Reason.LACKS_DATA, [primary]) if elections.find_data_obstacle(core, now_ms) else None
+    if elections.find_data_obstacle(core, now_ms) or file_candidates.is_delay_suspended(core, primary):
+        return Outage(Reason.LACKS_DATA, [primary])
+    return None
 
 
 def _find_missing_majority(core: ClusterCore) -> Outage | None:

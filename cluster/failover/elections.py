@@ -27,7 +27,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import isolated_primary, lease, lease_lengths, restarts, voting
+from hashslot.cluster.failover import file_candidates, isolated_primary, lease, lease_lengths, restarts, voting
 from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list
@@ -94,26 +94,17 @@ def _stand_for_election(core: ClusterCore, primary: Member, is_manual: bool, now
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
-    elif not (is_manual or primary.is_failed) and _should_defer_to_sibling(core, primary):
+    elif not is_manual and _should_defer_to_sibling(core, primary):
         election.due_ms = max(election.due_ms, now_ms + DELAY_MS + election.rank * RANK_DELAY_MS)  # The delay starts later.
-    else:
+    elif is_manual or file_candidates.have_rivals_had_their_turn(core, primary):
         _request_votes_when_due(core, primary, is_manual, now_ms)
 
 
 def _should_defer_to_sibling(core: ClusterCore, primary: Member) -> bool:
     """Return whether this replica must not request votes yet, so that another replica of `primary` can."""
-    return _would_obstruct_sibling(core, primary) or _may_overwrite_loading_sibling(core, primary)
-
-
-def _may_overwrite_loading_sibling(core: ClusterCore, primary: Member) -> bool:
-    """Return whether this replica has only its file, while another replica of `primary` is still loading one.
-
-    That file may be newer, and loading it can outlast any election delay. In a synchronous shard, every candidate has all
-    acknowledged writes.
-    """
-    if core.history.synced_with == primary.id or sync_queries.get_required_epoch(core, core.myself):
-        return False
-    return any(restarts.is_loading(sibling) for sibling in _eligible_siblings(core, primary))
+    if file_candidates.is_delay_suspended(core, primary):
+        return True
+    return not primary.is_failed and _would_obstruct_sibling(core, primary)
 
 
 def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:

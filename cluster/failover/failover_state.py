@@ -4,6 +4,7 @@
 - `voting.py`: the voters' side.
 - `manual_failover.py`: CLUSTER FAILOVER.
 - `restarts.py`: a primary that restarts with less data than its replicas.
+- `file_candidates.py`: the order of its replicas, if they have restarted too.
 - `isolated_primary.py`: a primary that is running, but reaches no majority.
 - `roles.py`: changes of role, and what they mean for the data.
 - `replica_migration.py`: a replica that moves to a primary without replicas.

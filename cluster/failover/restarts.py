@@ -102,13 +102,14 @@ def _find_replica_ahead(core: ClusterCore) -> Member | None:
     return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
 
 
+def has_recovering_flag(member: Member) -> bool:
+    """Return whether `member` last reported that it wants a successor or, as a replica, that it is loading."""
+    return member.verified_header is not None and bool(member.verified_header.message_flags & MessageFlag.RECOVERING)
+
+
 def is_loading(member: Member) -> bool:
     """Return whether the replica `member` is reachable and reports that it is still loading its data file."""
-    return (
-        member.verified_header is not None
-        and bool(member.verified_header.message_flags & MessageFlag.RECOVERING)
-        and not member.flags & _DOWN
-    )
+    return has_recovering_flag(member) and not member.flags & _DOWN
 
 
 def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
@@ -365,11 +366,12 @@ def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:
-    """Abandon this replica's attempt to replace its restarted primary if it has taken longer than `max_wait_ms`."""
+    """Start a postponed attempt to replace this replica's restarted primary, or abandon one after `max_wait_ms`."""
     primary = core.myself.primary
     state = core.handovers
     if primary is not None:
         state.cancelling.clear()
+        _answer_earlier_request(core, primary, now_ms)
     if not core.challenge.is_open:
         return
     if primary is not None and is_fenced(primary):
@@ -383,6 +385,13 @@ def tick(core: ClusterCore, now_ms: int) -> None:
     is_late = now_ms - core.challenge.since_ms > max_wait_ms(core.settings.node_timeout_ms)
     if (is_late and not _may_be_awaited(core)) or not sync_queries.is_in_sync(core, core.myself):
         _abandon_failover(core)
+
+
+def _answer_earlier_request(core: ClusterCore, primary: Member, now_ms: int) -> None:
+    """Request a failover if `primary` asked for a successor while this replica was loading. It may never ask again."""
+    header = primary.verified_header
+    if header is not None and has_recovering_flag(primary) and core.history.synced_with is None:
+        check_primary_offset(core, primary, header, now_ms)
 
 
 def _may_be_awaited(core: ClusterCore) -> bool:

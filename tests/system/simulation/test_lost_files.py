@@ -403,6 +403,57 @@ def test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling
     containers.assert_recovers(primary, outdated, sibling)
 
 
+def restart_shard_with_unequal_files(load_ms: int):
+    """Return the cluster and its first shard: the primary has the oldest file, and the last replica loads the newest."""
+    containers = Containers(replicas=2).found()
+    shard = primary, outdated, sibling = containers.primary, containers.replica, containers.nodes[6]
+    for node in shard:
+        node.kill()
+    del primary.writes[1:]
+    outdated.writes.pop()
+    sibling.load_ms = load_ms
+    for node in shard:
+        node.start()
+    return containers, shard
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("load_ms", [700, LONG_MS])
+def test_loading_replica_takes_over_if_its_restarted_primary_fails_again(load_ms, fault):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(load_ms)
+    containers.world.run(500)
+    getattr(primary, fault)()
+    containers.world.run(load_ms + 2 * TIMEOUT_MS)
+    containers.assert_recovers(outdated, sibling)
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("downtime_ms", [0, LONG_MS])
+def test_outdated_replica_waits_for_its_primary_if_the_better_one_was_not_asked_to_take_over(downtime_ms, fault):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(LONG_MS)
+    containers.world.run(500)
+    getattr(primary, fault)()
+    sibling.kill()
+    containers.world.run(downtime_ms)
+    sibling.load_ms = 0
+    sibling.start()
+    containers.world.run(LONG_MS)
+    assert describe_outage(outdated) == describe_outage(sibling) == (Reason.LACKS_DATA, [primary.id])
+    primary.kill()
+    primary.load_ms = 3 * TIMEOUT_MS
+    primary.start()
+    containers.world.run(primary.load_ms + 2 * TIMEOUT_MS)
+    containers.assert_recovers(primary, outdated, sibling)
+
+
+def test_outdated_replica_replaces_an_older_primary_if_the_better_one_stays_down():
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(LONG_MS)
+    containers.world.run(500)
+    sibling.kill()
+    containers.world.run(4 * TIMEOUT_MS)
+    assert outdated.cluster.served_slots[0] and primary.writes == WRITES[:2]
+
+
 def test_empty_primary_asks_for_no_successor_while_a_replica_is_loading():
     containers = Containers(shards=1, replicas=2).found()
     world = containers.world

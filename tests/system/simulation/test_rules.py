@@ -14,6 +14,7 @@ import pytest
 from hashslot.cluster import epochs, inquiry, restoring, roles
 from hashslot.cluster.failover import (
     elections,
+    file_candidates,
     lease,
     lease_lengths,
     manual_failover,
@@ -323,7 +324,10 @@ DISABLED = {
         without(restarts, "_should_wait_for_shard", "core.history.is_partial", "False")
     ],
     "test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading": [
-        returning(elections, "_may_overwrite_loading_sibling", False)
+        returning(file_candidates, "is_delay_suspended", False)
+    ],
+    "test_outdated_replica_waits_for_its_primary_if_the_better_one_was_not_asked_to_take_over": [
+        without(file_candidates, "is_delay_suspended", "not is_asking", "False")
     ],
     "test_empty_primary_asks_for_no_successor_while_a_replica_is_loading": [
         without(restarts, "_should_wait_for_shard", "len(peers) > 1", "False")
