@@ -348,6 +348,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     elif report.failed and item not in _EXPLORED and (session := factories.SESSIONS.get(item.config)):
         replay = item.config.getoption("hashslot_replay", None)
         report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ()), replay))
+        if not replay and (hint := session.explain_failure(report.longreprtext)):
+            report.sections.append(("hashslot: hint", hint))
 
 
 # Fault exploration ----------------------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ fixture. What a session, module or class fixture writes becomes a seed layer, wh
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Container, Iterator
 from contextlib import ExitStack, contextmanager
@@ -18,6 +19,12 @@ if TYPE_CHECKING:
     from hashslot.testing.planning.recording import SuiteRecorder
     from hashslot.testing.seeds import SeedLayer
     from hashslot.testing.servers import ManagedServers
+
+_MISSING_SCRIPT = re.compile("NoScriptError:|No matching script")
+_MISSING_SCRIPT_HINT = (
+    "The reset before each test empties the script cache, as a restart of Redis does. A client must load a script again\n"
+    "after NOSCRIPT. To keep a script for all tests, load it with SCRIPT LOAD in a fixture with the scope `session`."
+)
 
 
 class SessionServers:
@@ -132,6 +139,11 @@ class SessionServers:
             except NotStarted as error:
                 return f"The servers of {fixture} are gone. {error}"
         return ""
+
+    def explain_failure(self, traceback: str) -> str:
+        """Return a hint if the reset may have caused the failure that has `traceback`, and otherwise ""."""
+        is_reset = self.isolates and self.running
+        return _MISSING_SCRIPT_HINT if is_reset and _MISSING_SCRIPT.search(traceback) else ""
 
     def list_report_sections(self, fixture_names: Container[str], replay: str | None) -> Iterator[tuple[str, str]]:
         """Yield a title and a report for each server that a test with `fixture_names` has used or injected a fault into.

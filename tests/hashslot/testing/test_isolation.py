@@ -251,3 +251,29 @@ def test_report_of_a_failed_test_has_faults_and_logs(run):
         ]
     )  # fmt: skip
     assert done.stdout.str().count("hashslot: redis_node_proc") == 2
+
+
+def test_failure_for_a_script_that_the_reset_has_removed_names_a_remedy_that_works(run):
+    tests = """
+        import hashlib, pytest
+
+        @pytest.fixture(scope="session")
+        def script(redis_cluster_proc):
+            with redis_cluster_proc.get_client() as client:
+                return client.script_load("return 1")
+
+        def test_other_failure(redis_cluster):
+            assert redis_cluster.register_script("return 1")(keys=["a"]) == 2
+
+        def test_removed(redis_cluster):
+            redis_cluster.evalsha(hashlib.sha1(b"return 1").hexdigest(), 1, "a")
+
+        @pytest.mark.parametrize("key", "abc")
+        def test_kept(script, redis_cluster, key):
+            assert redis_cluster.evalsha(script, 1, key) == 1
+        """
+    run.makepyfile(tests)
+    result = run.runpytest_inprocess()
+    result.assert_outcomes(passed=3, failed=2)
+    result.stdout.fnmatch_lines(["*_ test_removed _*", "The reset before each test empties the script cache*"])
+    assert result.stdout.str().count("hashslot: hint") == 1
