@@ -56,7 +56,7 @@ _SUITE_OPTIONS = {
     "hashslot_explore_accept": ("FILE", "The file of known findings, which are only counted."),
 }
 _SUITE_FLAGS = {
-    "hashslot_explore_update": "Write the findings to the file of --hashslot-explore-accept, also after Ctrl-C.",
+    "hashslot_explore_update": "Write the file of accepted findings. Obeys the budget only with --hashslot-gate.",
     "hashslot_explore_untried": "List the combinations of line, command and fault that the budget has left out.",
 }
 _GATE_BUDGET = "60s"

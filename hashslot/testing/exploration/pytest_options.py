@@ -60,6 +60,8 @@ def read_suite_options(config: pytest.Config) -> SuiteOptions:
     updates = config.getoption(f"{MARKER}_update")
     if config.getoption(MARKER) and (text := config.getoption(f"{MARKER}_budget") or config.getini(f"{MARKER}_budget")):
         budget_s = _parse_budget_s(str(text))
+        if updates and not config.getoption("hashslot_gate"):
+            budget_s = inf  # Users give such an update their CI job's budget, and rely on a complete file.
     if (lists_untried := config.getoption(f"{MARKER}_untried")) and budget_s is None:
         raise pytest.UsageError("--hashslot-explore-untried lists what a budget leaves out. Add --hashslot-explore-budget.")
     if name := (flag := config.getoption(f"{MARKER}_accept")) or config.getini(f"{MARKER}_accept"):

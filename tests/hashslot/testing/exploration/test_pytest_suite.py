@@ -160,11 +160,12 @@ def test_budget_that_ends_lists_the_rest_and_calls_no_untried_entry_gone(run):
     result.stdout.fnmatch_lines(
         ["Not tried: shop.py:5 INCRBY lost-reply", "Tried 1 of 2 * (50 %)*", "*0 occurred, 0 gone, and 1 not fully checked."]
     )
-    update = run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE)
+    update = run.runpytest_inprocess(*EXPLORE, "--hashslot-gate", BUDGET, ACCEPT, UPDATE)
     assert update.ret == 0 and file.read_text().splitlines() == [ENTRY]
     update.stdout.fnmatch_lines(
         ["Updating known.txt: run 1, and at least 2 to go.*", "Tried 1 of 2 *", "The file may lack *left out 1 run. Update*"]
     )
+    run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE).stdout.fnmatch_lines(["Tried 2 of 2 *Runs left out: 0."])
 
 
 @with_and_without_budget
