@@ -17,6 +17,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.clients.blocking import BlockedRequest
 from hashslot.node.engine.admission import SCRIPT_COMMANDS
 from hashslot.node.engine.executor import Postponed
+from hashslot.node.keyspace.database import Value
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError, InjectedError
 from hashslot.node.protocol.registry import Args, Command, Flag
@@ -73,6 +74,14 @@ def _format_queued(args: Args) -> bytes:
     return text if len(text) <= _QUEUED_BYTES_MAX or len(args) <= 2 else format_request(args[:2]) + b" ..."
 
 
+def _digest_content(digest_value: ValueDigester, value: Value) -> bytes:
+    """Return the digest of `value`, regardless of the order of a JSON object's fields, which Lua's cjson does not keep."""
+    if isinstance(value, bytes) and value.startswith(b"{"):
+        with suppress(msgspec.MsgspecError, ValueError, RecursionError):
+            value = msgspec.json.encode(msgspec.json.decode(value), order="sorted")
+    return digest_value(value)
+
+
 def trace_command(core: NodeCore, directory: RehearseDirectory, client: Client, args: Args, from_script: bool) -> None:
     """Append the command `args` to the trace file in `directory`, if `client` belongs to the application under test.
 
@@ -116,7 +125,7 @@ class RequestTracer:
         """
         self._core, self._directory, self._redact = core, directory, redact
         self._has_script, self._count_changes = has_script, count_changes
-        self._digest_value = digest_value
+        self._digest_value = partial(_digest_content, digest_value)
         self._refusals_left = 0
         self._failing: tuple[Arrived, bytes, int] | None = None
         """The arguments of `fail_repeats`."""
