@@ -32,6 +32,7 @@ _MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
 _METHOD = "execute_command"
 _RUNNER_PACKAGES = frozenset(("_pytest", "pluggy", "pytest_asyncio"))
 _TEST_FILE = re.compile(r"(tests?(_.*)?|.*_tests?|conftest)\.py")
+_TEST_DIRECTORIES = frozenset(("test", "tests"))
 _pinned_directories: list[str] = []
 
 
@@ -42,7 +43,8 @@ class Call:
     Attributes:
         site: The application's file and line, with those of a library between it and the client; "" if unknown.
         stack_id: Equal for the calls that one line makes in a loop.
-        entry: The line of a test file that has led to the call, or "" if there is none on its stack.
+        test_lines: The lines of test code on its stack.
+        path_id: Equal for the calls that have the same lines of the application on their stacks, in any test.
         timeout_s: The client's timeout; infinite if it has none, and None if unknown, as for an asyncio client without one.
         retries: How often the client repeats the command after a connection error; None if unknown.
     """
@@ -50,15 +52,16 @@ class Call:
     time_ns: int
     site: str
     stack_id: int
-    entry: str = ""
+    test_lines: tuple[str, ...] = ()
+    path_id: int = 0
     timeout_s: float | None = None
     retries: int | None = None
     origin: CallOrigin = field(default_factory=find_origin)
 
     @property
-    def operation(self) -> tuple[int, str]:
+    def operation(self) -> tuple[int, tuple[str, ...]]:
         """A value that is equal for the calls that one line of a test causes in one thread."""
-        return self.origin.thread_id, self.entry
+        return self.origin.thread_id, self.test_lines
 
 
 def build_call_key(args: Sequence[bytes]) -> tuple[bytes, ...]:
@@ -98,16 +101,17 @@ class CallLog:
 
                 An object may keep this wrapper after the context has ended.
                 """
-                if is_active:
+                if is_active and not owner.__name__.endswith("Strategy"):
                     self._on_command(owner, client, args, kwargs)
+                elif is_active and sys._getframe(1).f_code.co_name != _METHOD:
+                    # A cluster's pipeline passes commands such as DEL to its strategy without its own `execute_command`.
+                    self._on_command(owner, getattr(client, "_pipe", client), args, kwargs)
                 return original(client, *args, **kwargs)
 
             return log_and_call
 
-        # The strategies of a cluster's pipeline only receive the pipeline's calls.
-        owners = (owner for owner in list_classes(*_MODULES) if not owner.__name__.endswith("Strategy"))
         try:
-            with wrap_methods(owners, _METHOD, wrap):
+            with wrap_methods(list_classes(*_MODULES), _METHOD, wrap):
                 yield
         finally:
             is_active = False
@@ -138,23 +142,24 @@ def _encode_argument(arg: object) -> bytes:
     return text[: RecentRequests.argument_bytes_kept].encode(errors="replace")
 
 
-def _describe_stack(frame: FrameType | None) -> tuple[str, int, str]:
-    """Return `Call.site`, `Call.stack_id` and `Call.entry` for a call of the client.
+def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...], int]:
+    """Return `site`, `stack_id`, `test_lines` and `path_id` for a `Call`.
 
     `frame` is the innermost frame. A subclass's `execute_command` is the same line for all requests, so it is used as the
     location only if the stack has no other application or library code.
     """
-    positions, own, library, override = [], "", "", ""
-    entry = ""
-    while frame is not None:
-        package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package in _RUNNER_PACKAGES or (package == "asyncio" and frame.f_code.co_name == "_run"):
-            break
+    positions = []
+    own = library = override = ""
+    test_lines = []
+    application_lines = []
+    while frame is not None and not _is_runner(frame):
         path = frame.f_code.co_filename
         positions.append((path, frame.f_lineno, frame.f_lasti))
-        if own and not entry and is_test_file(path):
-            entry = _format_frame(frame)
-        if not own and package not in _TRANSPARENT_PACKAGES:
+        if own and is_test_code(path):
+            test_lines.append(_format_frame(frame))
+        elif own and is_application_file(path):
+            application_lines.append((path, frame.f_lineno))
+        if not own and _get_package(frame) not in _TRANSPARENT_PACKAGES:
             if frame.f_code.co_name == _METHOD:
                 override = _format_frame(frame)
             elif is_application_file(path):
@@ -162,9 +167,31 @@ def _describe_stack(frame: FrameType | None) -> tuple[str, int, str]:
             elif not library and _is_installed(path):
                 library = _format_frame(frame)
         frame = frame.f_back
-    if not entry and is_test_file(own.rpartition(":")[0]):
-        entry = own
-    return LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override, hash(tuple(positions)), entry
+    if not test_lines and is_test_code(own.rpartition(":")[0]):
+        test_lines.append(own)
+    site = LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override
+    return site, hash(tuple(positions)), tuple(test_lines), hash(tuple(application_lines))
+
+
+def is_called_by_application() -> bool:
+    """Return whether the project's innermost line on the current stack is outside its test code."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if _is_runner(frame):
+            break
+        if _get_package(frame) not in _TRANSPARENT_PACKAGES and is_application_file(frame.f_code.co_filename):
+            return not is_test_code(frame.f_code.co_filename)
+    return False
+
+
+def _get_package(frame: FrameType) -> str:
+    """Return the name of the top-level package to which the code of `frame` belongs."""
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+def _is_runner(frame: FrameType) -> bool:
+    """Return whether `frame` runs a test or an asyncio task, so that its callers say nothing about a request."""
+    package = _get_package(frame)
+    return package in _RUNNER_PACKAGES or (package == "asyncio" and frame.f_code.co_name == "_run")
 
 
 def _format_frame(frame: FrameType) -> str:
@@ -188,6 +215,14 @@ def is_test_file(path: str) -> bool:
     return _TEST_FILE.fullmatch(os.path.basename(path)) is not None
 
 
+def is_test_code(path: str) -> bool:
+    """Return whether the file at `path` is one of the project's test files, or a helper in a directory of tests."""
+    if not is_application_file(path):
+        return False
+    relative = _shorten_path(path)
+    return is_test_file(path) or (not os.path.isabs(relative) and not _TEST_DIRECTORIES.isdisjoint(relative.split(os.sep)))
+
+
 def find_error_location(error: BaseException) -> str:
     """Return the innermost file and line of the application in the traceback of `error`, or ""."""
     for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
@@ -209,7 +244,12 @@ def pin_directory() -> Iterator[None]:
 
 def format_location(path: str, line: int | None) -> str:
     """Return `path:line`, relative to the pinned or current directory if the file is below it."""
+    return f"{_shorten_path(path)}:{line}"
+
+
+def _shorten_path(path: str) -> str:
+    """Return `path` without the pinned or current directory."""
     with suppress(OSError):
         directory = _pinned_directories[-1] if _pinned_directories else os.getcwd()
         path = path.removeprefix(directory + os.sep)
-    return f"{path}:{line}"
+    return path

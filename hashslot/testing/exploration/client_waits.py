@@ -11,17 +11,36 @@ import asyncio
 import inspect
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any
 
+from hashslot.testing.client_timers import PatchedView
 from hashslot.testing.exploration.client_patches import Method, list_classes, wrap_methods
+
+_CLUSTER_PAUSE_S_MAX = 0.001
 
 
 @contextmanager
 def skip_backoff() -> Iterator[None]:
     """Patch the Redis client libraries inside the context, so that they retry without a backoff delay."""
     with wrap_methods(list_classes("backoff"), "compute", lambda owner, original: lambda *args, **kwargs: 0):
+        yield
+
+
+@contextmanager
+def skip_cluster_pauses() -> Iterator[None]:
+    """Shorten the pauses that cluster clients add to their backoff, with which their retries would outlast a fault."""
+
+    def shorten_sleep(library: Any) -> PatchedView:
+        """Return a view of `library`, which is `time` or `asyncio`, whose `sleep` hardly waits."""
+        return PatchedView(library, sleep=lambda seconds: library.sleep(min(seconds, _CLUSTER_PAUSE_S_MAX)))
+
+    with ExitStack() as patches:
+        for module in {import_module(owner.__module__) for owner in list_classes("cluster", "asyncio.cluster")}:
+            for name in {"time", "asyncio"} & vars(module).keys():
+                patches.callback(setattr, module, name, getattr(module, name))
+                setattr(module, name, shorten_sleep(getattr(module, name)))
         yield
 
 

@@ -10,8 +10,9 @@ from hashslot.testing.exploration.call_sites import format_location
 from hashslot.testing.exploration.double_writes import find_repeat
 from hashslot.testing.exploration.faults import REPLY_FAULTS, Fault
 from hashslot.testing.exploration.missing_ttls import UsualTtls
+from hashslot.testing.exploration.paired_writes import Damage
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
-from hashslot.testing.exploration.unfinished_operations import Damage, find_unfinished
+from hashslot.testing.exploration.unfinished_operations import find_unfinished
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,9 +21,10 @@ _CLIENT_ERRORS = frozenset((
 ))  # fmt: skip
 _STREAM_ERRORS = frozenset((
     "BrokenResourceError", "EndOfStream", "IncompleteReadError", "SSLEOFError",
-    "ConnectionClosedError", "WebSocketDisconnect", "RemoteProtocolError", "ServerDisconnectedError",
+    "RemoteProtocolError", "ServerDisconnectedError", "WSMessageTypeError",
+    "ConnectionClosedError", "ConnectionClosedOK", "WebSocketConnectionClosedException", "WebSocketDisconnect",
 ))  # fmt: skip
-"""The exceptions of anyio, trio, asyncio, ssl, websockets, Starlette, httpx and aiohttp for a closed connection."""
+"""The exceptions of anyio, trio, asyncio, ssl, httpx, aiohttp and the WebSocket libraries for a closed connection."""
 _MISTAKES = (ArithmeticError, AttributeError, LookupError, NameError, TypeError, ValueError)
 """Python raises these for a mistake in an error handler, whose context is then the handled error."""
 _UNAVAILABLE_FAULTS = frozenset((Fault.DOWNTIME, Fault.OUTAGE))
@@ -47,7 +48,8 @@ def list_causes(chain: tuple[BaseException, ...]) -> list[BaseException]:
     """
     for error in chain:
         is_unwinding = isinstance(error, Exception | BaseExceptionGroup | GeneratorExit | asyncio.CancelledError)
-        if isinstance(error, AssertionError) or not (is_unwinding or type(error).__module__ == "trio"):
+        is_error_exit = isinstance(error, SystemExit) and bool(error.code)
+        if isinstance(error, AssertionError) or not (is_unwinding or is_error_exit or type(error).__module__ == "trio"):
             return [error]
     causes = []
     for error in chain:

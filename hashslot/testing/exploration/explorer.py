@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Container, Generator, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -90,7 +91,7 @@ class Findings:
         accepts_all: See `KnownFindings`.
         identities: Those of all findings, whether accepted or not. With `accepts_all`, also those of unstable ones.
         unstable: The failures and warnings that did not repeat, if there are any.
-        is_cut_short: Whether runs were left out after hangs.
+        is_cut_short: Whether runs were left out on purpose, as after hangs.
     """
 
     passed: int = 0
@@ -314,7 +315,8 @@ class BlockExplorer:
         self._thread_id = second.thread_id
         self._runs_left = self._options.max_runs
         """Negative by the number of runs that the limit has prevented."""
-        self._block_s = second.duration_s
+        statuses = tuple(response.error_status for response in second.responses)
+        self._build_injection = partial(Injection, block_s=second.duration_s, usual_statuses=statuses)
         self._tries_unknown_timeouts = True
         self._hangs = 0
         self._known = known
@@ -435,17 +437,23 @@ class BlockExplorer:
         """Return whether the whole test in `result` also fails if its request only waits as long as the fault has taken.
 
         That is tried if the test has other threads or processes, which it may order by sleeping.
+        A late reply that the client retries is a lost reply with a delay, so it is compared with a lost reply instead.
         """
         recording = result.recording
         if not (self._options.counts_errors and len(result.plan.injections) == len(recording.fired) == 1):
             return False
         fired = recording.fired[0]
-        if not (_has_failed(result) and has_wrong_result(result)) or fired.fault is Fault.LATE_REPLY:
+        if not (_has_failed(result) and has_wrong_result(result)) or _list_effects(self._baseline, result):
             return False
+        if self._known.has(self._known.sources.identify_failure(result)):
+            return False
+        if fired.fault is Fault.LATE_REPLY:
+            if fired.fault in self._options.named or not recording.is_absorbed:
+                return False
+            undelayed = yield RunPlan(self._name, (replace(result.plan.injections[0], fault=Fault.LOST_REPLY),))
+            return undelayed.has_fired and undelayed.error is None
         is_concurrent = any(not each.call or each.call.origin.thread_id != self._thread_id for each in recording.requests)
-        if not is_concurrent or self._known.has(self._known.sources.identify_failure(result)):
-            return False
-        if fired.held_s < _NOTICEABLE_DELAY_S or _list_effects(self._baseline, result):
+        if not is_concurrent or fired.held_s < _NOTICEABLE_DELAY_S:
             return False
         delayed = replace(result.plan.injections[0], only_delay_s=2 * fired.held_s)  # The client's retry takes time too.
         return (yield RunPlan(self._name, (delayed,))).error is not None
@@ -532,12 +540,12 @@ class BlockExplorer:
         run has the same commands without that key, it is repeated with the request identified by its command alone.
         """
         at, is_poll = sequence.locate(request, self._patterns.choose(request.arrived.key), fault in REPLY_FAULTS)
-        result = yield RunPlan(self._name, (*earlier, Injection(fault, at, self._block_s)))
+        result = yield RunPlan(self._name, (*earlier, self._build_injection(fault, at)))
         if not (result.has_fired or result.error or result.recording.waited_s) and at.pattern != b"*":
             actual = self._get_remainder(result.recording)
             if actual.count_commands() == sequence.count_commands() and not actual.keys <= sequence.keys:
                 at, _ = sequence.locate(request, b"*", fault in REPLY_FAULTS)
-                result = yield RunPlan(self._name, (*earlier, Injection(fault, at, self._block_s)))
+                result = yield RunPlan(self._name, (*earlier, self._build_injection(fault, at)))
         return result, is_poll
 
     def _list_faults(self, request: Request) -> Iterator[Fault]:
@@ -584,6 +592,10 @@ class BlockExplorer:
         The exploration's `timeout` option takes precedence.
         """
         return self._options.timeout_s or (request.call.timeout_s if request.call else None)
+
+    def is_retried(self, request: Request) -> bool:
+        """Return whether the client of `request` is known to repeat it after a connection error."""
+        return request.call is not None and (self._options.retry or bool(request.call.retries))
 
     def _note(self, text: str) -> None:
         """Add the note `text` to the exploration's findings, unless they already have it."""

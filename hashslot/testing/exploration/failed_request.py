@@ -39,6 +39,10 @@ class FailedRequest:
         attempts = _UNOBSERVED_ATTEMPTS_MAX if request.call is None else _ATTEMPTS_MAX
         return ["REHEARSE", "TRACE", "FAIL", _COUNTER, attempts, msgspec.json.encode(request.arrived)]
 
+    def count_attempts(self) -> int:
+        """Return a number that grows whenever the request arrives again."""
+        return self._directory.count_matches(_COUNTER)
+
     def end(self) -> None:
         """Let the request succeed from now on. Any thread may call this, at any time."""
         if self._request is not None:
@@ -50,6 +54,10 @@ class FailedRequest:
         request = self._request
         if request is None or key != build_call_key(request.arrived.args):
             return
-        is_same_operation = request.call is not None and call.operation == request.call.operation
-        if not is_same_operation or call.time_ns - self._began_ns > _APPLICATION_RETRY_S * 1e9:
+        if request.call is None or call.operation != request.call.operation:
+            self.end()
+            return
+        # A cluster's pipeline retries with calls of its own, which have another stack.
+        is_repeated_by_application = call.stack_id == request.call.stack_id
+        if is_repeated_by_application and call.time_ns - self._began_ns > _APPLICATION_RETRY_S * 1e9:
             self.end()

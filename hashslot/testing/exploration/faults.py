@@ -61,7 +61,7 @@ NO_SLOTS = "a standalone server has no slots"
 
 
 def choose_duration_s(fault: Fault, *, is_call_known: bool) -> float:
-    """Return after how many seconds the lasting `fault` ends at the latest. `is_call_known` refers to its request."""
+    """Return after how many seconds the lasting `fault` usually ends. `is_call_known` refers to its request."""
     if fault is Fault.FAILED_REQUEST and not is_call_known:
         return UNOBSERVED_RETRIES_S_MAX
     return DOWNTIME_S_MAX if fault in UNAVOIDABLE_FAULTS else LASTING_S_MAX
@@ -163,12 +163,14 @@ class Injection:
 
     `block_s` is how long the block lasts without faults. It is not part of the ID, so a replay assumes a long block.
     With `only_delay_s`, the request is held for that time instead of getting the fault.
+    `usual_statuses` is as in `Recording`, and is not part of the ID either.
     """
 
     fault: Fault
     breakpoint: Breakpoint
     block_s: float = field(default=_UNKNOWN_BLOCK_S, compare=False)
     only_delay_s: float = 0
+    usual_statuses: tuple[int, ...] = field(default=(), compare=False)
 
     def __str__(self) -> str:
         """Return the ID of this planned fault as fault/command/key/position, such as `lost-reply/decrby/balance/1w`."""

@@ -33,6 +33,7 @@ _FAULTS_OF_WARNINGS = {
     "missing TTL": Fault.DOWNTIME,
     "leaked lock": Fault.FAILED_REQUEST,
     "half-finished update": Fault.FAILED_REQUEST,
+    "dangling reference": Fault.FAILED_REQUEST,
 }
 _KEY_TEXT = re.compile(r"key (?P<prefix>[A-Za-z_.-]+:)?\S*")
 """The text of an unknown statement. No Python statement has this form, and neither has an entry of version 0.5."""
@@ -135,7 +136,7 @@ class SourceIndex:
         request, other = effect.request, effect.other
         if effect.kind == "double write":
             return self._identify(effect.kind, request, effect.run.plan.injections[0].breakpoint.pattern)
-        is_one_key = effect.kind != "half-finished update"
+        is_one_key = effect.kind in ("missing TTL", "leaked lock")
         missing = self.find_statement(other, _compare_keys(other, request) if is_one_key else b"")
         problem = effect.kind + _SETTER_SEPARATOR + missing.text.replace("|", "/")
         return self._identify(problem, request, _compare_keys(request, other) if is_one_key else b"")

@@ -18,9 +18,9 @@ from hashslot.local.messages import NodeHandle, NotStarted
 from hashslot.node.net.clock import monotonic_ms, ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
-from hashslot.testing.exploration.call_sites import CallLog
+from hashslot.testing.exploration.call_sites import CallLog, is_called_by_application
 from hashslot.testing.exploration.client_retries import force_retries
-from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff, skip_refresh_wait
+from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff, skip_cluster_pauses, skip_refresh_wait
 from hashslot.testing.exploration.ended_tasks import record_ended_tasks
 from hashslot.testing.exploration.failed_request import FailedRequest
 from hashslot.testing.exploration.faults import (
@@ -33,7 +33,8 @@ from hashslot.testing.exploration.faults import (
     Injection,
     choose_duration_s,
 )
-from hashslot.testing.exploration.recording import FiredFault, Recording, Request, TraceReader
+from hashslot.testing.exploration.log_tracebacks import log_plain_tracebacks
+from hashslot.testing.exploration.recording import FiredFault, Recording, Request, Response, TraceReader
 from hashslot.testing.exploration.responses import observe_responses
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ _TIMEOUT_MARGIN_S = 2.0
 _RECOVERY_S = 1.0
 """The time that a block is assumed to need for handling a timeout."""
 _CLOSE_CLIENTS = [["CLIENT", "KILL", "TYPE", kind] for kind in ("normal", "pubsub")]
+_FAILED_REQUEST_PERIODS_MAX = 5
 _REFUSALS_MAX = 200
 """Downtime ends after this number of refused requests, because a client may retry for ever without waiting."""
 
@@ -96,7 +98,7 @@ class TracedBlock:
         self._target = target
         self._servers = target.servers
         self._injections = injections
-        self.recording = Recording(options)
+        self.recording = Recording(options, usual_statuses=injections[0].usual_statuses if injections else ())
         self._steps = self._inject_all()
         self._cleanup = ExitStack()
         self._repairs = ExitStack()
@@ -105,7 +107,6 @@ class TracedBlock:
         self._early_timeout = EarlyTimeout(self._remaining_s)
         self._failed_request = FailedRequest(target.directory)
         self._breakpoint_count = 0
-        self._has_reached_fault = False
         self._is_ending = False
         self._has_lost_trace = False
         """Whether a node has stopped tracing before the end, as it does at a reset."""
@@ -128,10 +129,12 @@ class TracedBlock:
             cleanup.callback(path.unlink, missing_ok=True)
             self._reader = TraceReader(cleanup.enter_context(path.open("w+b", buffering=0)), calls, self.recording.requests)
             cleanup.enter_context(calls.observe())
+            cleanup.enter_context(log_plain_tracebacks())
             if self.recording.options.knows_errors:
                 cleanup.enter_context(observe_responses(self._on_response))
             if any(injection.fault is Fault.FAILED_REQUEST for injection in self._injections):
                 cleanup.enter_context(skip_backoff())  # From the start, so that a forked child inherits it.
+                cleanup.enter_context(skip_cluster_pauses())
             if self._injections:
                 cleanup.enter_context(record_ended_tasks(self.recording))
             if self.recording.options.retry and any(each.fault not in UNRETRIED_FAULTS for each in self._injections):
@@ -163,10 +166,9 @@ class TracedBlock:
         if not self._injections:
             self.recording.has_own_faults = self._has_lost_trace or self._count_faults() != self._earlier_faults
 
-    def _on_response(self, is_error: bool) -> None:
-        """Record that the test has received an HTTP response or an exit status. The application's operation is then over."""
-        self.recording.response_times_ns.append(ticks_ns())
-        self.recording.has_error_response |= is_error and self._has_reached_fault
+    def _on_response(self, error_status: int) -> None:
+        """Record an HTTP response or an exit status. A client is no longer retrying a failed request by then."""
+        self.recording.responses.append(Response(ticks_ns(), error_status, is_called_by_application()))
         self._failed_request.end()
 
     def _count_faults(self) -> int:
@@ -251,7 +253,6 @@ class TracedBlock:
                 self._resume(stop)
                 return
             fault = injection.fault
-            self._has_reached_fault = True
             waiting: _Stop | None = stop
             if fault is Fault.LOST_WRITE:
                 waiting = yield from self._acknowledge_write(stop)
@@ -268,8 +269,20 @@ class TracedBlock:
             self.recording.fired.append(FiredFault(fault, stop.request, next_index, held_s))
             self._resume(waiting)
             if fault in LASTING_FAULTS:
-                yield from self._sleep(choose_duration_s(fault, is_call_known=stop.request.call is not None))
+                yield from self._await_end_of_fault(fault, stop.request)
                 self._repairs.close()
+
+    def _await_end_of_fault(self, fault: Fault, request: Request) -> Iterator[None]:
+        """Keep yielding while the lasting `fault` at `request` goes on.
+
+        A failed request is extended while its client still retries, which can take seconds on a busy machine.
+        """
+        is_call_known = request.call is not None
+        for _ in range(_FAILED_REQUEST_PERIODS_MAX if fault is Fault.FAILED_REQUEST and is_call_known else 1):
+            attempts = self._failed_request.count_attempts()
+            yield from self._sleep(choose_duration_s(fault, is_call_known=is_call_known))
+            if self._failed_request.count_attempts() == attempts:
+                return
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:
         """Inject `fault`, such as a crash or a closed connection, while a node holds a request at the breakpoint `stop`."""

@@ -53,13 +53,14 @@ class UsualTtls:
 
     def __init__(self, recording: Recording) -> None:
         """Collect each key's writes in `recording`, a test run without faults, to learn which keys normally get a TTL."""
+        self._recording = recording
         self._histories = _collect_histories(recording)
         self._patterns = KeyGeneralizer(key for _, key in self._histories)
 
     def find_missing(self, recording: Recording) -> Iterator[tuple[Request, Request, bytes]]:
         """Yield (write, request that usually sets the TTL, key) for each key that `recording` leaves without its TTL.
 
-        If the block is a whole test, a key is skipped if different lines of the test write it and set its TTL.
+        If the block is a whole test, a key is skipped if different steps of the test write it and set its TTL.
         """
         histories = _collect_histories(recording)
         renamed = self._pair_random_keys(histories, recording.fired[0].request)
@@ -70,8 +71,15 @@ class UsualTtls:
             if usual is None or usual.setter is None:
                 continue
             write, setter = _find_interrupted_pair(history, usual) or (history.unprotected[-1], usual.setter)
-            if not recording.options.counts_errors or _get_test_line(write) == _get_test_line(setter):
+            if not recording.options.counts_errors or self._is_one_operation(write, setter, usual):
                 yield write, setter, name[1]
+
+    def _is_one_operation(self, write: Request, setter: Request, usual: _KeyHistory) -> bool:
+        """Return whether one step of the test causes both `write` and `setter`, which sets the TTL in `usual`."""
+        peers = [earlier for earlier, later in usual.protected if later is setter and earlier.place == write.place]
+        if peers and self._recording.has_response_between(peers[-1], setter):
+            return False
+        return _get_test_line(write) == _get_test_line(setter)
 
     def _pair_random_keys(self, histories: dict[_Name, _KeyHistory], faulty: Request) -> dict[_Name, _KeyHistory]:
         """Match the randomly named keys in `histories` with the corresponding keys of the run without faults.

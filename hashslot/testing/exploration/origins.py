@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import threading
+from contextlib import suppress
 from types import FrameType
 from typing import NamedTuple
 
@@ -13,6 +15,12 @@ class CallOrigin(NamedTuple):
 
     thread_id: int
     test_line: tuple[str, int] | None
+    task_id: int = 0
+
+    @property
+    def flow(self) -> tuple[int, int]:
+        """A value that is equal for the calls of one asyncio task or, outside tasks, of one thread."""
+        return self.thread_id, self.task_id
 
 
 def find_origin() -> CallOrigin:
@@ -20,4 +28,8 @@ def find_origin() -> CallOrigin:
     frame: FrameType | None = sys._getframe()
     while frame is not None and not frame.f_code.co_name.startswith("test"):
         frame = frame.f_back
-    return CallOrigin(threading.get_ident(), None if frame is None else (frame.f_code.co_filename, frame.f_lineno))
+    test_line = None if frame is None else (frame.f_code.co_filename, frame.f_lineno)
+    task_id = 0
+    with suppress(RuntimeError):  # No loop is running.
+        task_id = id(asyncio.current_task())
+    return CallOrigin(threading.get_ident(), test_line, task_id)

@@ -17,7 +17,6 @@ from typing import Any, TypedDict
 import pytest
 
 from hashslot.node.net.clock import ticks_ns
-from hashslot.testing.exploration.call_sites import format_location
 from hashslot.testing.exploration.explorer import BlockExplorer, Findings, KnownFindings, Trial, list_blocks
 from hashslot.testing.exploration.faults import UNKNOWN_TIMEOUT_S, Fault, RunPlan
 from hashslot.testing.exploration.identities import classify_fault
@@ -29,8 +28,10 @@ from hashslot.testing.exploration.pytest_summary import ExplorationOutcome, buil
 from hashslot.testing.exploration.recording import Request, RunResult
 from hashslot.testing.exploration.runs import ExplorationError, show_progress
 from hashslot.testing.exploration.schedule import Candidate, LineFault, Schedule
+from hashslot.testing.exploration.senders import is_sent_by_test
 from hashslot.testing.exploration.time_limit import has_hung
 
+_WITHOUT_APPLICATION = "No fault was tried, because the test sends all requests itself. To try some, use an explore() block."
 _FIXTURES_S = 0.01
 """The estimated time of a test's fixtures, until it has run again. Its first setup may have started the servers."""
 
@@ -89,6 +90,8 @@ class BudgetedSuite:
 
         `on_finding` is called after each run that confirms a new problem.
         """
+        if session.config.getoption("hashslot_gate"):
+            self._omit_tests_without_application()
         began_ns = ticks_ns()
         with contain_runs():
             while not (session.shouldfail or session.shouldstop):
@@ -104,6 +107,18 @@ class BudgetedSuite:
                 if len(self._known.confirmed) > count:
                     on_finding()
         show_progress(sys.stdout, None)
+
+    def _omit_tests_without_application(self) -> None:
+        """Leave out the tests that send all their requests themselves, if other tests show that there is an application."""
+        members = [member for member in self._members.values() if member.remaining]
+        omitted = [member for member in members if all(candidate.is_sent_by_test for candidate in member.remaining)]
+        if len(omitted) == len(members):
+            return
+        for member in omitted:
+            member.findings.notes.append(_WITHOUT_APPLICATION)
+            member.findings.is_cut_short = True
+            self._withdraw(member)
+            member.remaining.clear()
 
     def perform_chosen(self) -> None:
         """Run the test that the schedule has chosen next, with the chosen faults.
@@ -178,15 +193,23 @@ class BudgetedSuite:
         """Move the faults that `block` has yet to try in the test of `member` to the whole suite's schedule."""
         while block.pending:
             trial = block.pending.popleft()
-            request, call = trial.request, trial.request.call
-            place = call.site if call and call.site else self._known.sources.find_statement(request).text
-            is_own = bool(call and call.origin.test_line and format_location(*call.origin.test_line) == place)
-            combination = LineFault(place, _name_command(request), trial.fault)
-            candidate = Candidate(member.test.item.nodeid, combination, classify_fault(trial.fault, request), is_own)
-            if trial.fault is Fault.LATE_REPLY:
-                candidate.wait_s = block.get_timeout(request) or UNKNOWN_TIMEOUT_S
+            candidate = self._build_candidate(member.test.item.nodeid, block, trial)
             member.remaining[candidate] = block, trial
             self._schedule.add(candidate)
+
+    def _build_candidate(self, test: str, block: BlockExplorer, trial: Trial) -> Candidate:
+        """Describe `trial`, a run of `test`, for the schedule."""
+        request = trial.request
+        call = request.call
+        place = call.site if call and call.site else self._known.sources.find_statement(request).text
+        combination = LineFault(place, _name_command(request), trial.fault)
+        candidate = Candidate(test, combination, classify_fault(trial.fault, request), is_sent_by_test(request))
+        if trial.fault is Fault.LATE_REPLY:
+            candidate.wait_s = block.get_timeout(request) or UNKNOWN_TIMEOUT_S
+        if trial.fault is Fault.FAILED_REQUEST:
+            candidate.situation = combination, call.path_id if call else None, request.outcome
+        candidate.is_hidden = candidate.similar in (Fault.CLOSED, Fault.SLOT_MOVE) and block.is_retried(request)
+        return candidate
 
     def _try_candidate(self, member: _Member, candidate: Candidate) -> None:
         """Run the test of `member` with the fault `candidate`, repeating the run as needed to confirm a finding.
@@ -204,7 +227,9 @@ class BudgetedSuite:
                 result = self._run(member, plan, has_short_limit=is_short and bool(plan.injections))
                 if is_first:
                     has_reached = (result.has_fired and result.has_verdict) or bool(result.recording.waited_s)
-                    self._schedule.record(candidate, member.test.elapsed_s, has_reached=has_reached)
+                    self._schedule.record(
+                        candidate, member.test.elapsed_s, has_reached=has_reached, has_passed=not result.error
+                    )
                     if has_hung(result) and not self._known.has(self._known.sources.identify_failure(result)):
                         if not was_postponed:
                             self._schedule.postponed[candidate] = member.test.choose_limit_s(plan)

@@ -70,6 +70,20 @@ class FiredFault:
     held_s: float = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Response:
+    """An HTTP response or the exit of a child process, as the test's process has received it.
+
+    Attributes:
+        error_status: Its status if that reports an error, and otherwise 0.
+        is_for_application: Whether the application has received it in the middle of its work, and not the test.
+    """
+
+    time_ns: int
+    error_status: int
+    is_for_application: bool
+
+
 @dataclass(slots=True)
 class Recording:
     """One block of one run.
@@ -82,8 +96,7 @@ class Recording:
         duration_s: How long the block has lasted.
         has_crossed_second: Whether a new second of the real clock has begun during the block.
         ended_tasks: A sentence for each asyncio task or thread that the injected error has ended.
-        response_times_ns: When the test has received an HTTP response, or the exit status of a child process.
-        has_error_response: Whether one of those has reported an error after a fault.
+        usual_statuses: The `error_status` of each response in a run without faults, if that is known.
     """
 
     options: ExploreOptions
@@ -96,8 +109,35 @@ class Recording:
     duration_s: float = 0
     has_crossed_second: bool = False
     ended_tasks: list[str] = field(default_factory=list)
-    response_times_ns: list[int] = field(default_factory=list)
-    has_error_response: bool = False
+    responses: list[Response] = field(default_factory=list)
+    usual_statuses: tuple[int, ...] = ()
+
+    def has_response_between(self, request: Request, other: Request) -> bool:
+        """Return whether a response has ended the operation of one request before the other has arrived."""
+        began_ns, ended_ns = sorted((request.arrived.time_ns, other.arrived.time_ns))
+        between = (response for response in self.responses if began_ns < response.time_ns < ended_ns)
+        return any(request.call is None or not response.is_for_application for response in between)
+
+    @property
+    def is_absorbed(self) -> bool:
+        """Whether each fault has hit only one call, which the client has then repeated with success."""
+        for fired in self.fired:
+            call = fired.request.call
+            if call is None or fired.fault not in (Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY):
+                return False
+            if not any(later.call is call and later.outcome for later in self.requests[fired.request.index + 1 :]):
+                return False
+        return True
+
+    @property
+    def has_error_response(self) -> bool:
+        """Whether a response has reported the injected error: the first after the fault, or one with an unusual status."""
+        if self.is_absorbed:
+            return False
+        fault_ns = self.fired[0].request.arrived.time_ns
+        usual = dict(enumerate(self.usual_statuses))
+        later = {index: each.error_status for index, each in enumerate(self.responses) if each.time_ns > fault_ns}
+        return any(status and (index == min(later) or status != usual.get(index)) for index, status in later.items())
 
     @property
     def has_passed_error_on(self) -> bool:
@@ -116,6 +156,7 @@ class RunError:
 
     `chains` holds the types of the causes in each of its chains (`errors.py`). It is empty if they are unknown.
     `is_from_client` is true if a test on the control port has reported it as an error of its client, after a fault.
+    `caught` holds the same types as `chains` for the exceptions that the test has caught (`caught_errors.py`).
     """
 
     kind: str
@@ -123,6 +164,7 @@ class RunError:
     location: str = ""
     chains: tuple[ErrorTypes, ...] = ()
     is_from_client: bool = False
+    caught: tuple[ErrorTypes, ...] = ()
 
 
 @dataclass(slots=True)
@@ -168,6 +210,9 @@ class RunResult:
         if self.error is None or not self.error.chains or not (options.counts_errors or UNAVOIDABLE_FAULTS & set(faults)):
             return False
         if self.recording.has_passed_error_on:
+            return True
+        may_have_caught = options.counts_errors and not self.recording.is_absorbed
+        if may_have_caught and any(is_explained(causes, faults, options.allow) for causes in self.error.caught):
             return True
         return all(is_explained(causes, faults, options.allow) for causes in self.error.chains)
 

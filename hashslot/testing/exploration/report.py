@@ -10,6 +10,7 @@ from hashslot.node.rehearse.recent_requests import format_request
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import LASTING_FAULTS, Fault, RunPlan
+from hashslot.testing.exploration.identities import has_wrong_result
 from hashslot.testing.exploration.recording import Request, RunError, RunResult
 
 _FOLLOWING_MAX = 8
@@ -33,6 +34,7 @@ _SENTENCES = {
 _DAMAGES = {
     "leaked lock": "A lock was not released after an error.",
     "half-finished update": "An update stopped halfway, so that an element or an amount was lost.",
+    "dangling reference": "An update stopped halfway, so that a collection lists a record that does not exist.",
 }
 _REPEAT_REMEDY = "Make the request safe to repeat, for example with an ID that a script records together with the write."
 _ERROR_REMEDY = "Let the error reach the caller, instead of going on as if the request had succeeded or found nothing."
@@ -41,6 +43,7 @@ _REMEDIES = {
     "missing TTL": "Set the TTL in the same command, transaction or script as the write.",
     "leaked lock": "Release the lock in a `finally` block.",
     "half-finished update": "Make both writes in one transaction or script. Keep a job with LMOVE until it is done.",
+    "dangling reference": "Make both writes in one transaction, or create the record first and delete it last.",
 }
 
 
@@ -108,7 +111,7 @@ def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) ->
     """
     entries, explained = [], set[RunPlan]()
     for key, effects in findings.warnings.items():
-        failed = [effect for effect in effects if _has_failed_assertion(effect.run)]
+        failed = [effect for effect in effects if _has_failed_check(effect.run)]
         explained.update(effect.run.plan for effect in failed)
         text = _format_block(_describe_warning((failed or effects)[0], format_replay))
         entries.append(Entry("warning", key, text, len({effect.run.plan for effect in effects})))
@@ -119,17 +122,17 @@ def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) ->
         assert error is not None
         text = _format_block(_describe_failure(runs, format_replay))
         fired = runs[0].recording.fired
-        is_wrong_result = fired and error.kind == "AssertionError"  # Each test notices it in a line of its own.
-        place = fired[-1].request.place if is_wrong_result else error.location
-        entries.append(Entry("failure", f"{error.kind} {place}", text, len(runs)))
+        is_wrong_result = fired and _has_failed_check(runs[0])  # Each test notices it in a way of its own.
+        key = f"wrong result {fired[-1].request.place}" if is_wrong_result else f"{error.kind} {error.location}"
+        entries.append(Entry("failure", key, text, len(runs)))
     for entry in list_entries(findings.unstable, format_replay) if findings.unstable else ():
         entries.append(entry._replace(kind="unstable", text=f"{_format_block([('Status', _UNSTABLE)])}\n{entry.text}"))
     return entries
 
 
-def _has_failed_assertion(run: RunResult) -> bool:
-    """Return whether `run` has ended in a failed assertion."""
-    return run.error is not None and run.error.kind == "AssertionError"
+def _has_failed_check(run: RunResult) -> bool:
+    """Return whether `run` has failed a check of the test, for another reason than the injected error."""
+    return has_wrong_result(run) and not run.has_raised_injected_error
 
 
 def _format_error(error: RunError) -> str:
@@ -157,7 +160,7 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
         yield "Cause", _SENTENCES[fired.fault]
         yield "Request", _format_request(fired.request)
         yield from _describe_request("Missing", effect.other)
-    if effect.run.error is not None and _has_failed_assertion(effect.run):
+    if effect.run.error is not None and _has_failed_check(effect.run):
         yield from _describe_ended_tasks(effect.run)
         yield "Error", _format_error(effect.run.error)
     yield "Remedy", _REMEDIES[effect.kind]

@@ -11,22 +11,25 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from importlib import import_module
 from typing import Any, NamedTuple
 
-from hashslot.testing.exploration.client_patches import Method, is_installed, wrap_methods
+from hashslot.testing.exploration.client_patches import Method, find_imported_module, wrap_methods
 
-_FIRST_ERROR_STATUS = 500
+_FIRST_HTTP_ERROR = 500
 
 
 class _ResponseHook(NamedTuple):
-    """A method after which a response has its status: the `attribute` of the argument at `position`."""
+    """A method after which a response has its status: the `attribute` of the argument at `position`.
+
+    A status from `first_error` on reports an error.
+    """
 
     module: str
     owner: str
     method: str
     attribute: str
     position: int = 0
+    first_error: int = _FIRST_HTTP_ERROR
 
 
 _HOOKS = (
@@ -36,22 +39,31 @@ _HOOKS = (
     _ResponseHook("aiohttp", "ClientResponse", "start", "status"),
     _ResponseHook("werkzeug.test", "TestResponse", "__init__", "status_code"),
     _ResponseHook("django.test.client", "ClientMixin", "check_exception", "status_code", position=1),
+    _ResponseHook("click.testing", "Result", "__init__", "exit_code", first_error=1),
+    _ResponseHook("aiohttp", "ClientWebSocketResponse", "receive", "close_code", first_error=1001),
+    _ResponseHook("websockets.http11", "Response", "__init__", "status_code"),
+    _ResponseHook("websocket", "WebSocketBadStatusException", "__init__", "status_code"),
 )
 """requests and urllib use `http.client`, Starlette's test client uses httpx, and Flask's uses Werkzeug."""
 
-ResponseHandler = Callable[[bool], None]
-"""Receives whether a response reports an error."""
+ResponseHandler = Callable[[int], None]
+"""Receives the status of a response that reports an error, and 0 for any other response."""
 
 
 @contextmanager
 def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
-    """Call `on_response` for each HTTP response and each exit of a child process inside the context."""
+    """Call `on_response` for each HTTP response and each exit of a child process inside the context.
+
+    Only imported clients are observed. One that a test imports in its body is there from the test's second run on.
+    """
     with ExitStack() as patches:
         for hook in _HOOKS:
-            if is_installed(hook.module) and (owner := getattr(import_module(hook.module), hook.owner, None)):
+            if isinstance(owner := getattr(find_imported_module(hook.module), hook.owner, None), type):
                 patches.enter_context(wrap_methods([owner], hook.method, partial(_wrap_response, hook, on_response)))
         patches.enter_context(wrap_methods([subprocess.Popen], "poll", partial(_wrap_poll, on_response)))
         patches.enter_context(_observe_waitpid(on_response))
+        if multiprocessing := find_imported_module("multiprocessing"):
+            patches.callback(multiprocessing.active_children)  # Collects the children that a failed test has not joined.
         yield
 
 
@@ -62,7 +74,7 @@ def _wrap_response(hook: _ResponseHook, on_response: ResponseHandler, owner: typ
         """Call `on_response` for the response among the method's arguments `args`."""
         status = getattr(args[hook.position], hook.attribute, None) if hook.position < len(args) else None
         if isinstance(status, int):
-            on_response(status >= _FIRST_ERROR_STATUS)
+            on_response(status if status >= hook.first_error else 0)
 
     def call(*args: Any, **kwargs: Any) -> Any:
         """Call the original method, and then report the response."""
@@ -87,7 +99,7 @@ def _wrap_poll(on_response: ResponseHandler, owner: type, original: Method) -> M
         was_running = process.returncode is None
         status = original(process)
         if was_running and status is not None:
-            on_response(status > 0)
+            on_response(max(status, 0))
         return status
 
     return poll
@@ -103,7 +115,7 @@ def _observe_waitpid(on_response: ResponseHandler) -> Iterator[None]:
         child, status = original(pid, options)
         if child:
             with suppress(ValueError):  # The child has only been stopped or continued.
-                on_response(os.waitstatus_to_exitcode(status) > 0)
+                on_response(max(os.waitstatus_to_exitcode(status), 0))
         return child, status
 
     os.waitpid = waitpid

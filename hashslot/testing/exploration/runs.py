@@ -16,10 +16,12 @@ from unittest import SkipTest
 
 from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.exploration.call_sites import find_error_location
+from hashslot.testing.exploration.caught_errors import list_caught_errors
 from hashslot.testing.exploration.current import RUN_GETTERS
 from hashslot.testing.exploration.errors import is_explained, list_causes, list_chains
 from hashslot.testing.exploration.explorer import Explorer, Findings
 from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
+from hashslot.testing.exploration.forks import exit_if_forked
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, ExplorationTarget, TracedBlock
 from hashslot.testing.exploration.recording import RunError, RunResult
 from hashslot.testing.exploration.report import format_report, list_entries
@@ -29,6 +31,7 @@ from hashslot.testing.exploration.time_limit import RunTimeout, choose_limit_s, 
 AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
 
 NO_REQUESTS = "The block sent no request to these servers, so there is nothing to explore. Check the client's address."
+_FAILED_CHECKS = ("AssertionError", "Failed")
 _MESSAGE_LINES_MAX = 4
 _MESSAGE_CHARS_MAX = 500
 _OBJECT_EXPLANATION = re.compile(r"\n \+ +where \w+ = <.*")
@@ -50,6 +53,7 @@ class Run:
         """
         self.result, self._raises, self._limit_s, self._earlier = RunResult(plan), raises, limit_s, earlier
         self._signals = ExitStack()
+        self._pid = os.getpid()
         self.has_own_blocks = False
         """Whether the test has called `explore`."""
         self.whole_body = ExitStack()
@@ -69,6 +73,7 @@ class Run:
 
         Interrupts, skips and `ExplorationError` are neither recorded nor suppressed.
         """
+        exit_if_forked(self._pid, error)
         self._signals.close()
         RUN_GETTERS.pop()
         if not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):
@@ -182,7 +187,10 @@ def describe_error(error: BaseException) -> RunError:
     shown = causes[min(range(len(chains)), key=lambda index: is_explained(chains[index], [Fault.CLOSED]))][0]
     message = _OBJECT_EXPLANATION.sub("", str(shown).strip())
     lines = itertools.takewhile(str.strip, message[:_MESSAGE_CHARS_MAX].splitlines()[:_MESSAGE_LINES_MAX])
-    return RunError(type(shown).__name__, "\n".join(lines), find_error_location(shown) or find_error_location(error), chains)
+    location = find_error_location(shown) or find_error_location(error)
+    caught = list_caught_errors(shown) if type(shown).__name__ in _FAILED_CHECKS else ()
+    caught_types = tuple(tuple(map(type, list_causes(chain))) for each in caught for chain in list_chains(each))
+    return RunError(type(shown).__name__, "\n".join(lines), location, chains, caught=caught_types)
 
 
 def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:

@@ -3,6 +3,9 @@
 Most runs inject the same fault at the same line of the application, from different tests. So each line and
 command first gets each kind of fault once, from its cheapest test. The remaining time is shared by cost between similar
 faults, such as a crash after a lost reply, and other tests that reach the line, because their assertions may notice more.
+
+The line alone does not decide what becomes of an error: any caller may swallow it, and a swallowed read shows only if it
+would have found something. So a failed request keeps its priority in each such situation, until a run has settled that.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -20,6 +23,8 @@ _UNPROMISING_WEIGHT = 4
 """A run counts as this much more expensive for each reason to expect no new finding from it."""
 _SLOW_SHARE = 0.05
 """A test that takes more than this share of the budget has priority only at lines that no quicker test has reached."""
+_UNSETTLED_RUNS_MAX = 8
+"""A situation loses its priority after this many runs in which the application has swallowed the error unnoticed."""
 _FIRST_WAIT_SHARE = 0.02
 """Waits can often be skipped, so only this share of one is expected, until a run has waited in full."""
 
@@ -44,6 +49,8 @@ class Candidate:
         similar: The simplest fault that leaves the same data.
         is_sent_by_test: Whether the test sends the request itself, which mostly prepares or checks data.
         wait_s: How long the fault may make the client wait.
+        situation: Equal for runs in which the application probably handles the error alike. None if it gets no error.
+        is_hidden: Whether the client's retry probably hides the fault from the application.
     """
 
     test: str
@@ -51,6 +58,8 @@ class Candidate:
     similar: Fault
     is_sent_by_test: bool = False
     wait_s: float = 0
+    situation: Hashable = None
+    is_hidden: bool = False
     is_withdrawn: bool = False
 
     @property
@@ -79,6 +88,8 @@ class Schedule:
         self._quick_places: set[str] = set()
         self._group_runs: Counter[LineFault] = Counter()
         self._test_runs: Counter[tuple[str, LineFault]] = Counter()
+        self._situation_runs: Counter[Hashable] = Counter()
+        self._settled: set[Hashable] = set()
         self._queue: list[tuple[tuple[bool, float], int, Candidate]] = []
         """A heap. A rank is recomputed when its candidate reaches the top."""
         self._numbers = itertools.count()
@@ -89,15 +100,19 @@ class Schedule:
         """Queue the fault-injection run `candidate`. The normal duration of its test must already be in `usual_s`."""
         heapq.heappush(self._queue, (self._rank(candidate), next(self._numbers), candidate))
 
-    def record(self, candidate: Candidate, duration_s: float, *, has_reached: bool) -> None:
+    def record(self, candidate: Candidate, duration_s: float, *, has_reached: bool, has_passed: bool = False) -> None:
         """Update the schedule's estimates after the fault-injection run `candidate` has taken `duration_s`.
 
         `has_reached` says whether the test sent the request at which the fault was planned, and came to a verdict.
+        `has_passed` says whether the test has passed, which settles nothing about a swallowed error.
         """
         self._measured_s[candidate.test, candidate.combination.fault] = duration_s
         if 0 < candidate.wait_s <= duration_s:
             self._wait_share = 1
         self._test_runs[candidate.test, candidate.group] += 1
+        self._situation_runs[candidate.situation] += 1
+        if (has_reached and not has_passed) or self._situation_runs[candidate.situation] >= _UNSETTLED_RUNS_MAX:
+            self._settled.add(candidate.situation)
         if not has_reached:  # The combination stays open for other tests, but its line loses its priority.
             self._group_runs[candidate.group] += 1
             return
@@ -145,6 +160,10 @@ class Schedule:
         expected_s = self.usual_s[test] + self._wait_share * candidate.wait_s
         cost = max(self.usual_s[test], self._measured_s.get((test, candidate.combination.fault), expected_s))
         reasons = [candidate.is_sent_by_test, candidate.wait_s > 0]
+        if candidate.situation is not None and candidate.situation not in self._settled:
+            runs = self._situation_runs[candidate.situation]
+            cost *= (1 + group_runs) * (1 + runs) * (1 + self._test_runs[test, candidate.group])
+            return self._is_slow(test) and runs > 0, cost * _UNPROMISING_WEIGHT ** sum(reasons)
         if candidate.combination in self._covered:
             # Whether a repeated write or a swallowed error shows depends most on the assertions.
             reasons.append(candidate.similar not in (Fault.LOST_REPLY, Fault.DOWNTIME))
@@ -154,4 +173,4 @@ class Schedule:
         else:  # The simplest fault is the most likely to let the test reach its assertions.
             reasons.append(candidate.combination.fault not in (candidate.similar, Fault.FAILED_REQUEST))
         may_wait = group_runs > 0 or (self._is_slow(test) and candidate.combination.place in self._quick_places)
-        return may_wait, cost * _UNPROMISING_WEIGHT ** sum(reasons)
+        return may_wait or candidate.is_hidden, cost * _UNPROMISING_WEIGHT ** sum(reasons)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from enum import IntEnum
 
-from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR, format_location, is_test_file
+from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR, format_location, is_test_code
 from hashslot.testing.exploration.recording import Request
 
 
@@ -29,13 +29,18 @@ def list_setup_requests(requests: Iterable[Request]) -> set[Request]:
     return {request for request, sender in senders.items() if sender > subject and request.call and request.call.site}
 
 
+def is_sent_by_test(request: Request) -> bool:
+    """Return whether the test function itself has called the client for `request`."""
+    return _find_sender(request) is _Sender.TEST
+
+
 def _find_sender(request: Request) -> _Sender:
     """Return the kind of code that has sent `request`."""
     call = request.call
     if call is None or not call.site:
         return _Sender.LIBRARY
     line, _, library = call.site.partition(LIBRARY_SEPARATOR)
-    if not is_test_file(line.rpartition(":")[0]):
+    if not is_test_code(line.rpartition(":")[0]):
         return _Sender.APPLICATION
     if library:
         return _Sender.LIBRARY

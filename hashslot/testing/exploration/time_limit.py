@@ -40,6 +40,7 @@ _INTERRUPTIBLE_MODULES = (
     "client_retries",
     "client_waits",
     "ended_tasks",
+    "log_tracebacks",
     "responses",
     "unittest_cases",
 )

@@ -1,26 +1,19 @@
 """Finds the damage that an operation leaves if one of its requests fails for good. No I/O.
 
 The error usually ends the test, so no assertion sees that damage. The run without faults shows which later write would
-have released a lock, or stored what an earlier write has taken away. Other writes are not required to be atomic.
+have released a lock, or stored what an earlier write has taken away. `paired_writes.py` defines those pairs.
 """
 
 from __future__ import annotations
 
-from bisect import bisect
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
-from typing import Literal
 
-from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
+from hashslot.node.rehearse.trace import Breakpoint
+from hashslot.testing.exploration.paired_writes import Damage, classify_pair
 from hashslot.testing.exploration.recording import Recording, Request
 
-Damage = Literal["leaked lock", "half-finished update"]
-
-_POPS = frozenset(("lpop", "rpop", "blpop", "brpop", "lmpop", "blmpop", "zpopmin", "zpopmax", "bzpopmin", "bzpopmax"))
-_REMOVALS = frozenset(("srem", "zrem", "lrem", "hdel"))
-_ADDITIONS = frozenset(("sadd", "zadd", "lpush", "rpush", "hset"))
-_AMOUNTS = {"incrby": (2, 1), "decrby": (2, -1), "incrbyfloat": (2, 1), "hincrby": (3, 1), "hincrbyfloat": (3, 1)}
-"""For each command that changes a number, the position of the amount, and its sign."""
+_DISTANCE_MAX = 200
+"""The number of writes within which a counterpart is sought, so that a long loop does not take quadratic time."""
 
 
 def find_unfinished(usual: Recording, at: Breakpoint, actual: Recording) -> Iterator[tuple[Damage, Request, Request]]:
@@ -32,72 +25,59 @@ def find_unfinished(usual: Recording, at: Breakpoint, actual: Recording) -> Iter
     matches = [request for request in usual.requests if at.matches(request.arrived)]
     if len(matches) < at.ordinal or not _is_same_statement(counterpart := matches[at.ordinal - 1], failed):
         return
-    writes = [request for request in usual.requests if request.has_effect and _share_operation(usual, request, counterpart)]
     actual_before = [request for request in actual.requests[: failed.index] if request.has_effect]
     actual_after = [request for request in actual.requests[failed.index :] if request.has_effect]
-    for position, first in enumerate(writes):
-        if first.index >= counterpart.index:
-            return
-        damage, missing = _find_counterpart(first, writes[position + 1 :])
-        if missing is None or missing.index < counterpart.index or (damage == "leaked lock" and missing is counterpart):
-            continue  # No code can release a lock if that very request fails.
+    for damage, first, missing in _list_pairs_around(usual, counterpart):
+        if damage == "leaked lock" and (missing is counterpart or counterpart.arrived.key == first.arrived.key):
+            continue  # No code can release a lock if a request for that lock fails.
         done = next((request for request in reversed(actual_before) if _is_same_statement(request, first)), None)
-        if done is not None and not any(_may_repair(later, done, missing) for later in actual_after):
+        if done is not None and not _may_repair(actual_after, done, missing):
             yield damage, done, missing
+
+
+def _list_pairs_around(usual: Recording, request: Request) -> Iterator[tuple[Damage, Request, Request]]:
+    """Yield (damage, write before `request`, the write that it needs) for the pairs that `request` can interrupt.
+
+    Both writes belong to one operation. `request` may come from another line of the test, as in the body of `with lock:`.
+    """
+    writes = [each for each in usual.requests if each.has_effect and _share_flow(usual, each, request)]
+    for position, first in enumerate(writes):
+        if first.index >= request.index:
+            return
+        for later in writes[position + 1 : position + 1 + _DISTANCE_MAX]:
+            if _get_test_lines(first) == _get_test_lines(later) and (damage := classify_pair(first, later)):
+                if later.index >= request.index:
+                    yield damage, first, later
+                break
 
 
 def _is_same_statement(request: Request, other: Request) -> bool:
     """Return whether two requests, perhaps of different runs, have the same command and come from the same place."""
-    return request.arrived.command == other.arrived.command and request.place == other.place
+    is_same_command = (request.arrived.command, request.arrived.queued) == (other.arrived.command, other.arrived.queued)
+    return is_same_command and request.place == other.place
 
 
-def _share_operation(recording: Recording, request: Request, other: Request) -> bool:
-    """Return whether the test has caused both requests by one call, one HTTP request or one child process."""
-    responses = recording.response_times_ns
-    if bisect(responses, request.arrived.time_ns) != bisect(responses, other.arrived.time_ns):
+def _share_flow(recording: Recording, request: Request, other: Request) -> bool:
+    """Return whether both requests come from one thread or task, with no response to the test between them."""
+    if recording.has_response_between(request, other):
         return False
     if request.call is None or other.call is None:
         return request.call is other.call
-    return request.call.operation == other.call.operation
+    return request.call.origin.flow == other.call.origin.flow
 
 
-def _may_repair(later: Request, done: Request, missing: Request) -> bool:
-    """Return whether the write `later` does the work of `missing`, or may undo the write `done`."""
-    return _is_same_statement(later, missing) or any(state.key == done.arrived.key for state in later.keys)
+def _get_test_lines(request: Request) -> tuple[str, ...]:
+    """Return the lines of test code that have led to `request`, as far as they are known."""
+    return request.call.test_lines if request.call else ()
 
 
-def _find_counterpart(first: Request, following: Sequence[Request]) -> tuple[Damage, Request | None]:
-    """Return the damage that the write `first` does alone, and the one of the `following` writes that prevents it."""
-    if _takes_lock(first):
-        return "leaked lock", next((later for later in following if _deletes(later, first.arrived.key)), None)
-    return "half-finished update", next((later for later in following if _stores_what_was_taken(first, later)), None)
+def _may_repair(following: Sequence[Request], done: Request, missing: Request) -> bool:
+    """Return whether the `following` writes do the work of `missing`, or may undo the write `done`.
 
-
-def _takes_lock(request: Request) -> bool:
-    """Return whether `request` has created a key only because it did not exist."""
-    arrived = request.arrived
-    return arrived.command == "setnx" or (arrived.command == "set" and b"NX" in map(bytes.upper, arrived.args[3:]))
-
-
-def _deletes(request: Request, key: bytes | None) -> bool:
-    """Return whether `key` no longer exists after the write `request`."""
-    return any(state.key == key and not state.exists for state in request.keys)
-
-
-def _stores_what_was_taken(first: Request, later: Request) -> bool:
-    """Return whether `first` takes an element or an amount away, and the write `later` is needed to account for it."""
-    command = first.arrived.command
-    if command in _POPS:
-        return first.outcome is RequestOutcome.WROTE
-    if command in _REMOVALS:
-        return later.arrived.command in _ADDITIONS and first.arrived.args[-1] in later.arrived.args[2:]
-    amount = _read_amount(first)
-    return bool(amount) and _read_amount(later) == -amount
-
-
-def _read_amount(request: Request) -> float:
-    """Return the amount that `request` adds to a number, or 0 if it is another command."""
-    with suppress(LookupError, ValueError):
-        position, sign = _AMOUNTS[request.arrived.command]
-        return sign * float(request.arrived.args[position])
-    return 0
+    A repeat of `done`, as when a worker takes its next job, undoes nothing and needs a counterpart of its own.
+    """
+    others = [later for later in following if not _is_same_statement(later, done) or _is_same_statement(later, missing)]
+    repeat_count = len(following) - len(others)
+    if sum(_is_same_statement(later, missing) for later in others) > repeat_count:
+        return True
+    return any(state.key == done.arrived.key for later in others for state in later.keys)

@@ -88,6 +88,22 @@ def test_check_that_fails_open_is_found_in_each_host_and_one_that_passes_the_err
         result.stdout.fnmatch_lines(["Request: EXISTS revoked", "Remedy:  Let the error reach the caller*"])
 
 
+@pytest.mark.parametrize("call", ['exists("revoked")', 'pipeline().exists("revoked").execute()[0]'])
+def test_retries_of_a_cluster_client_do_not_outlast_the_fault(run, call):
+    test = """
+        import redis, shop
+
+        def test_revoked(redis_cluster_proc):
+            with redis_cluster_proc.get_client(retry=redis.retry.Retry(redis.backoff.ConstantBackoff(5), 2)) as client:
+                client.set("revoked", 1)
+                assert shop.is_revoked(client, redis.ConnectionError)
+        """
+    run.makepyfile(shop=SHOP.replace('exists("revoked")', call), test_shop=test)
+    run.runpytest_inprocess(*ONLY_FAILED_REQUEST).stdout.fnmatch_lines(
+        ["Failure in *", "Request: EXISTS revoked", "From: *"]
+    )
+
+
 def test_fault_is_over_when_the_test_sends_the_same_request(run):
     test = """
         import redis, shop
@@ -125,7 +141,31 @@ def test_swallowed_write_fails_the_gate_although_the_application_retries_and_the
 
 LEAKED_LOCK = "A lock was not released after an error."
 HALF_FINISHED = "An update stopped halfway, so that an element or an amount was lost."
+DANGLING = "An update stopped halfway, so that a collection lists a record that does not exist."
 OPERATIONS = {
+    "lock from a transaction": (
+        ["r.pipeline().setnx('a', 1).expire('a', 9).execute()", "r.get('b')", "r.delete('a')"],
+        LEAKED_LOCK,
+    ),
+    "lock from a script": (
+        ["r.eval('redis.call([[SET]], KEYS[1], 1)', 1, 'a:lock')", "r.get('b')", "r.delete('a:lock')"],
+        LEAKED_LOCK,
+    ),
+    "permit": (["r.zadd('semaphore', {'me': 1})", "r.get('b')", "r.zrem('semaphore', 'me')"], LEAKED_LOCK),
+    "temporary key": (["r.set('blocked', 1, ex=9)", "r.get('b')", "r.delete('blocked')"], None),
+    "release with a check": (["r.set('a', 1, nx=True)", "try: r.get('b')", "finally: r.get('a') and r.delete('a')"], None),
+    "leaked count": (["r.incr('a')", "r.get('b')", "r.decr('a')"], LEAKED_LOCK),
+    "released count": (["r.incr('a')", "try: r.get('b')", "finally: r.decr('a')"], None),
+    "job from a transaction": (["r.set('done', r.pipeline().lpop('jobs').execute()[0])"], HALF_FINISHED),
+    "transfer in a pipeline": (["r.pipeline(transaction=False).decrby('a', 5).incrby('b', 5).execute()"], HALF_FINISHED),
+    "member that is added first": (["r.sadd('done', 'mail')", "r.lrem('jobs', 1, 'mail')"], None),
+    "replaced list": (["r.delete('jobs')", "r.rpush('jobs', 'bill')"], HALF_FINISHED),
+    "index before its record": (["r.sadd('users', 'ann')", "r.hset('user:ann', 'age', 1)"], DANGLING),
+    "record before its index": (["r.hset('user:ann', 'age', 1)", "r.sadd('users', 'ann')"], None),
+    "record that is deleted first": (
+        ["r.set('job:mail', 1)", "r.delete('job:mail')", "r.lrem('jobs', 1, 'mail')"],
+        DANGLING,
+    ),
     "leaked lock": (["r.set('lock', 1, nx=True, ex=9)", "r.get('a')", "r.delete('lock')"], LEAKED_LOCK),
     "released lock": (["r.set('lock', 1, nx=True, ex=9)", "try: r.get('a')", "finally: r.delete('lock')"], None),
     "transfer": (["r.decrby('a', 5)", "r.incrby('b', 5)"], HALF_FINISHED),

@@ -46,3 +46,15 @@ def test_suspected_hang_waits_until_only_its_time_is_left():
     schedule = build_schedule(("quick", "a"), ("quick", "b"), ("quick", "c"), ("quick", "d"))
     schedule.postponed[schedule.choose(60)] = 16
     assert [schedule.choose(remaining_s).combination.place for remaining_s in (50, 16, 2)] == ["b", "a", "c"]
+
+
+def test_failed_request_keeps_its_priority_in_a_new_situation_and_while_the_error_is_swallowed():
+    schedule = build_schedule()
+    schedule.add(Candidate("quick", LineFault("b", "get", Fault.CLOSED), Fault.CLOSED, is_hidden=True))
+    for situation in ("raised", "raised", "swallowed", "swallowed"):
+        schedule.add(Candidate("quick", LineFault("a", "get", Fault.FAILED_REQUEST), Fault.DOWNTIME, situation=situation))
+    order = []
+    while candidate := schedule.choose(60):
+        schedule.record(candidate, 0.1, has_reached=True, has_passed=candidate.situation != "raised")
+        order.append(candidate.situation)
+    assert order == ["raised", "swallowed", "swallowed", None, "raised"]
