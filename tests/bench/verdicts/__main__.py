@@ -1,6 +1,7 @@
 """Runs the recommended gate on small applications, and prints which bugs it finds and which correct forms it fails.
 
-By default, each bug runs on each host, with the clients in rotation. The exit status is 1 if a cell got no verdict.
+By default, each bug meets each host and each client, and each host meets each client: a seventh of all combinations.
+The exit status is 1 if a cell got no verdict.
 """
 
 from __future__ import annotations

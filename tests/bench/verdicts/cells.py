@@ -47,12 +47,17 @@ def list_all_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequence[
 
 
 def list_covering_cells(bugs: Sequence[str], hosts: Sequence[str], clients: Sequence[str]) -> list[Cell]:
-    """Return both forms of each bug on each host, with the clients in rotation."""
+    """Return both forms of the fewest combinations that have each pair of a bug, a host and a client.
+
+    The two longest lists are combined in full, and the third takes turns, as in a Latin square.
+    """
+    dimensions = {"bug": bugs, "host": hosts, "client": clients}
+    shortest, *longer = sorted(dimensions, key=lambda name: len(dimensions[name]))
     cells = []
-    for (row, bug), (column, host) in product(enumerate(bugs), enumerate(hosts)):
-        # Odd steps, so that a row and a column both vary in every feature of the sixteen clients.
-        client = clients[(3 * row + 7 * column) % len(clients)]
-        cells += [Cell(bug, host, client, form) for form in FORMS]
+    for cell in list_all_cells(bugs, hosts, clients):
+        positions = {name: values.index(getattr(cell, name)) for name, values in dimensions.items()}
+        if sum(positions[name] for name in longer) % len(dimensions[shortest]) == positions[shortest]:
+            cells.append(cell)
     return cells
 
 

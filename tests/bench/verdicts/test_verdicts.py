@@ -1,24 +1,33 @@
-"""The benchmark of verdicts runs, and never takes an error for a verdict."""
+"""The gate is right on a sample of the benchmark of verdicts, which never takes an error for a verdict."""
+
+from itertools import combinations
 
 import pytest
 
-from tests.bench.verdicts.cells import Cell
+from tests.bench.verdicts.cells import BUGS, list_all_cells, list_covering_cells, list_sample_cells
+from tests.bench.verdicts.clients import CLIENTS
+from tests.bench.verdicts.hosts import HOSTS
 from tests.bench.verdicts.judging import Verdict, judge_cell
 from tests.bench.verdicts.sessions import measure_cells
 
-CELLS = (
-    Cell("double-write", "plain", "standalone", "broken"),
-    Cell("double-write", "plain", "standalone", "correct"),
-    Cell("fail-open", "asyncio", "standalone-retry-pipeline", "broken"),
-)
+DIMENSIONS = BUGS, list(HOSTS), list(CLIENTS)
+SAMPLE = list_sample_cells(*DIMENSIONS)
 FAILURE = {"summary": "1 of 6 runs failed.", "gaps": [], "entries": [], "runs": {"failed": 1}, "has_failed": True}
 
 
 @pytest.mark.real
-def test_each_cell_of_a_sample_gets_a_verdict(tmp_path):
-    judgements = measure_cells(CELLS, tmp_path)
-    assert tuple(judgements) == CELLS
-    assert [each.reason for each in judgements.values() if each.verdict is Verdict.ERROR] == []
+@pytest.mark.timeout(900)
+def test_gate_finds_each_broken_form_of_the_sample_and_fails_no_correct_one(tmp_path):
+    judgements = measure_cells(SAMPLE, tmp_path)
+    assert list(judgements) == SAMPLE
+    assert {cell: each for cell, each in judgements.items() if each.verdict not in (Verdict.FOUND, Verdict.GREEN)} == {}
+
+
+def test_default_cells_have_each_pair_of_a_bug_a_host_and_a_client():
+    def collect_pairs(cells):
+        return {pair for cell in cells for pair in combinations(cell, 2)}
+
+    assert collect_pairs(list_covering_cells(*DIMENSIONS)) == collect_pairs(list_all_cells(*DIMENSIONS))
 
 
 @pytest.mark.parametrize(
@@ -33,4 +42,4 @@ def test_each_cell_of_a_sample_gets_a_verdict(tmp_path):
     ],
 )
 def test_cell_is_an_error_unless_faults_decided_its_result(record):
-    assert judge_cell(CELLS[0], record).verdict is Verdict.ERROR
+    assert judge_cell(SAMPLE[0], record).verdict is Verdict.ERROR

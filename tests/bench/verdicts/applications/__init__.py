@@ -4,4 +4,5 @@ A module has the functions `correct_NAME` and `broken_NAME`, and `check_OUTCOME`
 has its own `client`, and `call` reaches the function through a host. Each cell replaces the prefix `app:` of the keys.
 
 A correct form is safe to retry, and passes on every Redis error. Each test checks only the ordinary outcome.
+A broken form has no bug but the one that its module is named after.
 """

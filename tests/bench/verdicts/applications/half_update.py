@@ -10,8 +10,8 @@ async def correct_ship(client, order):
 
 
 async def broken_ship(client, order):
-    was_open = await client.srem(OPEN, order)
-    if was_open:
+    if await client.sismember(OPEN, order):
+        await client.srem(OPEN, order)
         await client.sadd(SHIPPED, order)
     return "done"
 

@@ -22,7 +22,7 @@ async def correct_publish(client, text):
 async def broken_publish(client, text):
     token = uuid.uuid4().hex
     is_acquired = await client.set(LOCK, token, nx=True, ex=300)
-    if not is_acquired:
+    if not is_acquired and await client.get(LOCK) != token:
         return "busy"
     await client.set(REPORT, text)
     await client.eval(RELEASE, 1, LOCK, token)
