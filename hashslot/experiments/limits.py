@@ -22,15 +22,15 @@ LIMIT_NOTES = {
 }
 
 
-def find_limit(spans: Iterable[SpanMetrics], generator_cores: float, server_cores: float, cores: int) -> str:
+def find_limit(spans: Iterable[SpanMetrics], generator_cores: float, busy_share: float) -> str:
     """Return the key of `LIMIT_NOTES` that applies to a run with the metrics `spans`, or "" if none does.
 
-    The generator and the servers have kept `generator_cores` and `server_cores` of the machine's `cores` busy.
+    The generator has kept `generator_cores` cores busy, and all programs together `busy_share` of the machine.
     """
     spans = list(spans)
     if generator_cores >= _SATURATED:
         return "generator"
-    if generator_cores + server_cores >= _SATURATED * cores or any(map(_was_sent_late, spans)):
+    if busy_share >= _SATURATED or any(map(_was_sent_late, spans)):
         return "machine"
     return "backlog" if any(span["skipped"] for span in spans) else ""
 

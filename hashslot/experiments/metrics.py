@@ -49,7 +49,9 @@ class RunObservations(Struct):
         events: For each time in the schedule, the span from the start of its steps until they were complete or undone.
         groups: For each slot, a value that is equal for the slots that have always had the same owner.
         appends: The checked writes. `lost` has the acknowledged ones that are missing, or is None if that is unknown.
-        generator_cores: The CPU time that the load generator has used per second, and `server_cores` that of all nodes.
+        generator_cores: The CPU time that the load generator has used per second.
+        busy_share: The share of the usable CPU time that all programs have used.
+        has_recovered: Whether the cluster served all slots again after the last step.
         totals: Further metrics of the whole run.
         notes: Sentences about the run that the reader must know.
     """
@@ -61,7 +63,8 @@ class RunObservations(Struct):
     appends: list[Operation] = []
     lost: list[Operation] | None = None
     generator_cores: float = 0.0
-    server_cores: float = 0.0
+    busy_share: float = 0.0
+    has_recovered: bool = True
     totals: SpanMetrics = {}
     notes: list[str] = []
 

@@ -65,7 +65,8 @@ def hot_key(
     reads: float = 0.99,
     parts: int = 8,
     ttl: int = 100,
-    before: int = _BEFORE_MS,
+    before: int = 2000,
+    after: int = 2000,
 ) -> Steps:
     """How much does a hot key load the busiest node, and what helps?
 
@@ -102,21 +103,23 @@ def cache(
     count: int = 1,
     maxmemory: str = str(CACHE_MAXMEMORY),
     maxmemory_policy: str = CACHE_POLICY,
-    rate: int = CACHE_LOAD.rate,
+    repl_backlog_size: str = "1mb",  # Valkey's larger default would leave no room for keys.
+    rate: int = 2 * CACHE_LOAD.rate,
     keys: int = CACHE_LOAD.keys,
     size: int = CACHE_LOAD.size,
     skew: float = CACHE_LOAD.skew,
     reads: float = CACHE_LOAD.reads,
     fill: int = 1,
     writes: int = 0,
-    warmup: int = 12_000,
-    before: int = 8000,
-    settle: int = 6000,
-    after: int = 8000,
+    warmup: int = 8000,
+    before: int = 4000,
+    settle: int = 4000,
+    after: int = 4000,
 ) -> Steps:
     """Does another shard raise the hit rate of a full cache?
 
     The cache of the lab's button "Another shard" fills during `warmup`, gets `count` shards, and refills during `settle`.
+    The rate is twice the lab's, to save time.
     """
     return add_shard(count, before=before)
 

@@ -174,6 +174,8 @@ class ExperimentReport(Report):
         report = self._label_servers()
         limits = sorted({run.figures["limit"] for run in self.runs} - {""})
         warning = f"; limited by the {' and the '.join(limits)}" if limits else ""
+        if down_count := sum(not run.figures["recovered"] for run in self.runs):
+            warning += f"; {format_count(down_count, 'run')} ended without recovery"
         title = f"{self.scenario.question}\n{self._describe_servers()}, {self.seeds}{warning}"
         if view == "over_time":
             return report._draw_over_time(title, metric)

@@ -11,6 +11,10 @@ from hashslot.experiments.metrics import RunObservations, SpanMeter, SpanMetrics
 from hashslot.experiments.phases import TimeSpan, divide_run
 from hashslot.simulation.scenario import ScenarioRun
 
+_NOT_RECOVERED = (
+    "The cluster had not recovered when the run ended, so the outage is a lower bound. A failover needs an eligible "
+    "replica, and the votes of more than half of all primaries."
+)
 _INTERVAL_S = 0.25
 _MAX_INTERVALS = 240
 """A long run has intervals of a multiple of `_INTERVAL_S`."""
@@ -30,7 +34,7 @@ class MeasuredRun(ScenarioRun):
 
 
 def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: int, metadata: dict[str, Any]) -> MeasuredRun:
-    """Return the results of the run that has `observed`. `metadata` has the versions, the machine and its "cores"."""
+    """Return the results of the run that has `observed`. `metadata` has the versions and the machine."""
     meter = SpanMeter(observed, uses_wait=bool(parameters["wait"]))
     run = observed.span
 
@@ -41,15 +45,18 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
     spans = divide_run(run, observed.events, meter.outages, meter.failures_s, parameters["settle"] / 1000)
     phases = {shift(span): meter.measure(span) for span in spans}
     whole = meter.measure(run)
-    limit = find_limit([whole, *phases.values()], observed.generator_cores, observed.server_cores, metadata["cores"])
+    limit = find_limit([whole, *phases.values()], observed.generator_cores, observed.busy_share)
     notes = list(observed.notes)
+    if not observed.has_recovered:
+        notes.append(_NOT_RECOVERED)
     if limit:
         notes.append(LIMIT_NOTES[limit])
+    verdicts = {"recovered": observed.has_recovered, "limit": limit, "notes": " ".join(notes)}
     by_phase = {f"{span.name}_{name}": value for span, metrics in phases.items() for name, value in metrics.items()}
     return MeasuredRun(
         parameters,
         seed,
-        {**whole, **observed.totals, **by_phase, "limit": limit, "notes": " ".join(notes), **metadata},
+        {**whole, **observed.totals, **by_phase, **verdicts, **metadata},
         events=list(map(shift, observed.events)),
         phases=phases,
         intervals={shift(span): meter.measure(span) for span in _list_intervals(run)},

@@ -12,18 +12,19 @@ from pathlib import Path
 
 from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import NodeReplyError
+from hashslot.experiments.machine import MachineLoadMeter
 from hashslot.experiments.metrics import RunObservations, SpanMetrics
 from hashslot.experiments.phases import TimeSpan
 from hashslot.experiments.run_plan import MAX_REQUESTS, ExperimentPlan
 from hashslot.experiments.schedule import PlannedStep
 from hashslot.experiments.testbed import ExperimentCluster
 from hashslot.formats.quantities import format_count
-from hashslot.lab.definitions import MIN_PRIMARIES
 from hashslot.lab.load import REQUEST_TIMEOUT_S
 from hashslot.lab.monitor import ClusterNotFoundError
 from hashslot.lab.own_nodes import ActionError
 from hashslot.lab.session import LabOptions, LabParts, open_lab
 from hashslot.local.messages import NotStarted
+from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.simulation.values import ScenarioError
 from hashslot.verify.history import Operation
 
@@ -75,6 +76,7 @@ class _RunMeasurement:
         self._show = show
         self._log = lab.generator.start_log()
         self._notes: list[str] = []
+        self._has_recovered = True
         self._replay_error = ""
         self._tasks = asyncio.TaskGroup()
 
@@ -130,6 +132,7 @@ class _RunMeasurement:
         self._show("measuring")
         start_s = time.monotonic()
         start_cpu_s = time.thread_time()
+        machine = MachineLoadMeter()
         write_rate = parameters["writes"] * self._plan.shard_counts[0]
         stop_writing = asyncio.Event()
         if write_rate:
@@ -137,11 +140,14 @@ class _RunMeasurement:
         events = await self._run_schedule(start_s)
         stop_writing.set()
         span = TimeSpan(start_s, time.monotonic())
-        observed = RunObservations(span, self._log, (), events)
+        observed = RunObservations(span, self._log, (), events, has_recovered=self._has_recovered)
+        machine_share = machine.measure_busy_share()
         observed.generator_cores = (time.thread_time() - start_cpu_s) / span.length_s
         await asyncio.sleep(_DRAIN_S)
         await self._lab.monitor.poll()
-        observed.server_cores = sum(node["cpu"] for node in self._lab.monitor.frame["nodes"]) / 100
+        server_cores = sum(node["cpu"] for node in self._lab.monitor.frame["nodes"]) / 100
+        # A container may have used up its quota on an idle machine.
+        observed.busy_share = max(machine_share, (observed.generator_cores + server_cores) / count_usable_cpus())
         observed.groups = list(zip(*self._cluster.layouts, strict=True))
         return observed
 
@@ -153,11 +159,8 @@ class _RunMeasurement:
             await asyncio.sleep(start_s + at_ms / 1000 - time.monotonic())
             tasks.append(self._tasks.create_task(self._perform_event(list(steps))))
         events = [await task for task in tasks]
-        if events and not await self._cluster.wait_for_recovery():
-            self._notes.append(
-                "The cluster had not recovered when the run ended, so the outage is a lower bound. A failover needs an "
-                f"eligible replica, and a majority of at least {MIN_PRIMARIES} primaries."
-            )
+        if events:
+            self._has_recovered = await self._cluster.wait_for_recovery()
         if events or not plan.parameters["lasts"]:
             self._show("measuring")
             await asyncio.sleep(plan.get_seconds("settle") + plan.get_seconds("after"))
@@ -205,7 +208,9 @@ class _RunMeasurement:
         return self._lab.writes.list_lost_appends()
 
     def _describe_load(self) -> list[str]:
-        """Return a note if the cluster has rejected requests of the log."""
+        """Return a note on the error replies to generated requests, or on the rejected requests of a log."""
+        if self._log.error_codes:
+            return [f"Nodes have replied with these errors: {', '.join(sorted(self._log.error_codes))}."]
         replay = self._lab.generator.replay
         if replay is not None and replay.log.stats.rejected:
             kinds = ", ".join(sorted(replay.log.stats.rejected))

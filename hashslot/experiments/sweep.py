@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import product
@@ -11,6 +10,7 @@ from typing import Any
 
 from hashslot.experiments.event_loop import run_in_thread
 from hashslot.experiments.limits import warn_of_shared_cores
+from hashslot.experiments.machine import collect_metadata
 from hashslot.experiments.parameters import resolve_values
 from hashslot.experiments.results import MeasuredRun, summarize_run
 from hashslot.experiments.run_plan import ExperimentPlan, plan_run
@@ -18,10 +18,8 @@ from hashslot.experiments.runner import perform_run
 from hashslot.lab.load_spec import InvalidLoadError
 from hashslot.lab.user_load import check_sources
 from hashslot.local.messages import NotStarted
-from hashslot.local.server_programs import ServerProgram, find_server_program
+from hashslot.local.server_programs import find_server_program
 from hashslot.node.base.cpu_affinity import count_usable_cpus
-from hashslot.node.base.version import HASHSLOT_VERSION
-from hashslot.node.native.choice import ENGINE
 from hashslot.simulation.scenario import Scenario
 from hashslot.simulation.sweep import combine_values
 from hashslot.simulation.values import ScenarioError
@@ -67,24 +65,4 @@ def perform_sweep(
         observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
         if note:
             observed.notes.append(note)
-        yield summarize_run(observed, plan.parameters, seed, _collect_metadata(plan.server))
-
-
-def _collect_metadata(server: ServerProgram) -> dict[str, Any]:
-    """Return the versions and the machine of a run on `server`."""
-    system = f"{platform.system()} {platform.release()} {platform.machine()}"
-    return {
-        "server_version": f"{server} ({ENGINE} engine)" if server.is_hashslot else str(server),
-        "hashslot_version": HASHSLOT_VERSION,
-        "machine": ", ".join(filter(None, [_read_cpu_model(), system, f"Python {platform.python_version()}"])),
-        "cores": count_usable_cpus(),
-    }
-
-
-def _read_cpu_model() -> str:
-    """Return the name of the processor, or "" if the system does not reveal it."""
-    try:
-        lines = Path("/proc/cpuinfo").read_text(encoding="utf-8", errors="replace").splitlines()
-    except OSError:
-        return platform.processor()
-    return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), "")
+        yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server))

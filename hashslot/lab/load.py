@@ -345,6 +345,8 @@ class LoadGenerator(RetryingClient[RequestUnit]):
             self._count(moved=not redirection.is_ask, ask=redirection.is_ask)
             self._follow_redirect(unit, redirection, sender)
         else:
+            if self._log is not None:
+                self._log.error_codes.add(str(replies[0]).partition(" ")[0])
             self._handle_failure(unit, sender)
 
     def _count_read(self, key: Any, *, is_hit: bool) -> None:

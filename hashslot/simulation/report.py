@@ -212,9 +212,9 @@ def _choose_unit(label: str, values: list[float]) -> tuple[str, int]:
 
 def format_legend_value(name: str, value: Any) -> str:
     """Return the chart legend text for the parameter `name` at `value`: "nodes 6" for a number, only
-    `value` for a string.
+    `value` for a string that explains itself.
     """
-    if isinstance(value, str):
+    if isinstance(value, str) and value not in ("yes", "no") and not value.isdecimal():
         return value
     text = f"{value:g}" if isinstance(value, float) else value  # Fewer digits would merge the series of close values.
     return f"{format_name(name)} {text}"

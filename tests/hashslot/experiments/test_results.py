@@ -76,20 +76,20 @@ def test_read_is_stale_only_if_its_value_was_certainly_overwritten(writes, versi
 
 
 @pytest.mark.parametrize(
-    ("changes", "generator_cores", "server_cores", "limit"),
+    ("changes", "generator_cores", "busy_share", "limit"),
     [
         ({}, 0.2, 0.3, ""),
         ({"send_delay_ms": 10, "p99_ms": 1000}, 0.2, 0.3, ""),
         ({"send_delay_ms": 10, "p99_ms": 12}, 0.2, 0.3, "machine"),
         ({"send_delay_ms": 100, "p99_ms": 1000}, 0.2, 0.3, "machine"),
-        ({}, 0.5, 1.4, "machine"),
+        ({}, 0.2, 0.9, "machine"),
         ({"send_delay_ms": 240, "skipped": 9}, 0.95, 0.3, "generator"),
         ({"skipped": 9}, 0.2, 0.3, "backlog"),
     ],
 )
-def test_limit_of_a_run_is_named(changes, generator_cores, server_cores, limit):
+def test_limit_of_a_run_is_named(changes, generator_cores, busy_share, limit):
     calm = {"send_delay_ms": 0.8, "p99_ms": 1, "skipped": 0}
-    assert find_limit([calm, calm | changes], generator_cores, server_cores, 2) == limit
+    assert find_limit([calm, calm | changes], generator_cores, busy_share) == limit
 
 
 def test_comparison_of_more_shards_than_cores_gets_a_warning():
@@ -136,3 +136,9 @@ def test_chart_names_its_series_and_its_limit(report, figure, label):
 def test_chart_of_an_unmeasured_metric_is_refused(report):
     with pytest.raises(experiment.ScenarioError, match="No run has measured hit-percent"):
         report.svg("hit-percent")
+
+
+def test_outage_that_has_not_ended_is_marked_in_the_text_and_the_chart():
+    run = summarize(make_load(dead=(3, 99)), [TimeSpan(3, 3)], has_recovered=False)
+    report = experiment.Report(load_experiment("failover"), [run])
+    assert "lower bound" in str(report) and "1 run ended without recovery" in report.svg()

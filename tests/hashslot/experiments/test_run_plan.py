@@ -134,7 +134,7 @@ def test_arguments_of_a_function_are_swept_and_changes_of_the_load_add_up():
 
 
 def test_cache_has_the_load_of_the_labs_button():
-    assert plan("cache")[0].load == CACHE_LOAD
+    assert plan("cache", rate=CACHE_LOAD.rate)[0].load == CACHE_LOAD
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

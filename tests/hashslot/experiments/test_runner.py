@@ -86,6 +86,11 @@ def test_cure_relieves_the_primary_at_the_price_of_stale_reads(cure):
     assert row["after_busiest_percent"] < 80 and row["after_stale_percent"] > 5
 
 
+def test_report_names_the_errors_that_nodes_reply_with():
+    row = run_once([{"at": 500, "command": "CONFIG SET maxmemory 1"}], shards=1, replicas=0)
+    assert row["errors"] > 0 and "these errors: OOM." in row["notes"]
+
+
 def test_faults_with_a_duration_end():
     steps = [
         {"at": 100, "lag": "r1", "by": "50ms", "lasts": 300},
