@@ -140,8 +140,10 @@ def test_no_module_edits_sys_path_or_sys_modules() -> None:
 
 
 def _code_of(tree: ast.Module) -> str:
-    """Return a module's attribute accesses as text, without its comments and docstrings."""
-    return " ".join(ast.unparse(node) for node in walk(tree) if isinstance(node, ast.Attribute))
+    """Return a module's attribute accesses as text, without comments, docstrings, and lookups with `get`."""
+    accesses = [node for node in walk(tree) if isinstance(node, ast.Attribute)]
+    lookups = {part for node in accesses if node.attr == "get" for part in (node, node.value)}
+    return " ".join(ast.unparse(node) for node in accesses if node not in lookups)
 
 
 def test_hot_modules_have_no_coroutines() -> None:

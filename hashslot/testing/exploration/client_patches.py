@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
-from types import FunctionType, ModuleType, SimpleNamespace
+from types import FunctionType, ModuleType
 from typing import Any
 
 CLIENT_PACKAGES = ("redis", "valkey")
@@ -28,7 +28,7 @@ def is_installed(package: str) -> bool:
 
 def find_imported_module(name: str) -> ModuleType | None:
     """Return the module `name` if it has been imported, and otherwise None. This imports nothing."""
-    return inspect.getmodule(SimpleNamespace(__module__=name))
+    return sys.modules.get(name)
 
 
 def list_classes(*modules: str) -> list[type]:
