@@ -34,6 +34,7 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
 from hashslot.cluster.synchronous.sync_state import SyncState, is_synchronous_epoch, was_taken_by
 from hashslot.cluster.voters.voter_state import VoterState
+from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
@@ -210,6 +211,10 @@ class ClusterCore:
     def list_owners(self) -> list[Member]:
         """Return the primaries that own slots."""
         return [self.members[node] for node in self.slotmap.owners()]
+
+    def reaches_majority(self) -> bool:
+        """Return whether a majority of the voters is neither suspected nor known to have failed."""
+        return sum(not voter.is_down for voter in self.list_voters()) >= quorum(self.voter_count)
 
     def list_voters(self) -> list[Member]:
         """Return the primaries that count toward majorities.

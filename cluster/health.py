@@ -11,7 +11,6 @@ from __future__ import annotations
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
 from hashslot.cluster.failover import lease, rejoining, restarts
-from hashslot.gossip.detector import quorum
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
@@ -42,11 +41,6 @@ def has_required_coverage(core: ClusterCore) -> bool:
     return core.slotmap.assigned_count == SLOT_COUNT and not any(owner.is_failed for owner in core.list_owners())
 
 
-def reaches_majority(core: ClusterCore) -> bool:
-    """Return whether a majority of the voters is neither suspected nor known to have failed."""
-    return sum(not voter.is_down for voter in core.list_voters()) >= quorum(core.voter_count)
-
-
 def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     """Recompute `cluster_state` (`core.ok`), and emit `StateChanged` if it has changed.
 
@@ -72,7 +66,7 @@ def _evaluate_state(core: ClusterCore, now_ms: int) -> bool:
     """Return whether the state is ok, delays aside. Without a majority or a lease, the rejoin delay starts again."""
     is_primary = core.myself.is_primary
     ok = has_required_coverage(core)
-    if not reaches_majority(core):
+    if not core.reaches_majority():
         ok = False
         if core.voter_count and not _is_meeting_voters(core):
             core.last_minority_ms = now_ms

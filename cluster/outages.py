@@ -84,7 +84,7 @@ def _find_missing_majority(core: ClusterCore) -> Outage | None:
     ]
     if candidates := [core.members[vote.candidate] for vote in open_votes if vote.candidate in core.members]:
         return Outage(Reason.UNRESOLVED_VOTE, candidates)
-    if not core.voter_count or health.reaches_majority(core):
+    if not core.voter_count or core.reaches_majority():
         return None
     reason = Reason.STUCK_VOTERS if voter_list.is_stuck(core) else Reason.NO_MAJORITY
     return Outage(reason, [voter for voter in core.list_voters() if voter.is_down])

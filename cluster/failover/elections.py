@@ -98,6 +98,8 @@ def _stand_for_election(core: ClusterCore, primary: Member, is_manual: bool, now
         election.due_ms = max(election.due_ms, now_ms + DELAY_MS + election.rank * RANK_DELAY_MS)  # The delay starts later.
     elif is_manual or file_candidates.have_rivals_had_their_turn(core, primary):
         _request_votes_when_due(core, primary, is_manual, now_ms)
+    else:
+        file_candidates.ping_primary_when_due(core, primary, now_ms)
 
 
 def _should_defer_to_sibling(core: ClusterCore, primary: Member) -> bool:

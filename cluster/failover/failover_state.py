@@ -218,6 +218,8 @@ class RestartRecovery(Struct):
     stage: RecoveryStage = RecoveryStage.CHECKING
     since_ms: int = 0
     """When the time limit of the stage WAITING began."""
+    checked_ms: int = 0
+    """When that limit was last checked. A running node does so on every tick."""
     successor_seen: bool = False
     """Another node has claimed its slots during the wait."""
     lacks_data: bool = False

@@ -13,6 +13,7 @@ from __future__ import annotations
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip import verification
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
 
 
@@ -32,6 +33,12 @@ def have_rivals_had_their_turn(core: ClusterCore, primary: Member) -> bool:
     A host that vanishes seems reachable for a node timeout, which is longer than the delay.
     """
     return primary.data_received_ms >= core.election.due_ms or not _list_rivals(core, primary)
+
+
+def ping_primary_when_due(core: ClusterCore, primary: Member, now_ms: int) -> None:
+    """Ping `primary` once the delay is over. Its routine pings are so rare that they would decide who stands first."""
+    if now_ms >= core.election.due_ms:
+        verification.request_verification(core.gossip, primary, now_ms)
 
 
 def _list_rivals(core: ClusterCore, primary: Member) -> list[Member]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from hashslot.cluster import roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
+from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.members import MIGRATE_TO, PFAIL, Member
 
@@ -30,6 +31,12 @@ def _is_needed_in_sync(core: ClusterCore, primary: Member) -> bool:
     return members is not None and (set(members) <= {own} or (own in members and not core.replication_link.connected))
 
 
+def _may_have_newest_data(core: ClusterCore) -> bool:
+    """Return whether this replica has more data than its restarted primary, or a file that it has yet to compare."""
+    has_only_file = core.history.origin is DataOrigin.FILE and (core.loading or core.offset > 0)
+    return has_only_file or core.challenge.is_open
+
+
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
     """Switch this replica to another primary that has had no working replica for five seconds (replica migration).
 
@@ -42,6 +49,7 @@ def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
         or not core.ok
         or not core.settings.allow_replica_migration
         or _is_needed_in_sync(core, own_primary)
+        or _may_have_newest_data(core)
     ):
         core.orphaned_since_ms.clear()
         return

@@ -51,6 +51,7 @@ _DOWN = PFAIL | FAIL
 WAIT_TIMEOUTS = 4
 WAIT_EXTRA_MS = 5000
 MUTE_AFTER_MS = 1500
+_SUSPENSION_MIN_MS = 2000
 LOWER_OFFSET_CONFIRM_MS = 300
 """How long a primary must keep advertising a lower offset.
 
@@ -138,14 +139,25 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     if recovery.stage is RecoveryStage.CHECKING:
         reason = f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset})"
         _start_waiting(core, f"{reason}: waiting for it to take over", now_ms)
-    elif any(is_loading(replica) for replica in _eligible_replicas(core)):  # The other replicas wait for it too.
+    elif _is_election_held_up(core, ahead, now_ms):
         recovery.since_ms = now_ms
+    recovery.checked_ms = now_ms
     if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
         core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
         stop_waiting(core, now_ms)
         return False
     _mute_if_needed(core, ahead, now_ms)
     return True
+
+
+def _is_election_held_up(core: ClusterCore, ahead: Member, now_ms: int) -> bool:
+    """Return whether the replica `ahead` has had no chance to take over, so that the time limit must start again.
+
+    The replicas wait for a sibling that is loading, and may wait for this primary while it is suspended or isolated.
+    """
+    was_suspended = now_ms - core.recovery.checked_ms > max(core.settings.node_timeout_ms, _SUSPENSION_MIN_MS)
+    is_isolated = ahead.is_down and not core.gossip.muted and not core.reaches_majority()
+    return was_suspended or is_isolated or any(is_loading(replica) for replica in _eligible_replicas(core))
 
 
 def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
@@ -236,12 +248,27 @@ def _is_recovering(core: ClusterCore) -> bool:
     )
 
 
+def may_lack_data(core: ClusterCore) -> bool:
+    """Return whether this node's files, or its stage in a synchronous shard, show that it may lack acknowledged writes."""
+    return _cannot_vouch(core) or core.sync.stage in NON_SERVING_STAGES
+
+
+def _would_spread_older_data(core: ClusterCore) -> bool:
+    """Return whether a replica that synced with this restarted primary now could be elected instead of a better sibling.
+
+    Having synced, it would count as up to date if this node failed again. A synchronous shard has its in-sync set for that.
+    """
+    if not _is_recovering(core) or not core.offset_is_comparable or sync_queries.get_required_epoch(core, core.myself):
+        return False
+    return len(_eligible_replicas(core)) > 1 and bool(list_awaited_nodes(core))
+
+
 def refuses_replica(core: ClusterCore, offset: int | None = None) -> bool:
     """Return whether a replica may not copy from this primary, whose data is known or suspected to be incomplete.
 
     `offset` is the replica's replication offset, if it has any data.
     """
-    if _cannot_vouch(core) or core.sync.stage in NON_SERVING_STAGES:
+    if may_lack_data(core) or _would_spread_older_data(core):
         return True
     return (
         offset is not None
@@ -390,8 +417,16 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 def _answer_earlier_request(core: ClusterCore, primary: Member, now_ms: int) -> None:
     """Request a failover if `primary` asked for a successor while this replica was loading. It may never ask again."""
     header = primary.verified_header
-    if header is not None and has_recovering_flag(primary) and core.history.synced_with is None:
+    if header is None or not has_recovering_flag(primary) or core.history.synced_with is not None:
+        return
+    if not _has_request_expired(core, primary, now_ms):
         check_primary_offset(core, primary, header, now_ms)
+
+
+def _has_request_expired(core: ClusterCore, primary: Member, now_ms: int) -> bool:
+    """Return whether `primary` may have run for so long since its last answer that it has given up and accepted writes."""
+    running_until_ms = primary.fail_since_ms if primary.is_failed else now_ms
+    return running_until_ms - primary.acked_ping_ms > max_wait_ms(core.settings.node_timeout_ms)
 
 
 def _may_be_awaited(core: ClusterCore) -> bool:

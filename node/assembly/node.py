@@ -472,7 +472,7 @@ class Node:
         cluster = self.cluster
         if cluster is None:
             return
-        may_lack_data = restarts.refuses_replica(cluster) and (cluster.myself.owns_slots or cluster.is_inquiring)
+        may_lack_data = restarts.may_lack_data(cluster) and (cluster.myself.owns_slots or cluster.is_inquiring)
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
         self.migrations.pauses.pause_pending_slots()

@@ -29,8 +29,8 @@ MODES = pytest.mark.parametrize("is_synchronous", [False, True])
 class Containers:
     """Nodes that start from the plan of their cluster whenever their directory is empty."""
 
-    def __init__(self, is_synchronous: bool = False, shards: int = 3, replicas: int = 1) -> None:
-        self.world = World(1, timeout_ms=TIMEOUT_MS)
+    def __init__(self, is_synchronous: bool = False, shards: int = 3, replicas: int = 1, timeout_ms=TIMEOUT_MS) -> None:
+        self.world = World(1, timeout_ms=timeout_ms)
         self.world.settings["sync_eligible"] = is_synchronous
         self.world.on_the_wire = True
         self.replicas = replicas
@@ -452,6 +452,99 @@ def test_outdated_replica_replaces_an_older_primary_if_the_better_one_stays_down
     sibling.kill()
     containers.world.run(4 * TIMEOUT_MS)
     assert outdated.cluster.served_slots[0] and primary.writes == WRITES[:2]
+
+
+@pytest.mark.parametrize("downtime_ms", [300, 600])
+def test_newest_file_wins_without_waiting_for_a_routine_ping_if_a_third_replica_stays_down(downtime_ms):
+    containers = Containers(replicas=3, timeout_ms=15_000).found()
+    primary, outdated, sibling, absent = containers.nodes[::3]
+    for node in (primary, outdated, sibling, absent):
+        node.kill()
+    del primary.writes[1:]
+    outdated.writes.pop()
+    containers.world.run(downtime_ms)
+    for node in (primary, outdated, sibling):
+        node.start()
+    containers.world.run(2000)
+    assert sibling.cluster.served_slots[0] and sibling.writes == WRITES
+
+
+@pytest.mark.parametrize("delay_ms", [0, 1000])
+def test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_loading(delay_ms):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(LONG_MS)
+    outdated.kill()
+    sibling.kill()
+    outdated.writes = list(primary.writes)
+    outdated.start()
+    containers.world.run(delay_ms)
+    sibling.start()
+    containers.world.run(TIMEOUT_MS)
+    primary.kill()
+    containers.world.run(LONG_MS + 2 * TIMEOUT_MS)
+    containers.assert_recovers(outdated, sibling)
+
+
+@pytest.mark.parametrize("fault", ["pause", "partition"])
+def test_older_primary_still_waits_for_its_successor_after_a_long_absence(fault):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(TIMEOUT_MS)
+    world = containers.world
+    outdated.kill()  # Its sibling cannot know whose file is newer, and waits for the primary.
+    world.run(500)
+    if fault == "pause":
+        primary.pause()
+    else:
+        world.network.partition([primary.name], [node.name for node in containers.nodes[1:]])
+    world.run(2 * LONG_MS)
+    primary.resume()
+    world.network.heal()
+    world.run(200)
+    assert primary.cluster.recovery.wants_successor
+    world.run(2 * TIMEOUT_MS)
+    containers.assert_recovers(primary, sibling)
+
+
+@pytest.mark.parametrize("fault", ["pause", "partition"])
+@pytest.mark.parametrize("has_primary_failed", [False, True])
+def test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_request(fault, has_primary_failed):
+    containers = Containers().found()
+    world, primary, replica = containers.world, containers.primary, containers.replica
+    primary.kill()
+    replica.kill()
+    del primary.writes[1:]
+    replica.load_ms = 2 * LONG_MS
+    primary.start()
+    replica.start()
+    world.run(500)
+    if fault == "pause":
+        replica.pause()
+    else:
+        world.network.partition([replica.name], [node.name for node in containers.nodes if node is not replica])
+    world.run(replica.load_ms - 1000)
+    assert all(primary.write(0, value) for value in (4, 5, 6))
+    if has_primary_failed:
+        primary.kill()
+    world.run(1000)
+    replica.resume()
+    world.network.heal()
+    world.run(2 * TIMEOUT_MS)
+    world.revive_nodes([primary])
+    world.run(2 * TIMEOUT_MS)
+    assert primary.writes == replica.writes == [1, 4, 5, 6]
+
+
+def test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary():
+    containers = Containers(replicas=2).found()
+    primary, *replicas = shard = containers.nodes[::3]
+    newest, outdated = sorted(replicas, key=lambda node: node.id)  # The lowest ID migrates.
+    for node in (primary, *containers.nodes[3:]):
+        node.kill()
+    del primary.writes[1:]
+    outdated.writes.pop()
+    newest.load_ms = LONG_MS
+    for node in shard:
+        node.start()
+    containers.world.run(LONG_MS + 2 * TIMEOUT_MS)
+    containers.assert_recovers(newest)
 
 
 def test_empty_primary_asks_for_no_successor_while_a_replica_is_loading():

@@ -329,6 +329,21 @@ DISABLED = {
     "test_outdated_replica_waits_for_its_primary_if_the_better_one_was_not_asked_to_take_over": [
         without(file_candidates, "is_delay_suspended", "not is_asking", "False")
     ],
+    "test_newest_file_wins_without_waiting_for_a_routine_ping_if_a_third_replica_stays_down": [
+        returning(file_candidates, "ping_primary_when_due", None)
+    ],
+    "test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_loading": [
+        returning(restarts, "_would_spread_older_data", False)
+    ],
+    "test_older_primary_still_waits_for_its_successor_after_a_long_absence": [
+        returning(restarts, "_is_election_held_up", False)
+    ],
+    "test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary": [
+        returning(replica_migration, "_may_have_newest_data", False)
+    ],
+    "test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_request": [
+        returning(restarts, "_has_request_expired", False)
+    ],
     "test_empty_primary_asks_for_no_successor_while_a_replica_is_loading": [
         without(restarts, "_should_wait_for_shard", "len(peers) > 1", "False")
     ],
