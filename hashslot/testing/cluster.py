@@ -283,7 +283,11 @@ class Cluster(ManagedServers):
         self._unassigned.unassign(key)
 
     def heal(self) -> None:
-        """End the faults as `ManagedServers.heal` describes, including those of slots."""
+        """Restart killed nodes, resume paused ones, end partitions, lag and latency, and wait until all nodes are healthy.
+
+        Dropped connections are closed, unassigned slots return to their owners, and faults with `times=None` end.
+        The current data, roles, addresses and clock are kept. Use `reset` to return to the initial state.
+        """
         super().heal()
         self._unassigned.heal()
 

@@ -445,7 +445,7 @@ class ManagedServers(ABC):
     def heal(self) -> None:
         """Restart killed nodes, resume paused ones, end partitions, lag and latency, and wait until all nodes are healthy.
 
-        Dropped connections are closed, unassigned slots return to their owners, and faults with `times=None` end.
+        Dropped connections are closed, and faults with `times=None` end.
         The current data, roles, addresses and clock are kept. Use `reset` to return to the initial state.
         """
         self._parts.node_faults.heal()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -78,7 +79,8 @@ class Resetter:
             if not replies.items() <= self._baseline.items():
                 return False
             self._finish_reset()
-        except OSError:
+        except OSError as error:
+            self._warn_of_internal_error(error)
             return False
         return True
 
@@ -95,9 +97,17 @@ class Resetter:
             self._forget_failures(restarted)
             self._partial.await_initial_layout(kept)
             self._finish_renewal(restarted)
-        except OSError:
+        except OSError as error:
+            self._warn_of_internal_error(error)
             return False
         return True
+
+    def _warn_of_internal_error(self, error: OSError) -> None:
+        """Warn if a reset has failed because of a bug in a node, which the restart would otherwise hide."""
+        if "ERR internal error" in str(error):
+            report = self._reporter.format_report(lambda _: [])
+            message = f"The reset restarts all nodes, because one has had an internal error. Please report this.\n{report}"
+            warnings.warn(message, RuntimeWarning, stacklevel=1)
 
     def renew(self) -> None:
         """Restart all nodes, with the initial topology and the data of the last `load`."""

@@ -3,11 +3,14 @@
 import asyncio
 import os
 import signal
+from unittest import mock
 
 import pytest
 import redis
 
 from hashslot import Cluster
+from hashslot.client.replies import NodeReplyError
+from hashslot.node.protocol.errors import make_internal_error
 from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
@@ -69,6 +72,16 @@ def test_reset_undoes_a_failover_that_a_client_has_started(cluster):
         assert client.get_node_from_key("b").port == cluster.ports[3]
     cluster.reset()
     assert cluster.node("b") == cluster.nodes[0]
+
+
+def test_reset_warns_if_an_internal_error_forces_a_restart(server):
+    seeds = server._parts.seeds
+    server.get_client().set("a", 1)
+    failure = NodeReplyError(make_internal_error(KeyError()).text)
+    failing_once = mock.patch.object(seeds, "restore_data", wraps=seeds.restore_data, side_effect=[failure, mock.DEFAULT])
+    with failing_once, pytest.warns(RuntimeWarning, match="(?s)internal error.*SET a"):
+        server.reset()
+    assert server.get_client().get("a") is None
 
 
 def test_reset_skips_unused_nodes_but_notices_one_that_has_died(cluster):
