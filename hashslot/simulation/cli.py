@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext
@@ -20,6 +21,7 @@ _MAX_EVENTS = 40
 _MAX_LINE_LENGTH = 500
 _MAX_RUNS_WITH_TEXT = 10
 """Text results are printed for at most this many runs."""
+_THOUSANDS_SEPARATOR = re.compile(r"\d,0\d\d(,|$)")
 
 
 class ScenarioCommand(click.Command):
@@ -137,11 +139,12 @@ def _read_scenario_source(name: str) -> str:
     """Return the source text of the scenario `name`, which is a file path or the name of a built-in scenario."""
     from inspect import getsourcefile
 
+    from hashslot.node.text.encodings import normalize_text
     from hashslot.simulation.scenario import load_scenario
 
     path = name if Path(name).is_file() else getsourcefile(load_scenario(name).function)
     assert path is not None
-    return Path(path).read_text(encoding="utf-8")
+    return normalize_text(Path(path).read_bytes()).decode(errors="replace")
 
 
 def tolerate_unprintable_text() -> None:
@@ -163,6 +166,8 @@ def parse_assignments(assignments: Iterable[str], flags: Mapping[str, Any]) -> d
         parameter, equals, value = assignment.partition("=")
         if not equals:
             raise ScenarioError(f"Invalid argument {assignment!r}. Use PARAMETER=VALUE.")
+        if _THOUSANDS_SEPARATOR.search(value):
+            raise ScenarioError(f"In {assignment}, each comma starts another value. Write numbers without commas.")
         parameters.setdefault(parameter, []).extend(split_values(value))
     return parameters
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from hashslot.simulation.keys import GENERATED_KEY_SETS
+from hashslot.simulation.keys import GENERATED_KEY_SETS, WeightedKeys
 from hashslot.simulation.values import is_collection, list_values
 
 _MAX_DOUBTFUL_SOURCES = 10
@@ -29,13 +29,20 @@ class KeyList:
 
 
 def wrap_key_lists(given: Any) -> Any:
-    """Return the parameter `keys` as it was `given`, but with a `KeyList` in place of each list of keys."""
+    """Return the parameter `keys` as it was `given`, but with a single value in place of each list or dict of keys."""
     if not is_collection(given):
-        return given
+        return _wrap_keys(given)
     items = list_values(given)
     if _are_keys(items):
         return KeyList(items)
-    return [KeyList(list_values(item)) if is_collection(item) else item for item in items]
+    return list(map(_wrap_keys, items))
+
+
+def _wrap_keys(value: Any) -> Any:
+    """Return one `value` of the parameter `keys`, wrapped if it is a list or a dict."""
+    if isinstance(value, Mapping):
+        return WeightedKeys(value)
+    return KeyList(list_values(value)) if is_collection(value) else value
 
 
 def _are_keys(items: Sequence[Any]) -> bool:

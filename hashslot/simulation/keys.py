@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
+from math import inf
+from numbers import Real
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any
@@ -24,6 +26,27 @@ if TYPE_CHECKING:
 ZIPF_EXPONENT = 1.0
 KEYS_PER_TAG = 10
 GENERATED_KEY_SETS = ("uniform", "zipf", "tagged")
+
+
+class WeightedKeys:
+    """A program's mapping from keys to their weights, as the single value of a parameter."""
+
+    def __init__(self, weights: Mapping[Any, Any]) -> None:
+        """Wrap `weights`. Raises: ScenarioError unless they are finite numbers from 0 up, and not all 0."""
+        are_valid = all(isinstance(weight, Real) and 0 <= float(weight) < inf for weight in weights.values())
+        if not are_valid or not any(weights.values()):
+            raise ScenarioError("A dict of keys must give each its weight, such as its bytes: {'a': 100, 'b': 5}.")
+        self._weights = {_encode_key(key): float(weight) for key, weight in weights.items()}
+        self.__name__ = f"dict of {len(weights):,}"
+
+    def __call__(self) -> Mapping[bytes, float]:
+        """Return the weight of each key."""
+        return self._weights
+
+
+def _encode_key(key: object) -> bytes:
+    """Return `key` as a client would send it."""
+    return key if isinstance(key, bytes) else str(key).encode()
 
 
 class KeySource:
@@ -149,7 +172,7 @@ def load_key_weights(source: str | Callable[[], Iterable[str | bytes]], count: i
 
     Raises: ScenarioError if the source does not exist, is empty or is not understood.
     """
-    if isinstance(source, KeySource):
+    if isinstance(source, KeySource | WeightedKeys):
         return source()
     if callable(source):
         return count_keys(source(), "the function")
@@ -171,7 +194,7 @@ def count_keys(keys: Iterable[str | bytes], source_name: str) -> Mapping[bytes, 
 
     Raises: ScenarioError, naming `source_name`, if there are no keys.
     """
-    counts = Counter(key if isinstance(key, bytes) else str(key).encode() for key in keys)
+    counts = Counter(map(_encode_key, keys))
     if not counts:
         raise ScenarioError(f"No keys found in {source_name}. It must return at least one.")
     return {key: float(number) for key, number in counts.items()}

@@ -74,9 +74,15 @@ class Report:
         return min(values), median(values), max(values)
 
     def _format_spread(self, metric: str, runs: list[ScenarioRun]) -> str:
-        """Return the median of `metric` over `runs`, with its range if that shows, or "-" if no run has it."""
-        if not collect_values(metric, runs):
+        """Return the median of `metric` over `runs`, with its range if that shows, or "-" if no run has it.
+
+        A Boolean metric is counted instead, as in "3 of 20", because its median would hide a rare outcome.
+        """
+        values = collect_values(metric, runs)
+        if not values:
             return "-"
+        if len(values) > 1 and all(isinstance(value, bool) for value in values):
+            return f"{sum(values)} of {len(values)}"
         lowest, middle, highest = map(format_value, self._summarize(metric, runs))
         return middle if lowest == highest else f"{middle} ({lowest} to {highest})"
 

@@ -28,11 +28,14 @@ from hashslot.simulation.values import (
     count_nodes,
     format_name,
     list_values,
+    normalize_name,
     parse_duration_ms,
     resolve_name,
 )
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if", "stalls")
+_OPTIONS = {"seed": "--seed", "seeds": "--seeds", "repeats": "--seeds", "figure": "--figure", "out": "--out"}
+"""Likely guesses for a parameter, with the command's option to suggest instead."""
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
 
 
@@ -77,6 +80,8 @@ class Scenario:
     """Edits the values to simulate, given the names that the user has set: drops parameters that do not apply to them."""
     description: str = ""
     """The rest of the docstring whose first line is the question."""
+    shards: tuple[Any, ...] = ()
+    """The numbers of shards that a file asks for. They hold for any number of replicas, unless the user gives a size."""
 
     def __reduce__(self) -> tuple[type[Scenario], tuple[Any, ...]]:
         """Return the data that `pickle` stores for this scenario, leaving out functions that a user has written.
@@ -103,34 +108,50 @@ class Scenario:
 
         Raises: ScenarioError for an unknown parameter or an invalid value.
         """
-        if "shards" in given and "shards" not in self.defaults and "nodes" in self.defaults:
-            given = self._convert_shards_to_nodes(given)
+        given = dict(given)
+        shard_counts = self._pop_shard_counts(given)
         resolved = {name: list(value) if isinstance(value, tuple) else [value] for name, value in self.defaults.items()}
         for given_name, values in given.items():
-            name = resolve_name(given_name, list(self.defaults), "parameter")
+            name = resolve_name(given_name, list(self.defaults), "parameter", _OPTIONS)
             default = self.defaults[name]
             example = default[0] if isinstance(default, tuple) else default
             given_values = list_values(values)
             if not given_values:
                 raise ScenarioError(f"{given_name} has no value. Example: {given_name}={example}")
             resolved[name] = [coerce_parameter(name, value, example) for value in given_values]
+        given_names = set(map(normalize_name, given))
+        if shard_counts:
+            resolved["nodes"] = [
+                count_nodes(shards, replicas, has_node_count="nodes" in given_names)
+                for shards in shard_counts
+                for replicas in resolved.get("replicas", [0])
+            ]
+            given_names.add("nodes")
         if self.select_parameters is not None:
-            self.select_parameters(resolved, {resolve_name(name, list(self.defaults), "parameter") for name in given})
+            self.select_parameters(resolved, given_names)
+        if shard_counts and len(resolved.get("replicas", ())) > 1:  # Each run then derives its own number of nodes.
+            del resolved["nodes"]
+            return {"shards": shard_counts, **resolved}
         return resolved
 
-    def _convert_shards_to_nodes(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the `given` parameters with "shards" replaced by the equivalent "nodes" counts, including replicas.
+    @property
+    def _takes_nodes_for_shards(self) -> bool:
+        """Whether a number of shards must be converted to the scenario's parameter `nodes`."""
+        return "nodes" in self.defaults and "shards" not in self.defaults
 
-        Raises: ScenarioError if "nodes" is given too, there are several replica counts, or a shard count is below 1.
+    def _pop_shard_counts(self, given: dict[str, Any]) -> list[int]:
+        """Remove the numbers of shards that stand for `nodes` from `given`, and return them, or else those of the file.
+
+        Raises: ScenarioError if they are not numbers.
         """
-        replica_counts = list_values(given.get("replicas", self.defaults.get("replicas", 0)))
-        if len(replica_counts) != 1:
-            raise ScenarioError("shards needs a single number of replicas. Give one, or give nodes instead of shards.")
-        replicas = coerce_parameter("replicas", replica_counts[0], 1)
-        converted = dict(given)
-        shard_counts = [coerce_parameter("shards", count, 3) for count in list_values(converted.pop("shards"))]
-        converted["nodes"] = [count_nodes(count, replicas, has_node_count="nodes" in given) for count in shard_counts]
-        return converted
+        if not self._takes_nodes_for_shards:
+            return []
+        spellings = {normalize_name(name): name for name in given}
+        if "shards" not in spellings:
+            counts = [] if "nodes" in spellings else list(self.shards)
+        elif not (counts := list_values(given.pop(spellings["shards"]))):
+            raise ScenarioError("shards has no value. Example: shards=3")
+        return [coerce_parameter("shards", count, 3) for count in counts]
 
     def run_once(self, parameters: dict[str, Any], seed: int, *, record_timeline: bool = False) -> ScenarioRun:
         """Run the scenario once with `parameters` (one value each) and the random `seed`, and return the run's metrics.
@@ -139,6 +160,9 @@ class Scenario:
         over time.
         """
         accepted = inspect.signature(self.function).parameters
+        if self._takes_nodes_for_shards and "shards" in parameters:
+            nodes = count_nodes(parameters["shards"], parameters["replicas"], has_node_count=False)
+            parameters = parameters | {"nodes": nodes}
         arguments = {name: value for name, value in parameters.items() if name in accepted}
         parameters = {name: label_value(value) for name, value in parameters.items()}
         if "seed" in accepted:
@@ -257,7 +281,8 @@ def _load_toml_scenario(path: Path) -> Scenario:
 
     loaded = Scenario(str(path), file.question, scenario, DEFAULTS, ChartSpec(**file.chart))
     values = loaded.resolve_parameters(given)
-    return replace(loaded, defaults={name: tuple(each) if len(each) > 1 else each[0] for name, each in values.items()})
+    defaults = {name: tuple(each) if len(each) > 1 else each[0] for name, each in values.items() if name in DEFAULTS}
+    return replace(loaded, defaults=DEFAULTS | defaults, shards=tuple(list_values(given.get("shards", ()))))
 
 
 def _resolve_toml_key(key: str) -> str:

@@ -19,9 +19,11 @@ _MEANINGS = LABELS | {
 
 def format_scenario_help(scenario: Scenario, command: str, meanings: Mapping[str, str] = _MEANINGS) -> str:
     """Return the question, the description and the parameters of `scenario`. `command` is the one that runs it."""
-    rows = [
-        [format_name(name), _format_default(default), meanings.get(name, "")] for name, default in scenario.defaults.items()
-    ]
+    defaults = dict(scenario.defaults)
+    if scenario.shards:
+        del defaults["nodes"]
+        defaults["shards"] = scenario.shards
+    rows = [[format_name(name), _format_default(default), meanings.get(name, "")] for name, default in defaults.items()]
     paragraphs = [
         f"Usage: {command} {scenario.source} [PARAMETER=VALUE[,VALUE]...]... [OPTIONS]",
         scenario.question,

@@ -81,8 +81,19 @@ def _read_toml(path: Path) -> dict[str, Any]:
         raise ScenarioError(f"Cannot read {path}: it is not UTF-8. Save it as UTF-8.") from None
     except tomllib.TOMLDecodeError as error:
         line = re.search(r"at line (\d+)", str(error))
-        note = explain_invisible_character(text.split("\n")[int(line[1]) - 1]) if line else ""
+        note = _explain_invalid_line(text.split("\n")[int(line[1]) - 1]) if line else ""
         raise ScenarioError(f"{path}: {error}{note}") from None
+
+
+def _explain_invalid_line(line: str) -> str:
+    """Return what to append to the error about a `line` that is not TOML, or "" if it has none of the usual mistakes."""
+    if note := explain_invisible_character(line):
+        return note
+    if "\\" in line:
+        return ". Put a path with backslashes in single quotes."
+    if re.search(r"=\s*([\d.]+\s*[a-z%]+|[pr]\d+)\s*(#|$)", line):
+        return '. Put durations and names in quotes, as in at = "2s".'
+    return ""
 
 
 def _parse_chart(table: Any) -> dict[str, str]:
@@ -131,7 +142,7 @@ def _resolve_keys(table: Mapping[str, Any], label: str) -> dict[str, Any]:
     try:
         return {resolve_name(key, keys, "key", _SYNONYMS): value for key, value in table.items()}
     except ScenarioError as error:
-        raise ScenarioError(f"{label}: {error}") from None
+        raise ScenarioError(f"{label}: {error} Parameters belong at the top of the file.") from None
 
 
 def _check_value(action: str, value: Any, label: str) -> None:

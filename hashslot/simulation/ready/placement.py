@@ -1,4 +1,4 @@
-"""How do hash slots compare with other placement schemes in balance and keys moved?
+"""How do hash slots compare with other placement schemes?
 
 `scheme` is slots, ring (consistent hashing with `vnodes` virtual nodes per node), rendezvous, jump, modulo, or
 FILE.py:FUNCTION, a function that receives a key and the names of all nodes and returns one of the names.

@@ -130,3 +130,52 @@ def test_help_of_a_scenario_lists_its_parameters(arguments):
 def test_help_without_a_scenario_lists_the_options():
     assert "--seeds" in CliRunner().invoke(cli.simulate, "--help").output
     assert "Did you mean 'placement'" in CliRunner().invoke(cli.simulate, "placment --help").output
+
+
+def test_shards_stay_the_same_while_the_replicas_vary():
+    def scenario(nodes=6, replicas=1):
+        return {"size": nodes}
+
+    report = simulate.run(scenario, shards=[3, 4], replicas=[0, 2])
+    assert report.table()[1] == [["3", "0", "3"], ["3", "2", "9"], ["4", "0", "4"], ["4", "2", "12"]]
+
+
+def test_shards_of_a_file_hold_for_any_replicas_unless_a_size_is_given(tmp_path):
+    path = tmp_path / "a.toml"
+    path.write_text("shards = 2\nreplicas = [0, 1]\nlasts = 100")
+    assert [row["shards"] for row in simulate.run(path).rows()] == [2, 2]
+    assert [row["nodes"] for row in simulate.run(path, replicas=3).rows()] == [8]
+    assert [row["nodes"] for row in simulate.run(path, nodes=4).rows()] == [4, 4]
+
+
+def test_rare_outcome_is_counted():
+    assert simulate.run(lambda seed: {"down": seed == 2}, seeds=5).table()[1] == [["1 of 5"]]
+
+
+def test_dict_gives_keys_their_weights():
+    keys = [{"a": numpy.int64(900), "b": 100}, {"a": 1, "b": 1}]
+    report = simulate.run("placement", keys=keys, scheme="slots", nodes=2)
+    assert [row["largest_over_mean"] for row in report.rows()] == [1.8, 1]
+
+
+@pytest.mark.parametrize("keys", [{}, {"a": "text"}, {"a": 0}, {"a": -1}, {"a": float("nan")}])
+def test_dict_without_weights_is_refused(keys):
+    with pytest.raises(simulate.ScenarioError, match="its weight"):
+        simulate.run("hot-key", keys=keys)
+
+
+def test_file_in_utf_16_is_shown(tmp_path):
+    path = tmp_path / "a.toml"
+    path.write_text('question = "Größe?"', encoding="utf-16")
+    assert CliRunner().invoke(cli.simulate, [str(path), "--show"]).output == 'question = "Größe?"'
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [(r'log = "C:\Users\a.log"', "single quotes"), ("lasts = 2s", "in quotes"), ("[[steps]]\nzones = 3", "at the top")],
+)
+def test_usual_mistake_in_a_file_gets_advice(tmp_path, text, advice):
+    path = tmp_path / "a.toml"
+    path.write_text(text)
+    with pytest.raises(simulate.ScenarioError, match=advice):
+        simulate.run(path)
