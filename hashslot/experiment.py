@@ -42,6 +42,7 @@ def run(
         **parameters: Values for parameters or redis.conf settings, such as `shards=6`. A list is swept value by value.
 
     Raises: ScenarioError if the experiment or a parameter is invalid, a server cannot do a step, or a run fails.
+        If any runs have finished, this error or a KeyboardInterrupt has them in its attribute `report`.
 
     Example:
         report = experiment.run([{"at": "2s", "pause": "p1", "lasts": "200ms"}], server="valkey-server", seeds=3)
@@ -52,5 +53,14 @@ def run(
     scenario = load_experiment(experiment)
     plans = plan_sweep(scenario, parameters)
     recording = None if record is None else Path(record)
-    with show_stages() as on_progress:
-        return Report(scenario, list(perform_sweep(plans, range(seed, seed + seeds), recording, on_progress)))
+    report = Report(scenario, [])
+    try:
+        with show_stages() as on_progress:
+            for finished in perform_sweep(plans, range(seed, seed + seeds), recording, on_progress):
+                report.runs.append(finished)
+    except (ScenarioError, KeyboardInterrupt) as error:
+        if report.runs:
+            error.report = report  # type: ignore[union-attr]
+            error.add_note("This exception's `report` has the finished runs. In a notebook, use sys.last_value.report.")
+        raise
+    return report

@@ -18,15 +18,17 @@ from hashslot.simulation.values import ScenarioError, format_name, normalize_nam
 
 Schedule = Sequence[Mapping[str, Any]]
 ExperimentSource = str | Path | Schedule | Callable[..., Schedule]
+_DEFAULT_QUESTION = "What do the clients see?"
 
 
 def load_experiment(source: ExperimentSource) -> Scenario:
     """Return the experiment that `source` names or is. Raises: ScenarioError if there is none, or its file is invalid."""
     if callable(source):
         scenario = scenario_from_function(source)
-        return replace(scenario, defaults=DEFAULTS | scenario.defaults)
+        question = _DEFAULT_QUESTION if scenario.question == "<lambda>" else scenario.question
+        return replace(scenario, question=question, defaults=DEFAULTS | scenario.defaults)
     if not isinstance(source, str | Path):
-        return Scenario("", "What do the clients see?", lambda: source, DEFAULTS)
+        return Scenario("", _DEFAULT_QUESTION, lambda: source, DEFAULTS)
     path = Path(source)
     if path.suffix.lower() == ".toml":
         return _load_file(path)

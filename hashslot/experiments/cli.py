@@ -6,8 +6,10 @@ Heavy modules are imported inside the functions, because `hashslot --help` impor
 from __future__ import annotations
 
 import json
+import os
 import signal
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +21,7 @@ from hashslot.simulation.cli import (
     ScenarioCommand,
     check_output_files,
     parse_assignments,
+    save_report,
     tolerate_unprintable_text,
     with_sweep_options,
     write_report,
@@ -26,6 +29,7 @@ from hashslot.simulation.cli import (
 
 if TYPE_CHECKING:
     from hashslot.experiments.run_plan import ExperimentPlan
+    from hashslot.simulation.report import Report
     from hashslot.simulation.scenario import Scenario
 
 
@@ -114,23 +118,37 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     from hashslot.experiments.report import ExperimentReport, parse_figure
     from hashslot.experiments.sweep import name_recordings, perform_sweep
     from hashslot.simulation.progress import show_stages
+    from hashslot.simulation.values import ScenarioError
 
     check_output_files(flags["files"])
     if figure := flags["figure"] or scenario.chart.y:
         parse_figure(figure)
     seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
+    recordings = name_recordings(flags["record"], len(plans) * len(seeds))
+    if set(map(os.path.realpath, recordings)) & set(map(os.path.realpath, flags["files"])):
+        raise ScenarioError("--record and --out name the same file. Give each its own.")
     report = ExperimentReport(scenario, [])
     try:
         with show_stages() as on_progress:
             for run in perform_sweep(plans, seeds, flags["record"], on_progress):
                 report.runs.append(run)
+                _save_finished_runs(report, flags["files"], flags["figure"])
     finally:
         if report.runs:
             click.echo(str(report))
             write_report(report, flags["files"], flags["figure"])
-    if flags["record"] is not None:
-        for path in name_recordings(flags["record"], len(report.runs)):
-            click.echo(f"Wrote {path}")
+    for path in recordings:
+        click.echo(f"Wrote {path}")
+
+
+def _save_finished_runs(report: Report, files: tuple[Path, ...], figure: str) -> None:
+    """Bring `files` up to date, so that the results survive a closed terminal, a broken pipe or SIGKILL."""
+    from hashslot.simulation.values import ScenarioError
+
+    for path in files:
+        if os.path.isfile(path) or not os.path.exists(path):  # A pipe or a device must get the results only once.
+            with suppress(ScenarioError):  # The final write reports it, and a later run may have the chart's metric.
+                save_report(report, path, figure)
 
 
 def _format_as_toml(scenario: Scenario, plan: ExperimentPlan) -> str:

@@ -49,6 +49,7 @@ DEFAULTS = {name: default for name, (default, _) in _PARAMETERS.items()}
 MEANINGS = {name: meaning for name, (_, meaning) in _PARAMETERS.items()} | {"before": "time before the event, ms"}
 GENERATED_LOAD = ("rate", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache")
 REPLAYED_LOAD = ("log", "speed", "rdb", "tag")
+UNIT_ADVICE = "A time without a unit is in milliseconds. For seconds, write 5s."
 SETTING_PREFIX = "setting_"
 """Marks a setting that hashslot does not know, but another server may."""
 _SWITCH_VALUES = {"yes": 1, "true": 1, "on": 1, "no": 0, "false": 0, "off": 0}

@@ -8,6 +8,7 @@ from typing import Any
 
 from hashslot.experiments.limits import LIMIT_NOTES, find_limit
 from hashslot.experiments.metrics import RunObservations, SpanMeter, SpanMetrics
+from hashslot.experiments.parameters import UNIT_ADVICE
 from hashslot.experiments.phases import TimeSpan, divide_run
 from hashslot.simulation.scenario import ScenarioRun
 
@@ -47,6 +48,8 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
     whole = meter.measure(run)
     limit = find_limit([whole, *phases.values()], observed.generator_cores, observed.busy_share)
     notes = list(observed.notes)
+    if spans and spans[0].name != "before":
+        notes.append(f"The first event came too early to measure anything before it. {UNIT_ADVICE}")
     if not observed.has_recovered:
         notes.append(_NOT_RECOVERED)
     if limit:

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.experiments.parameters import DEFAULTS, GENERATED_LOAD, find_setting
+from hashslot.experiments.parameters import DEFAULTS, GENERATED_LOAD, MEANINGS, UNIT_ADVICE, find_setting
 from hashslot.experiments.schedule import MAX_NODES, PlannedStep, SchedulePlanner, check_load
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.definitions import choose_hot_slot
@@ -19,6 +19,7 @@ from hashslot.local.server_programs import ServerProgram
 from hashslot.simulation.scenario import Scenario
 from hashslot.simulation.values import ScenarioError, format_name, resolve_name
 
+_MIN_MEASURED_MS = 100
 _MAX_RUN_MS = 20 * 60_000
 """The checked writes must be read back well before they expire."""
 MAX_REQUESTS = 3_000_000
@@ -37,7 +38,7 @@ _RANGES = {
     "wait": (0, MAX_NODES),
     "warmup": (0, _MAX_RUN_MS),
     "settle": (0, _MAX_RUN_MS),
-    "after": (100, _MAX_RUN_MS),
+    "after": (_MIN_MEASURED_MS, _MAX_RUN_MS),
     "lasts": (0, _MAX_RUN_MS),
 }
 _NODE_SETTINGS = {"save": "", "appendonly": "no", "repl-diskless-sync-delay": "0", "cluster-allow-replica-migration": "no"}
@@ -92,6 +93,8 @@ def list_step_tables(scenario: Scenario, parameters: Mapping[str, Any]) -> Any:
     accepted = inspect.signature(scenario.function).parameters
     if "cluster" in accepted:
         raise ScenarioError("An experiment's function returns its steps. Only `simulate` passes a cluster to a function.")
+    if "seed" in accepted:
+        raise ScenarioError("All seeds of an experiment have the same steps. Rename the argument seed, and give it values.")
     arguments = {**parameters, "shards": _count_shards(parameters)}
     return scenario.function(**{name: value for name, value in arguments.items() if name in accepted})
 
@@ -101,7 +104,10 @@ def _check_parameters(parameters: Mapping[str, Any], server: ServerProgram) -> N
     for name, (low, high) in _RANGES.items():
         value = parameters.get(name, low)
         if not low <= value <= high or value != int(value):
-            raise ScenarioError(f"{format_name(name)} must be a whole number from {low} to {high:,}, not {value}.")
+            message = f"{format_name(name)} must be a whole number from {low} to {high:,}, not {value}."
+            raise ScenarioError(f"{message} {UNIT_ADVICE}" if ", ms" in MEANINGS[name] else message)
+    if 0 < parameters["lasts"] < _MIN_MEASURED_MS:
+        raise ScenarioError(f"lasts={parameters['lasts']} is too short to measure. {UNIT_ADVICE}")
     for name in ("sync", "lag", "latency"):
         if parameters[name] and not server.is_hashslot:
             raise ScenarioError(f"{server} cannot run with {name}, which only hashslot has. Leave it out for this server.")
@@ -168,4 +174,17 @@ def _check_length(plan: ExperimentPlan) -> None:
     if length_ms > _MAX_RUN_MS or max(load.rate for load in plan.loads) * length_ms / 1000 > MAX_REQUESTS:
         raise ScenarioError(
             f"A run can last {_MAX_RUN_MS // 60_000} minutes, and send {MAX_REQUESTS:,} requests. Shorten it, or lower rate."
+        )
+
+
+def check_memory(plan: ExperimentPlan, memory_bytes: int) -> None:
+    """Raise ScenarioError if the generated values of `plan` alone exceed `memory_bytes`, which is 0 if unknown."""
+    if not memory_bytes or plan.settings.get("maxmemory", "0") != "0":
+        return
+    loads = [load for load in plan.loads if not load.sources and not load.fill]
+    needed_bytes = max((load.keys * load.size for load in loads), default=0) * (1 + plan.parameters["replicas"])
+    if needed_bytes > memory_bytes:
+        raise ScenarioError(
+            f"The values and their replicas need {needed_bytes / 1e9:,.1f} GB, and this machine has "
+            f"{memory_bytes / 1e9:,.1f} GB. Lower keys or size."
         )

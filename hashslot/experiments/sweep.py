@@ -13,13 +13,15 @@ from hashslot.experiments.limits import warn_of_shared_cores
 from hashslot.experiments.machine import collect_metadata
 from hashslot.experiments.parameters import resolve_values
 from hashslot.experiments.results import MeasuredRun, summarize_run
-from hashslot.experiments.run_plan import ExperimentPlan, plan_run
+from hashslot.experiments.run_plan import ExperimentPlan, check_memory, plan_run
 from hashslot.experiments.runner import perform_run
 from hashslot.lab.load_spec import InvalidLoadError
 from hashslot.lab.user_load import check_sources
 from hashslot.local.messages import NotStarted
 from hashslot.local.server_programs import find_server_program
 from hashslot.node.base.cpu_affinity import count_usable_cpus
+from hashslot.node.memory.process import read_total_memory_bytes
+from hashslot.simulation.cli import check_writable
 from hashslot.simulation.scenario import Scenario
 from hashslot.simulation.sweep import combine_values
 from hashslot.simulation.values import ScenarioError
@@ -38,12 +40,25 @@ def plan_sweep(scenario: Scenario, given: Mapping[str, Any]) -> list[ExperimentP
             check_sources(load)
     except (NotStarted, InvalidLoadError) as error:
         raise ScenarioError(str(error)) from None
+    for plan in plans:
+        check_memory(plan, read_total_memory_bytes())
     return plans
 
 
-def name_recordings(path: Path, count: int) -> list[Path]:
+def name_recordings(path: Path | None, count: int) -> list[Path]:
     """Return the files for the recordings of `count` runs: `path`, with each run's number if there are several."""
+    if path is None:
+        return []
     return [path] if count == 1 else [path.with_stem(f"{path.stem}-{index + 1}") for index in range(count)]
+
+
+def _check_recordings(paths: Sequence[Path], plans: Sequence[ExperimentPlan]) -> None:
+    """Raise ScenarioError if one of `paths` cannot be written, or is a file that a load of `plans` reads."""
+    sources = {Path(name).expanduser().resolve() for plan in plans for load in plan.loads for name in load.sources}
+    for path in paths:
+        check_writable(path)
+        if path.resolve() in sources:
+            raise ScenarioError(f"The recording would overwrite {path}, which the load reads. Choose another name.")
 
 
 def perform_sweep(
@@ -56,12 +71,12 @@ def perform_sweep(
 
     Raises: ScenarioError if a run fails.
     """
-    if recording is not None and not recording.parent.is_dir():
-        raise ScenarioError(f"Cannot write {recording}: No such file or directory")
     count = len(plans) * len(seeds)
+    recordings = name_recordings(recording, count)
+    _check_recordings(recordings, plans)
     note = warn_of_shared_cores((shards for plan in plans for shards in plan.shard_counts), count_usable_cpus())
     for index, (seed, plan) in enumerate(product(seeds, plans)):
-        path = None if recording is None else name_recordings(recording, count)[index]
+        path = recordings[index] if recordings else None
         observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
         if note:
             observed.notes.append(note)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
@@ -191,32 +192,46 @@ def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str
 
 
 def check_output_files(files: Iterable[Path]) -> None:
-    """Raise ScenarioError if one of `files` has no known format or no directory, so that no run is wasted."""
+    """Raise ScenarioError if one of `files` has no known format or cannot be written, so that no run is wasted."""
     from hashslot.simulation.values import ScenarioError
 
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
             raise ScenarioError(f"Cannot write {path}: the name must end in .svg, .csv or .jsonl.")
-        if not path.parent.is_dir():
-            raise ScenarioError(f"Cannot write {path}: No such file or directory")
+        check_writable(path)
+
+
+def check_writable(path: Path) -> None:
+    """Raise ScenarioError if the file `path` has no directory, or this user may not write it."""
+    from hashslot.simulation.values import ScenarioError
+
+    if not os.path.isdir(path.parent):
+        raise ScenarioError(f"Cannot write {path}: No such file or directory")
+    if not os.access(path if os.path.exists(path) else path.parent, os.W_OK):
+        raise ScenarioError(f"Cannot write {path}: Permission denied")
 
 
 def write_report(report: Report, files: Iterable[Path], figure: str) -> None:
-    """Write `report` to `files`, whose suffixes select SVG, CSV or JSON Lines. `figure` names the metric to plot.
+    """Save `report` in each of `files`, and print their names. `figure` names the metric to plot.
 
     Raises: ScenarioError if a file cannot be written, or the chart cannot be drawn. The data is written first.
     """
+    for path in sorted(files, key=lambda path: path.suffix.lower() == ".svg"):
+        save_report(report, path, figure)
+        click.echo(f"Wrote {path}")
+
+
+def save_report(report: Report, path: Path, figure: str) -> None:
+    """Write `report` to `path`, whose suffix selects a chart of `figure`, CSV or JSON Lines. Raises: ScenarioError."""
     from hashslot.formats.output_file import write_output_file
     from hashslot.simulation.values import ScenarioError
 
-    for path in sorted(files, key=lambda path: path.suffix.lower() == ".svg"):
-        suffix = path.suffix.lower()
-        text = report.svg(figure) if suffix == ".svg" else report.csv() if suffix == ".csv" else report.json_lines()
-        try:
-            write_output_file(path, [text.encode()])
-        except OSError as error:
-            raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
-        click.echo(f"Wrote {path}")
+    suffix = path.suffix.lower()
+    text = report.svg(figure) if suffix == ".svg" else report.csv() if suffix == ".csv" else report.json_lines()
+    try:
+        write_output_file(path, [text.encode()])
+    except OSError as error:
+        raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
 
 
 def _create_progress_bar() -> Any:

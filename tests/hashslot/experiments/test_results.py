@@ -5,8 +5,10 @@ import pickle
 from xml.etree import ElementTree
 
 import pytest
+from click.testing import CliRunner
 
 from hashslot import experiment, simulate
+from hashslot.experiments import cli, sweep
 from hashslot.experiments.catalog import load_experiment
 from hashslot.experiments.limits import find_limit, warn_of_shared_cores
 from hashslot.experiments.metrics import find_stale_reads
@@ -142,3 +144,33 @@ def test_outage_that_has_not_ended_is_marked_in_the_text_and_the_chart():
     run = summarize(make_load(dead=(3, 99)), [TimeSpan(3, 3)], has_recovered=False)
     report = experiment.Report(load_experiment("failover"), [run])
     assert "lower bound" in str(report) and "1 run ended without recovery" in report.svg()
+
+
+def test_files_have_the_finished_runs_before_the_next_one_begins(tmp_path, monkeypatch):
+    path = tmp_path / "runs.jsonl"
+    saved_counts = []
+
+    def perform_sweep(*_):
+        for seed in (1, 2):
+            yield summarize(make_load(), seed=seed)
+            saved_counts.append(len(path.read_text().splitlines()))
+
+    monkeypatch.setattr(sweep, "perform_sweep", perform_sweep)
+    assert CliRunner().invoke(cli.experiment, ["steady", "--seeds", "2", "-o", str(path)]).exit_code == 0
+    assert saved_counts == [1, 2]
+
+
+@pytest.mark.parametrize("error", [experiment.ScenarioError, KeyboardInterrupt])
+def test_exception_carries_the_finished_runs(monkeypatch, error):
+    def perform_sweep(*_):
+        yield summarize(make_load())
+        raise error
+
+    monkeypatch.setattr(experiment, "perform_sweep", perform_sweep)
+    with pytest.raises(error) as caught:
+        experiment.run("steady", seeds=2)
+    assert [row["throughput"] for row in caught.value.report.rows()] == [200]
+
+
+def test_event_after_five_milliseconds_gets_a_note_on_units():
+    assert "For seconds" in summarize(make_load(), [TimeSpan(0.005, 0.006)]).figures["notes"]

@@ -70,6 +70,12 @@ def plan(source, **parameters):
         ("steady speed=2", "speed does not apply"),
         ("steady keys=100k", "keys must be a number"),
         ("steady --record nowhere/run.jsonl", "Cannot write"),
+        ("steady --record a.jsonl -o ./a.jsonl", "the same file"),
+        ("steady keys=10000000 size=1000000", "need 20,000.0 GB"),
+        ("steady rate=10,000", "without commas"),
+        ("steady seeds=3", "'--seeds'"),
+        ("steady lasts=30", "For seconds, write 5s"),
+        ("failover node-timeout=5", "For seconds, write 5s"),
         ("steady dir=data", "Leave out dir"),
         ("steady --cluster-node-timeout 500", "Use the parameter node-timeout"),
         ("steady --figure p98-ms", "Did you mean 'p99-ms'?"),
@@ -173,3 +179,22 @@ def test_guides_table_of_questions_has_valid_commands():
     assert len(lines) > 10
     for line in lines:
         assert CliRunner().invoke(cli.experiment, [*line.split(), "--show"]).exit_code == 0, line
+
+
+@pytest.mark.parametrize("option", ["--out", "--record"])
+def test_write_protected_directory_is_refused_before_any_run(tmp_path, monkeypatch, option):
+    monkeypatch.setattr("os.access", lambda path, mode: path != tmp_path)  # A mode would not stop root.
+    result = CliRunner().invoke(cli.experiment, ["steady", option, str(tmp_path / "a.jsonl")])
+    assert result.exit_code == 2 and "Permission denied" in result.output
+
+
+def test_recording_never_overwrites_the_log(tmp_path):
+    path = tmp_path / "shop.log"
+    path.write_text('1700000000.000000 [0 127.0.0.1:5] "GET" "a"\n')
+    with pytest.raises(experiment.ScenarioError, match="would overwrite"):
+        experiment.run("steady", log=path, record=path)
+
+
+def test_function_that_takes_the_seed_is_refused():
+    with pytest.raises(experiment.ScenarioError, match="same steps"):
+        plan(lambda seed: [])
