@@ -23,7 +23,9 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
     "lag": (0, "delay of replication, ms (hashslot only)"),
     "latency": (0, "added one-way latency between nodes, ms (hashslot only)"),
     "method": ("auto", "how slots move: atomic, classic or auto"),
+    "pipeline": (100, "keys per MIGRATE with method=classic"),
     "rate": (2000, "requests per second"),
+    "fanout": (1, "requests that the client waits for together"),
     "keys": (10_000, "number of keys, or a file with keys"),
     "size": (100, "value size, bytes"),
     "reads": (0.8, "fraction of the requests that are reads"),
@@ -47,7 +49,7 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
 }
 DEFAULTS = {name: default for name, (default, _) in _PARAMETERS.items()}
 MEANINGS = {name: meaning for name, (_, meaning) in _PARAMETERS.items()} | {"before": "time before the event, ms"}
-GENERATED_LOAD = ("rate", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache")
+GENERATED_LOAD = ("rate", "fanout", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache")
 REPLAYED_LOAD = ("log", "speed", "rdb", "tag")
 UNIT_ADVICE = "A time without a unit is in milliseconds. For seconds, write 5s."
 SETTING_PREFIX = "setting_"
@@ -84,6 +86,10 @@ def resolve_values(scenario: Scenario, given: Mapping[str, Any]) -> dict[str, li
         unused.append("skew")
     for name in given.keys() & unused:
         raise ScenarioError(f"{format_name(name)} does not apply to {_describe_load(values)}. Leave it out.")
+    if "classic" not in map(normalize_name, values["method"]):
+        if values["pipeline"] != [DEFAULTS["pipeline"]]:
+            raise ScenarioError("pipeline applies only to a migration key by key. Add method=classic.")
+        unused.append("pipeline")
     return {name: each for name, each in values.items() if name not in unused}
 
 

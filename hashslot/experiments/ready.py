@@ -59,6 +59,16 @@ def failover(fault: str = "kill", before: int = _BEFORE_MS) -> Steps:
     return [{"at": before, action: "zone-1" if is_zone else "p1"}]
 
 
+def slow_shard(
+    by: int = 20, fanout: Any = (1, 4, 16), shards: int = 6, replicas: int = 0, before: int = 2000, after: int = 1000
+) -> Steps:
+    """How does one slow shard delay operations on several keys?
+
+    For three seconds, p1 receives everything late `by` this many ms. An operation waits for `fanout` requests at once.
+    """
+    return [{"at": before, "slow": "p1", "by": by, "lasts": "3s"}]
+
+
 def hot_key(
     cure: Any = ("split-key", "replica-reads", "local-cache"),
     skew: float = 1.5,
@@ -128,6 +138,7 @@ BUILT_IN: dict[str, tuple[Callable[..., Steps], str]] = {
     "add-shard": (add_shard, "p99_ms_over_time"),
     "remove-shard": (remove_shard, "p99_ms_over_time"),
     "failover": (failover, "outage_ms"),
+    "slow-shard": (slow_shard, "p50_ms_by_phase"),
     "hot-key": (hot_key, "busiest_percent_by_phase"),
     "hot-spot": (hot_spot, "busiest_percent_over_time"),
     "replica-reads": (replica_reads, "after_stale_percent"),

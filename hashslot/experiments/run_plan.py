@@ -31,6 +31,7 @@ _RANGES = {
     "zones": (1, MAX_NODES),
     "node_timeout": (100, 120_000),
     "sync": (0, 1),
+    "pipeline": (1, 100_000),
     "fill": (0, 1),
     "lag": (0, MAX_LAG_MS),
     "latency": (0, MAX_SLOW_MS),

@@ -181,7 +181,10 @@ class ExperimentCluster:
     async def _move_slots(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """Perform `step`, which moves slots, after any earlier such step, and note the slots that have moved."""
         actions = self._lab.actions
-        method = ("--method", self._plan.parameters["method"].lower())
+        parameters = self._plan.parameters
+        method = ["--method", parameters["method"].lower()]
+        if "pipeline" in parameters:
+            method += ["--pipeline", str(parameters["pipeline"])]
         async with self._moving:
             await self._monitor.poll()
             before = self._monitor.sample

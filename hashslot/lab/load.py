@@ -144,7 +144,19 @@ class IntervalStats(Struct):
     latencies: list[float] = []
 
 
-class LoadGenerator(RetryingClient[RequestUnit]):
+class _FanOut(Struct, gc=False):
+    """Requests that an application waits for together. They have one latency, which ends with the last of them."""
+
+    pending_count: int
+
+
+class _GeneratedUnit(RequestUnit, kw_only=True, gc=False):
+    """A generated request, with the fan-out that it belongs to."""
+
+    fan_out: _FanOut
+
+
+class LoadGenerator(RetryingClient[_GeneratedUnit]):
     """Sends a load the way many independent cluster clients do.
 
     Requests are sent on schedule whether or not earlier ones were answered, so a dead shard affects only its own share.
@@ -200,7 +212,8 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         )  # fmt: skip
         if is_served and request[0].upper() in ("GET", b"GET"):
             record.is_hit = reply is not None
-        if self.replay is None:
+        if isinstance(unit, _GeneratedUnit):
+            record.is_last = not unit.fan_out.pending_count
             record.key = request[1]
             record.version = read_version(reply if unit.is_read else request[2])
         self._log.records.append(record)
@@ -263,7 +276,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
     async def _send_on_schedule(self, sampler: RequestSampler) -> None:
         """Send the requests of `sampler` at the load's rate, until cancelled."""
         due_s = time.monotonic() + _TICK_S
-        fraction = 0.0
+        remainder = 0.0
         for tick in count():
             if self.replica_share and not tick % _REPLICA_REFRESH_TICKS:
                 self._request_slot_map()
@@ -272,15 +285,15 @@ class LoadGenerator(RetryingClient[RequestUnit]):
             self._intervals[-1].ticks += 1
             self._intervals[-1].delay_s += now_s - due_s
             while due_s <= now_s:
-                due_count, fraction = divmod(fraction + _TICK_S * self.load.rate, 1)
-                self._send_due_requests(sampler, int(due_count), due_s)
+                fan_outs, remainder = divmod(remainder + _TICK_S * self.load.rate, self.load.fanout)
+                self._send_due_requests(sampler, int(fan_outs) * self.load.fanout, due_s)
                 due_s += _TICK_S
 
     def _send_due_requests(self, sampler: RequestSampler, due_count: int, due_s: float) -> None:
         """Send the `due_count` requests that were due at `due_s`. Skip them if they are long overdue, or too many wait."""
         room = min(_MAX_PENDING_REQUESTS, _MAX_PENDING_BYTES // (self.load.size + 1)) - self._pending_count
         is_overdue = time.monotonic() - due_s > _MAX_CATCH_UP_S
-        sent_count = 0 if is_overdue else max(0, min(due_count, room))
+        sent_count = 0 if is_overdue else max(0, min(due_count, room - room % self.load.fanout))
         self._intervals[-1].skipped += due_count - sent_count
         if self._log is not None and sent_count < due_count:
             self._log.skipped.append((due_s, due_count - sent_count))
@@ -290,24 +303,29 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         """Start sending `requests`, which are GETs and SETs. Their latency counts from `due_s`, or else from now."""
         now_s = time.monotonic()
         self._pending_count += len(requests)
-        units = [self._build_unit(request, now_s if due_s is None else due_s, now_s) for request in requests]
+        units = []
+        for index, request in enumerate(requests):
+            if not index % self.load.fanout:
+                fan_out = _FanOut(min(self.load.fanout, len(requests) - index))
+            units.append(self._build_unit(request, fan_out, now_s if due_s is None else due_s, now_s))
         self._send(unit for unit in units if not self._serve_from_cache(unit))
 
-    def _build_unit(self, request: tuple[Any, ...], due_s: float, now_s: float) -> RequestUnit:
+    def _build_unit(self, request: tuple[Any, ...], fan_out: _FanOut, due_s: float, now_s: float) -> _GeneratedUnit:
         """Return the unit that sends `request`. While requests are logged, a SET's value gets the next version."""
         command, key = request[:2]
         if self._log is not None and command == "SET":
             request = (command, key, stamp_version(request[2], next(self._versions)), *request[3:])
-        return RequestUnit(
+        return _GeneratedUnit(
             key_slot(key if isinstance(key, bytes) else str(key).encode()),
             [request],
             began_s=due_s,
             sent_s=now_s,
             retry_until_s=now_s + REQUEST_TIMEOUT_S,
             is_read=command == "GET",
+            fan_out=fan_out,
         )
 
-    def _serve_from_cache(self, unit: RequestUnit) -> bool:
+    def _serve_from_cache(self, unit: _GeneratedUnit) -> bool:
         """Answer the read in `unit` from the client's own cache if that has a fresh copy, and return whether it has."""
         key = unit.requests[0][1]
         expiry_s, value = self._cached.get(key, (0.0, b""))
@@ -328,7 +346,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         while next(iter(self._cached.values()))[0] <= now_s:
             self._cached.popitem(last=False)
 
-    def _handle_replies(self, unit: RequestUnit, replies: Sequence[Any], sender: Address) -> None:
+    def _handle_replies(self, unit: _GeneratedUnit, replies: Sequence[Any], sender: Address) -> None:
         """Count the request in `unit` as served, redirected or failed, according to the `replies` of `sender`.
 
         A redirect is followed, and the request is retried after any other error.
@@ -357,20 +375,22 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         if not is_hit and self.load.fill and self._sampler is not None:
             self.send_requests([self._sampler.build_write(key)])
 
-    def _handle_failure(self, unit: RequestUnit, address: Address) -> None:
+    def _handle_failure(self, unit: _GeneratedUnit, address: Address) -> None:
         """Retry the request in `unit`, which has failed on the node at `address`. Only its first failure is counted."""
         self._count(errors=not unit.has_failed)
         super()._handle_failure(unit, address)
 
-    def _give_up(self, unit: RequestUnit) -> None:
+    def _give_up(self, unit: _GeneratedUnit) -> None:
         """Stop retrying the requests in `unit`, and count one error unless it has already failed."""
         self._count(errors=not unit.has_failed)
         self._finish(unit)
 
-    def _finish(self, unit: RequestUnit, node: Address | None = None, reply: Any = None) -> None:
+    def _finish(self, unit: _GeneratedUnit, node: Address | None = None, reply: Any = None) -> None:
         """Mark the request in `unit` as served by `node` with `reply`, or else as abandoned, and record its latency."""
         self._pending_count -= 1
-        self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
+        unit.fan_out.pending_count -= 1
+        if not unit.fan_out.pending_count:
+            self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
         if self.on_finished is not None:
             self.on_finished(unit, node, reply)
 

@@ -26,11 +26,14 @@ _LIMITS = {
     "size": 1_000_000,
     "rate": 100_000,
     "split": 1000,
+    "fanout": 1000,
     "hotslot": SLOT_COUNT - 1,
     "local_cache": 3_600_000,
 }
 """The maximum of each integer parameter of a generated load."""
-_GENERATED_PARAMETERS = ("skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill", "local_cache")
+_GENERATED_PARAMETERS = (
+    "skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill", "local_cache", "fanout"
+)  # fmt: skip
 _COMMON_PARAMETERS = ("replica_reads",)
 _KEY_SHAPE_PARAMETERS = ("skew", "tags", "split")
 """These shape the generated keys, and so do not apply to those of a file."""
@@ -88,6 +91,7 @@ class LoadSpec(Struct, frozen=True):
         hotslot: The first slot of the hot spot.
         fill: Whether a read that misses is followed by a write of its key, as in an application with a cache.
         local_cache: For how many milliseconds the client answers reads of a key from its own copy.
+        fanout: The number of requests that the application sends at once, and waits for together.
         replica_reads: The fraction of the reads that go to a replica.
         key_source: If not "", the keys and their popularity come from this source, as in `hashslot simulate`.
         replay: If set, this log is sent instead of generated requests.
@@ -104,6 +108,7 @@ class LoadSpec(Struct, frozen=True):
     hotslot: int = 0
     fill: bool = False
     local_cache: int = 0
+    fanout: int = 1
     replica_reads: float = 0.0
     key_source: str = ""
     replay: ReplaySpec | None = None
@@ -153,7 +158,7 @@ def parse_load(text: str) -> LoadSpec:
     fill, values = _parse_yes_or_no("fill", given.pop("fill", "no")), {}
     for name, value in given.items():
         limit = _LIMITS.get(name, 5 if name == "skew" else 1)
-        number = _parse_in_range(name, value, int(name in ("keys", "split")), limit)
+        number = _parse_in_range(name, value, int(name in ("keys", "split", "fanout")), limit)
         values[name] = int(number) if name in _LIMITS else number
     return LoadSpec(**values, fill=fill, key_source=key_source)  # type: ignore[arg-type]
 

@@ -76,6 +76,8 @@ def plan(source, **parameters):
         ("steady seeds=3", "'--seeds'"),
         ("steady lasts=30", "For seconds, write 5s"),
         ("failover node-timeout=5", "For seconds, write 5s"),
+        ("add-shard pipeline=1,10", "Add method=classic"),
+        ("steady fanout=0", "fanout must be between 1"),
         ("steady dir=data", "Leave out dir"),
         ("steady --cluster-node-timeout 500", "Use the parameter node-timeout"),
         ("steady --figure p98-ms", "Did you mean 'p99-ms'?"),

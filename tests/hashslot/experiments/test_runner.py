@@ -10,8 +10,10 @@ import sys
 
 import psutil
 import pytest
+import redis
 
 from hashslot import experiment
+from hashslot.cluster.slots import key_slot
 from hashslot.experiments.phases import MIN_OUTAGE_S
 from hashslot.lab.recording import read_frames
 from tests.support.manual import shell_blocks
@@ -89,6 +91,24 @@ def test_cure_relieves_the_primary_at_the_price_of_stale_reads(cure):
 def test_report_names_the_errors_that_nodes_reply_with():
     row = run_once([{"at": 500, "command": "CONFIG SET maxmemory 1"}], shards=1, replicas=0)
     assert row["errors"] > 0 and "these errors: OOM." in row["notes"]
+
+
+def test_one_slow_shard_delays_most_fan_outs():
+    assert run_once("slow-shard", shards=4, fanout=32, by="200ms", before=200)["during_p50_ms"] >= 200
+
+
+def test_classic_migration_moves_as_many_keys_at_once_as_the_pipeline_says():
+    calls = []
+
+    def count_migrations(hosts):
+        with redis.Redis(port=hosts["p1"].port) as client:
+            until(lambda: client.execute_command("CLUSTER COUNTKEYSINSLOT", slot) == 0, "the move", timeout_s=120)
+            calls.append(client.info("commandstats")["cmdstat_migrate"]["calls"])
+
+    slot = min(key_slot(b"tag %d" % number) for number in range(10))
+    steps = [{"move-slot": slot, "to": "p2"}, {"call": count_migrations}]
+    row = run_once(steps, shards=2, replicas=0, tags=1, writes=0, method="classic", pipeline=5)
+    assert (row["keys_moved"], calls) == (100, [20])
 
 
 def test_faults_with_a_duration_end():

@@ -153,7 +153,9 @@ def test_ask_reply_redirects_only_one_request() -> None:
     assert nodes.requests_seen == [(1, "GET"), (2, "ASKING"), (2, "GET")] * 2
 
 
-def run_on_simulated_time(monkeypatch: Any, owners: Any, tick_s: float, duration_s: float) -> dict[str, Any]:
+def run_on_simulated_time(
+    monkeypatch: Any, owners: Any, tick_s: float, duration_s: float, fanout: int = 1
+) -> dict[str, Any]:
     """Return the statistics of 500 uniform requests per second, if each of the generator's ticks takes `tick_s`."""
     clock, real_sleep = SimpleNamespace(now_s=0.0), asyncio.sleep
 
@@ -165,7 +167,7 @@ def run_on_simulated_time(monkeypatch: Any, owners: Any, tick_s: float, duration
             await real_sleep(0)
 
     async def run() -> dict[str, Any]:
-        client = LoadGenerator(FakeConnectionPool(None), LoadSpec(skew=0), random.Random(1))
+        client = LoadGenerator(FakeConnectionPool(None), LoadSpec(skew=0, fanout=fanout), random.Random(1))
         client.set_slot_owners(owners)
         client.set_load(client.load)
         while clock.now_s < duration_s:
@@ -189,3 +191,10 @@ def test_dead_shard_costs_only_its_share_however_long_the_interval_is(monkeypatc
 def test_starved_generator_says_so_instead_of_blaming_the_cluster(monkeypatch: Any) -> None:
     result = run_on_simulated_time(monkeypatch, {(0, 16_383): SECOND}, 0.5, 10)
     assert result["behind"] and result["requests"] < 300 and result["errors"] == 0
+
+
+@pytest.mark.parametrize(("fanout", "is_slow"), [(1, False), (16, True)])
+def test_fan_out_waits_for_its_slowest_request_at_the_same_rate(monkeypatch: Any, fanout: int, is_slow: bool) -> None:
+    result = run_on_simulated_time(monkeypatch, {(0, 4095): FIRST, (4096, 16_383): SECOND}, 0.01, 3, fanout)
+    assert 480 <= result["requests"] + result["errors"] <= 500
+    assert (result["p50"] >= 1000) == is_slow
