@@ -52,6 +52,9 @@ async def perform_run(
             lab = await open_lab(options, exit_stack, lambda _: None)
             cluster = ExperimentCluster(lab, plan)
             await cluster.name_hosts()
+            if any(load.replica_reads for load in plan.loads):
+                show("waiting for the replicas")
+                await cluster.announce_replicas()
             await cluster.fill(lambda count: show(f"writing keys: {count:,}"))
             await cluster.apply_delays()
             if recording is not None:

@@ -72,6 +72,25 @@ class ExperimentCluster:
             self._ids.update(zip(hosts, shards[primary], strict=True))
         self.layouts.append(self._monitor.sample.owners)
 
+    async def announce_replicas(self) -> None:
+        """Wait until every node of the empty cluster lists all replicas, so that clients find them. Raises: ActionError.
+
+        CLUSTER SLOTS leaves out a replica until gossip has reported that it has replicated something.
+        """
+        await asyncio.gather(*(self._send(self._ids[shard[0]], [("FLUSHALL",)]) for shard in self._plan.shards))
+        deadline_s = time.monotonic() + self._step_timeout_s
+        for node in self._ids.values():
+            while not await self._lists_all_replicas(node):
+                if time.monotonic() > deadline_s:
+                    raise ActionError("the nodes do not list all replicas. Lower node-timeout, so that they gossip sooner.")
+                await asyncio.sleep(_POLL_INTERVAL_S)
+
+    async def _lists_all_replicas(self, node: str) -> bool:
+        """Return whether CLUSTER SLOTS on the node with ID `node` has the whole shard for each range."""
+        connection = self._lab.connections.get_connection(self._monitor.get_address(node))
+        ranges = await connection.execute([("CLUSTER", "SLOTS")], _REQUEST_TIMEOUT_S)
+        return all(len(members) == len(self._plan.shards[0]) for _, _, *members in ranges)
+
     async def fill(self, on_progress: Callable[[int], None]) -> None:
         """Write the keys of all generated loads, except a cache's, and wait until the replicas have them."""
         written: set[str | bytes] = set()

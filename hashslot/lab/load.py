@@ -48,7 +48,7 @@ _MAX_PENDING_REQUESTS = 20_000
 _MAX_PENDING_BYTES = 32_000_000
 REQUEST_TIMEOUT_S = 1.0
 """The timeout of one attempt, and the age at which a request is no longer retried."""
-_REPLICA_REFRESH_TICKS = 100
+_REPLICA_REFRESH_S = 1.0
 """A load that reads from replicas fetches their list this often, because no redirect announces a new one."""
 _LATENCY_WINDOW_S = 10
 """Latency percentiles cover this many seconds."""
@@ -181,6 +181,7 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         self._sampler: RequestSampler | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._scheduler: asyncio.Task[None] | None = None
+        self._replica_finder: asyncio.Task[None] | None = None
         self._intervals = deque([IntervalStats(time.monotonic())], _LATENCY_WINDOW_S)
         self._pending_count = 0
         self.load = load
@@ -238,6 +239,7 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         if self.replay and is_running and spec and previous and replace(previous, speed=spec.speed) == spec:
             self.load, self.replay.log.speed = load, spec.speed
             self.replay.log.replica_share = load.replica_reads
+            self._restart_replica_finder()
             return
         key_weights = read_key_weights(load.key_source) if load.key_source else None
         self.replay = None if spec is None else LabReplay(spec, self._addresses, self._access, add_event)
@@ -257,6 +259,20 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         elif load.rate:
             self._sampler = RequestSampler(load, self._source, key_weights)
             self._scheduler = self._spawn(self._send_on_schedule(self._sampler))
+        self._restart_replica_finder()
+
+    def _restart_replica_finder(self) -> None:
+        """Keep the list of replicas up to date from now on, if the load reads from them."""
+        if self._replica_finder is not None:
+            self._replica_finder.cancel()
+        self._replica_finder = self._spawn(self._find_replicas()) if self.load.replica_reads else None
+
+    async def _find_replicas(self) -> None:
+        """Refresh the slot map of the client that sends the load, at once and then regularly, until the load ends."""
+        client: RetryingClient[Any] = self if self.replay is None else self.replay.log
+        while self._scheduler is not None and not self._scheduler.done():
+            await client._refresh_slot_map()
+            await asyncio.sleep(_REPLICA_REFRESH_S)
 
     async def close(self) -> None:
         """Stop generating load: cancel all requests, and wait until their tasks have finished."""
@@ -277,9 +293,7 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         """Send the requests of `sampler` at the load's rate, until cancelled."""
         due_s = time.monotonic() + _TICK_S
         remainder = 0.0
-        for tick in count():
-            if self.replica_share and not tick % _REPLICA_REFRESH_TICKS:
-                self._request_slot_map()
+        while True:
             await asyncio.sleep(due_s - time.monotonic())
             now_s = time.monotonic()
             self._intervals[-1].ticks += 1

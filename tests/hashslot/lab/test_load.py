@@ -7,6 +7,7 @@ import random
 from collections import Counter
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -198,3 +199,18 @@ def test_fan_out_waits_for_its_slowest_request_at_the_same_rate(monkeypatch: Any
     result = run_on_simulated_time(monkeypatch, {(0, 4095): FIRST, (4096, 16_383): SECOND}, 0.01, 3, fanout)
     assert 480 <= result["requests"] + result["errors"] <= 500
     assert (result["p50"] >= 1000) == is_slow
+
+
+def test_running_replay_looks_for_replicas_once_it_is_to_read_from_them(monkeypatch: Any) -> None:
+    replay = SimpleNamespace(log=SimpleNamespace(_refresh_slot_map=AsyncMock()), run=asyncio.Event().wait)
+    monkeypatch.setattr(load_module, "LabReplay", lambda *_: replay)
+
+    async def run() -> None:
+        client = LoadGenerator(FakeConnectionPool(None), LoadSpec(), random.Random(1))
+        for text, is_refreshed in (("file=a", False), ("file=a,replica-reads=1", True)):
+            client.set_load(parse_load(text))
+            await asyncio.sleep(0)
+            assert replay.log._refresh_slot_map.called == is_refreshed
+        await client.close()
+
+    asyncio.run(run())
