@@ -9,7 +9,8 @@ import json
 import os
 import signal
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -56,6 +57,29 @@ class _ExperimentCommand(ScenarioCommand, CommandWithSettings):
         return f"{text}\nA redis.conf setting is a parameter too, as in appendfsync=everysec,always."
 
 
+def _interrupt_once(*_: object) -> None:
+    """Raise KeyboardInterrupt, and ignore any further Ctrl-C, which would break off the cleanup and the report."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
+@contextmanager
+def _exit_on_interrupt() -> Iterator[None]:
+    """Turn Ctrl-C and SIGTERM into a message and exit status 130, once the enclosed code has cleaned up."""
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        signal.signal(signal.SIGINT, _interrupt_once)
+    try:
+        yield
+    except KeyboardInterrupt:
+        click.echo("hashslot experiment: interrupted.", err=True)
+        sys.exit(130)
+    finally:
+        signal.signal(signal.SIGTERM, previous_handler)
+        if signal.getsignal(signal.SIGINT) is _interrupt_once:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
 @click.command(cls=_ExperimentCommand)
 @with_sweep_options
 @click.option("--setting", "settings", type=SETTING, multiple=True, help="A redis.conf setting for all runs. Repeatable.")
@@ -65,6 +89,7 @@ class _ExperimentCommand(ScenarioCommand, CommandWithSettings):
     help="Record for `hashslot lab --replay`. Several runs get numbered files.",
 )
 @click.option("--show", is_flag=True, help="Print the first run's schedule as TOML instead of running it.")
+@_exit_on_interrupt()
 def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any) -> None:
     """Measure resharding and failures on real servers.
 
@@ -93,7 +118,6 @@ def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any)
             click.echo(f"{name:<14} {load_experiment(name).question}")
         click.echo("\nRun one with `hashslot experiment NAME`. Add --help to list its parameters.")
         return
-    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         given = parse_assignments(assignments, flags)
         given |= {find_setting(name) or SETTING_PREFIX + name: [value] for name, value in flags["settings"]}
@@ -106,11 +130,6 @@ def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any)
     except ScenarioError as error:
         click.echo(f"hashslot experiment: {error}", err=True)
         sys.exit(2)
-    except KeyboardInterrupt:
-        click.echo("hashslot experiment: interrupted.", err=True)
-        sys.exit(130)
-    finally:
-        signal.signal(signal.SIGTERM, previous_handler)
 
 
 def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict[str, Any]) -> None:

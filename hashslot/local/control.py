@@ -18,6 +18,7 @@ from pathlib import Path
 
 from hashslot.local.children import LOG_FILE, format_node_command
 from hashslot.local.errors import LaunchError, StartInterrupted
+from hashslot.local.interrupts import unblock_interrupts
 from hashslot.local.launcher import Launcher
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, encode_message
 from hashslot.local.node_options import may_restrict_default_user
@@ -35,6 +36,7 @@ def main() -> None:
     for name in ("SIGINT", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
+    unblock_interrupts()
     send_reply = _open_reply_channel()
     requested = json.loads(sys.stdin.readline() or "null")
     if requested is None:

@@ -20,6 +20,7 @@ from pathlib import Path
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.gossip.ids import Address
+from hashslot.local.interrupts import unblock_interrupts
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted, encode_message
 from hashslot.local.node_options import format_arguments
 from hashslot.local.ports import PortReservation
@@ -167,6 +168,7 @@ def main() -> None:
     for name in ("SIGINT", "SIGHUP", "SIGTERM"):  # The controlling program gets these too, and then closes stdin.
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), lambda *_: None)  # Unlike SIG_IGN, this is not inherited.
+    unblock_interrupts()
     if not (line := sys.stdin.readline()):
         return
     with (

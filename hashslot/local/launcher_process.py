@@ -10,6 +10,7 @@ from typing import Protocol
 
 from msgspec import convert
 
+from hashslot.local.interrupts import block_interrupts
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NotStarted, encode_message
 from hashslot.node.base.subprocesses import build_python_command
 
@@ -38,7 +39,8 @@ class LauncherProcess:
         self._lock = threading.Lock()
         args = ("-m", "hashslot.local.foreign_launcher", program) if program else PYTHON_ARGS
         command, environment = build_python_command(args)
-        self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        with block_interrupts():
+            self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._process.stdin is not None and self._process.stdout is not None
         self._requests = self._process.stdin
         self._replies = self._process.stdout

@@ -190,3 +190,18 @@ def test_interrupted_run_leaves_no_process_or_file(tmp_path, kind, send, number)
     assert "Traceback" not in errors and process.returncode in (130, -signal.SIGKILL)
     until(lambda: not any(map(is_alive, children)), "the end of all nodes")
     assert list(temporary.rglob("node.log")) == []
+
+
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_ctrl_c_held_down_from_the_launchers_start_prints_one_line(kind):
+    command = [*HASHSLOT, "experiment", "steady", "shards=1", f"server={find_server(kind)}"]
+    with psutil.Popen(command, stderr=subprocess.PIPE, text=True, start_new_session=True) as process:
+
+        def interrupt():
+            os.killpg(process.pid, signal.SIGINT)
+            return process.poll() is not None
+
+        assert "starting" in process.stderr.readline()
+        until(process.children, "the launcher", timeout_s=120)
+        until(interrupt, "the exit", timeout_s=120)
+        assert (process.stderr.read(), process.returncode) == ("hashslot experiment: interrupted.\n", 130)

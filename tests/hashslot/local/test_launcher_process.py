@@ -2,12 +2,15 @@
 
 import asyncio
 import os
+import signal
 from contextlib import closing
 
 import pytest
 
 from hashslot.directed import NotStarted, Process
+from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.local_cluster import LocalCluster
+from hashslot.local.messages import LaunchOptions
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGSTOP")
@@ -38,3 +41,11 @@ def test_released_client_returns_dicts_even_with_a_password_that_is_not_utf_8():
         with pytest.raises(NotStarted, match="Unknown control command"):
             launcher.order("explode")
         assert launcher.order("kill") == [node | {"pid": 0}]
+
+
+@pytest.mark.skipif(os.name != "posix", reason="needs a signal mask")
+@pytest.mark.parametrize("program", ["", "valkey-server"])
+def test_launcher_survives_ctrl_c_before_its_imports(program):
+    with closing(LauncherProcess(LaunchOptions(), program)) as launcher:
+        launcher._process.send_signal(signal.SIGINT)
+    assert launcher._process.returncode == 0
