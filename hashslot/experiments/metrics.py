@@ -92,7 +92,7 @@ class SpanMeter:
         first = bisect_left(self._records, span.start_s, key=attrgetter("due_s"))
         records = self._records[first : bisect_left(self._records, span.end_s, key=attrgetter("due_s"))]
         served_count = bisect_left(self._served_s, span.end_s) - bisect_left(self._served_s, span.start_s)
-        latencies_ms = sorted(1000 * (record.ended_s - record.due_s) for record in records if record.is_last)
+        latencies_ms = sorted(1000 * (record.ended_s - record.due_s) for record in records if record.has_latency)
         outage_s = max(map(span.measure_overlap_s, self.outages), default=0.0)
         write_times_ms = sorted(1000 * time_s for time_s in _select_values(self._acknowledged, span))
         lost = self._observed.lost

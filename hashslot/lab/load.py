@@ -148,6 +148,13 @@ class _FanOut(Struct, gc=False):
     """Requests that an application waits for together. They have one latency, which ends with the last of them."""
 
     pending_count: int
+    is_whole: bool
+    """False if it has fewer requests than the load's `fanout`, like the write after a cache miss."""
+
+    @property
+    def has_latency(self) -> bool:
+        """Whether all requests have ended, and their latency is comparable with that of the other fan-outs."""
+        return self.is_whole and not self.pending_count
 
 
 class _GeneratedUnit(RequestUnit, kw_only=True, gc=False):
@@ -214,7 +221,7 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         if is_served and request[0].upper() in ("GET", b"GET"):
             record.is_hit = reply is not None
         if isinstance(unit, _GeneratedUnit):
-            record.is_last = not unit.fan_out.pending_count
+            record.has_latency = unit.fan_out.has_latency
             record.key = request[1]
             record.version = read_version(reply if unit.is_read else request[2])
         self._log.records.append(record)
@@ -320,7 +327,8 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         units = []
         for index, request in enumerate(requests):
             if not index % self.load.fanout:
-                fan_out = _FanOut(min(self.load.fanout, len(requests) - index))
+                size = min(self.load.fanout, len(requests) - index)
+                fan_out = _FanOut(size, is_whole=size == self.load.fanout)
             units.append(self._build_unit(request, fan_out, now_s if due_s is None else due_s, now_s))
         self._send(unit for unit in units if not self._serve_from_cache(unit))
 
@@ -403,7 +411,7 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         """Mark the request in `unit` as served by `node` with `reply`, or else as abandoned, and record its latency."""
         self._pending_count -= 1
         unit.fan_out.pending_count -= 1
-        if not unit.fan_out.pending_count:
+        if unit.fan_out.has_latency:
             self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
         if self.on_finished is not None:
             self.on_finished(unit, node, reply)

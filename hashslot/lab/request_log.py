@@ -23,7 +23,7 @@ class RequestRecord(Struct, gc=False):
         has_failed: Whether any attempt failed.
         is_hit: Whether a GET found a value. None for other requests.
         version: The number of the write whose value it wrote or read, or 0 for an initial value. None if unknown.
-        is_last: False if another request of its fan-out ended later, and so has the latency of them all.
+        has_latency: Whether it counts in the latency percentiles. With a fan-out, only the last request of each does.
     """
 
     slot: int | None
@@ -38,7 +38,7 @@ class RequestRecord(Struct, gc=False):
     is_hit: bool | None = None
     key: Any = None
     version: int | None = None
-    is_last: bool = True
+    has_latency: bool = True
 
 
 class RequestLog(Struct):

@@ -214,3 +214,22 @@ def test_running_replay_looks_for_replicas_once_it_is_to_read_from_them(monkeypa
         await client.close()
 
     asyncio.run(run())
+
+
+def test_writes_after_misses_do_not_dilute_the_latency_of_a_fan_out() -> None:
+    async def execute_all(requests: Any, timeout_s: float) -> list[Any]:
+        return [None] * len(requests)
+
+    async def run() -> list[Any]:
+        nodes: Any = FakeConnectionPool(None)
+        nodes.get_connection = lambda address: SimpleNamespace(address=address, is_busy=False, execute_all=execute_all)
+        client = LoadGenerator(nodes, parse_load("fanout=4,fill=yes,reads=1"), random.Random(1))
+        client.set_slot_owners({(0, 16_383): FIRST})
+        log = client.start_log()
+        client.set_load(client.load)
+        while all(record.is_read for record in log.records):
+            await asyncio.sleep(0)
+        await client.close()
+        return log.records
+
+    assert {record.is_read for record in asyncio.run(run()) if record.has_latency} == {True}
