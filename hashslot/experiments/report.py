@@ -7,7 +7,6 @@ import textwrap
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
-from statistics import median
 from typing import Any, cast
 
 from hashslot.experiments.metrics import METRIC_LABELS
@@ -17,7 +16,7 @@ from hashslot.experiments.results import MeasuredRun
 from hashslot.formats.charts import TimedLine, draw_bar_chart, draw_time_chart
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
-from hashslot.simulation.report import Report, collect_values, format_legend_value
+from hashslot.simulation.report import Report, collect_values, compute_spread, format_legend_value
 from hashslot.simulation.values import ScenarioError, format_name, format_value, normalize_name, resolve_name
 
 _TOTAL_LABELS = {"slots_moved": "slots moved", "keys_moved": "keys moved", "memory_mb": "memory of the largest node, MB"}
@@ -208,12 +207,12 @@ class ExperimentReport(Report):
         return draw_time_chart(title, _LABELS[metric], "during", series)
 
     def _draw_by_phase(self, title: str, metric: str) -> str:
-        """Return a bar chart of the medians of `metric` in each phase."""
+        """Return a bar chart of the median and the range of `metric` in each phase."""
         phases = self._list_phase_names()
         bars = {}
         for key, runs in self._group_runs().items():
             columns = [collect_values(f"{phase}_{metric}", runs) for phase in phases]
-            bars[self._name_series(key)] = [median(values) if values else None for values in columns]
+            bars[self._name_series(key)] = [compute_spread(values) if values else None for values in columns]
         return draw_bar_chart(title, "phase", _LABELS[metric], phases, bars)
 
 

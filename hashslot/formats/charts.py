@@ -22,6 +22,8 @@ LOG_SCALE_RATIO = 20
 """An axis is logarithmic if its maximum is at least this many times its minimum."""
 _DASHES = ("none", "7 3", "2 3")
 _SPAN_ROW_HEIGHT = 7
+ValueSpread = tuple[float, float, float]
+"""The minimum, the median and the maximum of repeated measurements."""
 
 _STYLE = (
     "text{font:12px system-ui,sans-serif;fill:#222}"
@@ -245,16 +247,15 @@ def _draw_time_series(line: TimedLine, index: int, x_axis: ChartAxis, y_axis: Ch
 
 
 def draw_bar_chart(
-    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float | None]]
+    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float | ValueSpread | None]]
 ) -> str:
     """Return an SVG chart of grouped bars, labelled with their values.
 
-    `bars` maps each series to one value per group, or None for no bar.
+    `bars` maps each series to one value per group, or None for no bar. A spread also gets an error bar.
     """
     canvas = ChartCanvas(title, list(bars) if len(bars) > 1 else [])
-    axis = ChartAxis(
-        [0.0, *(value or 0.0 for row in bars.values() for value in row)], canvas.bottom, canvas.top, from_zero=True
-    )
+    values = [number for row in bars.values() for value in row if value is not None for number in _to_spread(value)]
+    axis = ChartAxis([0.0, *values], canvas.bottom, canvas.top, from_zero=True)
     canvas.draw_y_axis(axis, y_label)
     group_width = (WIDTH - RIGHT - LEFT) / len(groups)
     width = min(60.0, group_width * 0.84 / len(bars))
@@ -262,14 +263,31 @@ def draw_bar_chart(
         middle = LEFT + group_width * (index + 0.5)
         canvas.parts.append(svg_text(middle, canvas.bottom + 18, group, ' text-anchor="middle"'))
         for series_index, row in enumerate(bars.values()):
-            if (value := row[index]) is None:
-                continue
-            x, y = middle + (series_index - len(bars) / 2) * width, axis.to_pixel(value)
-            colour = COLOURS[series_index % len(COLOURS)]
-            outline = f"M{x + 1:.1f} {canvas.bottom:g}V{y:g}h{width - 2:.1f}V{canvas.bottom:g}z"
-            canvas.parts.append(f'<path d="{outline}" fill="{colour}"/>')
-            if width >= 22:
-                value_label = f"{value:.3g}" if value < 1000 else format_tick(value)
-                canvas.parts.append(svg_text(round(x + width / 2, 1), y - 4, value_label, ' class="v" text-anchor="middle"'))
+            if (value := row[index]) is not None:
+                x = middle + (series_index - len(bars) / 2) * width
+                canvas.parts += _draw_bar(_to_spread(value), x, width, axis, COLOURS[series_index % len(COLOURS)])
     canvas.draw_x_axis(x_label)
     return canvas.render_svg()
+
+
+def _to_spread(value: float | ValueSpread) -> ValueSpread:
+    """Return `value` as a spread. A single number is its own minimum, median and maximum."""
+    return value if isinstance(value, tuple) else (value, value, value)
+
+
+def _draw_bar(spread: ValueSpread, x: float, width: float, axis: ChartAxis, colour: str) -> list[str]:
+    """Return the SVG elements of a bar from 0 to the median of `spread`, with its error bar and its label."""
+    low_px, median_px, high_px = map(axis.to_pixel, spread)
+    zero_px = axis.to_pixel(0)
+    parts = [f'<path d="M{x + 1:.1f} {zero_px:g}V{median_px:g}h{width - 2:.1f}V{zero_px:g}z" fill="{colour}"/>']
+    label_x = x + width / 2
+    if low_px != high_px:  # The error bar stands beside the label, which would look like the maximum on top of it.
+        path = f"M{x + 1:.1f} {low_px:g}h6m-3 0V{high_px:g}m-3 0h6"
+        parts.append(f'<path d="{path}" fill="none" stroke="#fff" stroke-width="3"/>')
+        parts.append(f'<path d="{path}" fill="none" stroke="#222"/>')
+        label_x += 3
+    if width >= 22:
+        _, value, _ = spread
+        label = f"{value:.3g}" if abs(value) < 999.5 else format_tick(round(value))
+        parts.append(svg_text(round(label_x, 1), min(median_px, zero_px) - 4, label, ' class="v" text-anchor="middle"'))
+    return parts

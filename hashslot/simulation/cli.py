@@ -264,16 +264,7 @@ def _format_events(report: Report) -> list[str]:
 
 def _print_report(report: Report) -> None:
     """Print a simulation's `report`: its title, fixed parameters, results table, timeline and text results."""
-    from hashslot.formats.tables import format_table
-    from hashslot.simulation.values import format_name, format_value
-
-    click.echo(report.scenario.question)
-    fixed = [name for name in report.runs[0].parameters if name not in report.swept]
-    values = {name: format_value(report.runs[0].parameters[name]) for name in fixed}
-    assignments = [f"{format_name(name)}={value}" for name, value in values.items() if value]
-    click.echo(" ".join([*assignments, report.seeds]))
-    headings, rows = report.table()
-    click.echo(format_table(headings, rows, right=headings[1:]))
+    click.echo(str(report))
     for line in _format_events(report):
         click.echo(line)
     texts = [text for run in report.runs[:_MAX_RUNS_WITH_TEXT] for text in run.figures.values() if isinstance(text, str)]

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
-from hashslot.formats.charts import ChartLine, draw_bar_chart, draw_line_chart
+from hashslot.formats.charts import ChartLine, ValueSpread, draw_bar_chart, draw_line_chart
+from hashslot.formats.tables import format_table
 from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.scenario import Scenario, ScenarioRun
 from hashslot.simulation.timeline_chart import draw_timeline_chart
@@ -81,7 +82,7 @@ class Report:
         values = collect_values(metric, runs)
         if not values:
             return "-"
-        if len(values) > 1 and all(isinstance(value, bool) for value in values):
+        if len(values) > 1 and _are_booleans(values):
             return f"{sum(values)} of {len(values)}"
         lowest, middle, highest = map(format_value, self._summarize(metric, runs))
         return middle if lowest == highest else f"{middle} ({lowest} to {highest})"
@@ -94,6 +95,14 @@ class Report:
         return grouped
 
     # Text ---------------------------------------------------------------------------------------------------------
+
+    def __str__(self) -> str:
+        """Return the question, the fixed parameters and the table, as `hashslot simulate` prints them."""
+        fixed = {name: format_value(value) for name, value in self.runs[0].parameters.items() if name not in self.swept}
+        assignments = [f"{format_name(name)}={value}" for name, value in fixed.items() if value]
+        headings, rows = self.table()
+        table = format_table(headings, rows, right=headings[1:])
+        return "\n".join([self.scenario.question, " ".join([*assignments, self.seeds]), table])
 
     def table(self) -> tuple[list[str], list[list[str]]]:
         """Return the column headings and the rows of the results table, with one row per combination of parameter values.
@@ -161,8 +170,10 @@ class Report:
         x = self._choose_x_parameter()
         xs: list[Any] = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
         y_label, y_unit = _choose_unit(self._format_label(metric), collect_values(metric, self.runs))
+        if _are_booleans(collect_values(metric, self.runs)):
+            y_label += ", % of runs"
         summaries = {
-            name: {x_value: [value / y_unit for value in self._summarize(metric, runs)] for x_value, runs in row.items()}
+            name: {x_value: compute_spread(collect_values(metric, runs), y_unit) for x_value, runs in row.items()}
             for name, row in self._group_into_series(metric, x).items()
         }
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:
@@ -172,7 +183,7 @@ class Report:
                 for name, row in summaries.items()
             ]
             return draw_line_chart(title, x_label, y_label, lines)
-        bars = {name: [row[at][1] if at in row else None for at in xs] for name, row in summaries.items()}
+        bars = {name: [row.get(at) for at in xs] for name, row in summaries.items()}
         return draw_bar_chart(title, self._format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
 
     def _format_label(self, name: str) -> str:
@@ -207,6 +218,19 @@ class Report:
 def collect_values(metric: str, runs: Iterable[ScenarioRun]) -> list[Any]:
     """Return the values of `metric` in those `runs` that have one."""
     return [value for run in runs if (value := run.figures.get(metric)) is not None]
+
+
+def _are_booleans(values: list[float]) -> bool:
+    """Return whether `values` are outcomes to count, and not measurements."""
+    return all(isinstance(value, bool) for value in values)
+
+
+def compute_spread(values: list[float], unit: int = 1) -> ValueSpread:
+    """Return the minimum, median and maximum of `values` in `unit`. For Booleans, each is the percentage that is true."""
+    if _are_booleans(values):
+        percent = 100 * sum(values) / len(values)
+        return percent, percent, percent
+    return min(values) / unit, median(values) / unit, max(values) / unit
 
 
 def _choose_unit(label: str, values: list[float]) -> tuple[str, int]:

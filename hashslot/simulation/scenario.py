@@ -170,6 +170,8 @@ class Scenario:
         if not self.has_cluster:
             return ScenarioRun(parameters, seed, _check_metrics(self.function(**arguments)))
         cluster = SimulatedCluster(seed, **{name: parameters[name] for name in DEFAULTS}, tells=record_timeline)
+        if "shards" in accepted and self._takes_nodes_for_shards:
+            arguments["shards"] = parameters["nodes"] // (1 + parameters["replicas"])
         metrics = _check_metrics(self.function(cluster, **arguments))
         recorder = get_world(cluster).recorder
         timeline = recorder.finish() if recorder is not None else None
@@ -230,11 +232,14 @@ def scenario_from_function(function: Callable[..., Any], module: Any = None, sou
     for name, parameter in parameters.items():
         if name not in ("cluster", "seed"):
             defaults[name] = None if parameter.default is parameter.empty else parameter.default
+    shards: tuple[Any, ...] = ()
+    if "cluster" in parameters and "shards" in parameters and "nodes" not in parameters:
+        shards = tuple(list_values(defaults.pop("shards") or ()))
     chart = ChartSpec(**getattr(module, "CHART", {}))
     in_process = getattr(module, "HERE", False)
     select = getattr(module, "select_parameters", None)
     question, _, description = docstring.partition("\n")
-    return Scenario(source, question, function, defaults, chart, in_process, select, description.strip())
+    return Scenario(source, question, function, defaults, chart, in_process, select, description.strip(), shards)
 
 
 def _scenario_from_module(module: Any, source: str) -> Scenario:

@@ -16,6 +16,7 @@ from dataclasses import replace
 from queue import SimpleQueue
 from typing import Any
 
+from hashslot.local.interrupts import block_interrupts, unblock_interrupts
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.subprocesses import build_python_command
 from hashslot.simulation.labels import label_values
@@ -112,7 +113,8 @@ class SweepWorker:
         # A scenario may import modules from the working directory. It comes last, so that it hides no other module.
         program = "import sys; from hashslot.simulation.sweep import serve_requests; sys.path.append(''); serve_requests()"
         command, environment = build_python_command(["-c", program])
-        self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        with block_interrupts():
+            self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run_once(self, source: str, parameters: dict[str, Any], seed: int) -> ScenarioRun:
         """Have the worker process run a scenario once with `parameters` and `seed`, and return the result.
@@ -148,6 +150,7 @@ def serve_requests() -> None:
     scenarios: dict[str, Scenario] = {}
     while True:
         try:
+            unblock_interrupts()  # A Ctrl-C during the imports is raised here.
             source, parameters, seed = pickle.load(requests)
         except (EOFError, KeyboardInterrupt):
             return

@@ -174,3 +174,7 @@ def test_exception_carries_the_finished_runs(monkeypatch, error):
 
 def test_event_after_five_milliseconds_gets_a_note_on_units():
     assert "For seconds" in summarize(make_load(), [TimeSpan(0.005, 0.006)]).figures["notes"]
+
+
+def test_chart_by_phase_has_error_bars_only_where_the_seeds_differ(report):
+    assert report.svg("outage-ms-by-phase").count('stroke="#222"') == 2

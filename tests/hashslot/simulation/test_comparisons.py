@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import re
+import signal
 from functools import partial
 from statistics import mean, median
 
@@ -13,6 +16,7 @@ from click.testing import CliRunner
 
 from hashslot import simulate
 from hashslot.simulation import cli
+from hashslot.simulation.sweep import SweepWorker
 
 FEW_KEYS = {"keys": "uniform", "count": 400, "nodes": 4}
 
@@ -179,3 +183,36 @@ def test_usual_mistake_in_a_file_gets_advice(tmp_path, text, advice):
     path.write_text(text)
     with pytest.raises(simulate.ScenarioError, match=advice):
         simulate.run(path)
+
+
+@pytest.mark.parametrize(("given", "counts"), [({}, [4]), ({"shards": [1, 2]}, [1, 2]), ({"nodes": 4}, [2])])
+def test_argument_shards_of_a_scenario_sizes_its_cluster(given, counts):
+    def scenario(cluster, shards=4):
+        cluster.kill(f"p{shards}")
+        return {"received": shards}
+
+    rows = simulate.run(scenario, **given).rows()
+    assert [(row["received"], row["nodes"]) for row in rows] == [(count, 2 * count) for count in counts]
+
+
+def test_printed_report_is_the_commands_table():
+    report = simulate.run("placement", **FEW_KEYS)
+    assert str(report).startswith(report.scenario.question) and "| busiest / mean |" in str(report)
+
+
+def test_chart_shows_how_often_a_rare_outcome_occurs():
+    chart = simulate.run(lambda seed: {"down": seed == 3}, seeds=8).svg()
+    assert ">down, % of runs<" in chart and ">12.5<" in chart
+
+
+def test_error_bar_reaches_from_the_minimum_to_the_maximum():
+    chart = simulate.run(lambda seed: {"gap": (0, 1, 10)[seed - 1]}, seeds=3).svg()
+    bottom, *_, top = re.findall(r'class="g" d="M\d+ (\d+)H', chart)
+    assert f" {bottom}h6m-3 0V{top}m" in chart
+
+
+@pytest.mark.skipif(os.name != "posix", reason="needs a signal mask")
+def test_worker_exits_quietly_after_ctrl_c_before_its_imports(capfd):
+    with SweepWorker()._process as process:
+        process.send_signal(signal.SIGINT)
+    assert (process.returncode, capfd.readouterr().err) == (0, "")
