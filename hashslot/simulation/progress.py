@@ -36,7 +36,7 @@ class RunProgressBar:
 
 @contextmanager
 def show_stages() -> Iterator[Callable[[int, int, str], None]]:
-    """Yield a `RunProgressBar` or, if stderr is not a terminal, a callback that prints the first stage of each run."""
+    """Yield a `RunProgressBar` or, if stderr is not a terminal, a callback that prints each stage of a run once."""
     if sys.stderr.isatty():
         with RunProgressBar() as bar:
             yield bar
@@ -44,9 +44,10 @@ def show_stages() -> Iterator[Callable[[int, int, str], None]]:
     announced = set()
 
     def announce(done: int, total: int, stage: str) -> None:
-        """Print a line if a new run has begun."""
-        if done not in announced:
-            announced.add(done)
-            print(f"Run {done + 1} of {total}: {stage} ...", file=sys.stderr, flush=True)
+        """Print a line if a new stage has begun. A count after a colon does not make it a new one."""
+        name = stage.partition(": ")[0]
+        if (done, name) not in announced:
+            announced.add((done, name))
+            print(f"Run {done + 1} of {total}: {name} ...", file=sys.stderr, flush=True)
 
     yield announce
