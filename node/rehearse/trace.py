@@ -90,7 +90,7 @@ class Replied(Struct, frozen=True, tag=True):
     Attributes:
         outcome: None if it has been redirected instead of run.
         keys: Its keys, if it has had an effect.
-        digests: Present if it has the command of a breakpoint for replies, and so may be the stopped request or its repeat.
+        digests: Present if it has the command of a breakpoint for replies, or if the breakpoint `measures_all`.
         changes: The quantities that it has changed, under the same condition.
     """
 
@@ -140,12 +140,14 @@ class Breakpoint(Struct, frozen=True):
         pattern: A glob pattern for its first key.
         ordinal: Its position among the matching requests of all nodes, from 1.
         outcome: None to stop before it runs. Otherwise only requests with this outcome match, and the reply stops.
+        measures_all: Whether all requests report their digests and changes, because any of them may be repeated.
     """
 
     command: str = ""
     pattern: bytes = b"*"
     ordinal: int = 1
     outcome: RequestOutcome | None = None
+    measures_all: bool = False
 
     def matches(self, request: Arrived) -> bool:
         """Return whether `request` has the breakpoint's command and key."""

@@ -170,6 +170,8 @@ class RequestTracer:
         failed, counter, count = self._failing
         if (request.command, request.args, request.queued) != (failed.command, failed.args, failed.queued):
             return False
+        if request.key != failed.key:  # The arguments have only the beginning of a long key.
+            return False
         with suppress(OSError):  # The directory is being removed.
             return self._directory.add_match(counter) <= count
         return False
@@ -249,7 +251,7 @@ class RequestTracer:
     def _watch_keys(self, client: Client, command: Command, args: Args, request: Arrived) -> RequestKeys:
         """Record the state of the keys of `request` before it runs, and return that record for a later comparison."""
         at = self._breakpoint
-        may_repeat = at is not None and at.outcome is not None and at.command in ("", request.command)
+        may_repeat = at is not None and (at.measures_all or (at.outcome is not None and at.command in ("", request.command)))
         digest_value = self._digest_value if may_repeat else None
         return RequestKeys(client.database, _list_parts(client, command, args), self._core.context.now_ms, digest_value)
 

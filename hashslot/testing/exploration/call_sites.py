@@ -22,13 +22,15 @@ from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_reque
 from hashslot.node.rehearse.trace import Arrived, CommandRan
 from hashslot.testing.exploration.client_patches import CLIENT_PACKAGES, Method, list_classes, wrap_methods
 from hashslot.testing.exploration.client_settings import read_retries, read_timeout_s
+from hashslot.testing.exploration.helper_functions import count_helpers
 from hashslot.testing.exploration.origins import CallOrigin, find_origin
+from hashslot.testing.exploration.syntax import CodeLine
 
 LIBRARY_SEPARATOR = ", through "
 """In `Call.site`, between the line of the application and that of a library."""
 _TRANSPARENT_PACKAGES = frozenset((*CLIENT_PACKAGES, "hashslot", "opentelemetry", "wrapt"))
 """Their lines say nothing about the origin of a request."""
-_MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
+CLIENT_MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
 _METHOD = "execute_command"
 _RUNNER_PACKAGES = frozenset(("_pytest", "pluggy", "pytest_asyncio"))
 _TEST_FILE = re.compile(r"(tests?(_.*)?|.*_tests?|conftest)\.py")
@@ -44,7 +46,7 @@ class Call:
         site: The application's file and line, with those of a library between it and the client; "" if unknown.
         stack_id: Equal for the calls that one line makes in a loop.
         test_lines: The lines of test code on its stack.
-        path_id: Equal for the calls that have the same lines of the application on their stacks, in any test.
+        application_lines: The lines of the project on its stack, innermost first and without test code.
         timeout_s: The client's timeout; infinite if it has none, and None if unknown, as for an asyncio client without one.
         retries: How often the client repeats the command after a connection error; None if unknown.
     """
@@ -53,7 +55,7 @@ class Call:
     site: str
     stack_id: int
     test_lines: tuple[str, ...] = ()
-    path_id: int = 0
+    application_lines: tuple[CodeLine, ...] = ()
     timeout_s: float | None = None
     retries: int | None = None
     origin: CallOrigin = field(default_factory=find_origin)
@@ -62,6 +64,20 @@ class Call:
     def operation(self) -> tuple[int, tuple[str, ...]]:
         """A value that is equal for the calls that one line of a test causes in one thread."""
         return self.origin.thread_id, self.test_lines
+
+    @property
+    def caller(self) -> str:
+        """The location of the application's line that has chosen the request, if `site` is in a helper. Otherwise ""."""
+        count = count_helpers(self.application_lines)
+        if not 0 < count < len(self.application_lines):
+            return ""
+        line = self.application_lines[count]
+        return format_location(line.path, line.number)
+
+    @property
+    def is_in_destructor(self) -> bool:
+        """Whether a `__del__` method of the application has made this call, and so cannot pass an error on."""
+        return any(line.code.co_name == "__del__" for line in self.application_lines)
 
 
 def build_call_key(args: Sequence[bytes]) -> tuple[bytes, ...]:
@@ -111,7 +127,7 @@ class CallLog:
             return log_and_call
 
         try:
-            with wrap_methods(list_classes(*_MODULES), _METHOD, wrap):
+            with wrap_methods(list_classes(*CLIENT_MODULES), _METHOD, wrap):
                 yield
         finally:
             is_active = False
@@ -142,8 +158,8 @@ def _encode_argument(arg: object) -> bytes:
     return text[: RecentRequests.argument_bytes_kept].encode(errors="replace")
 
 
-def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...], int]:
-    """Return `site`, `stack_id`, `test_lines` and `path_id` for a `Call`.
+def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...], tuple[CodeLine, ...]]:
+    """Return `site`, `stack_id`, `test_lines` and `application_lines` for a `Call`.
 
     `frame` is the innermost frame. A subclass's `execute_command` is the same line for all requests, so it is used as the
     location only if the stack has no other application or library code.
@@ -157,8 +173,6 @@ def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...],
         positions.append((path, frame.f_lineno, frame.f_lasti))
         if own and is_test_code(path):
             test_lines.append(_format_frame(frame))
-        elif own and is_application_file(path):
-            application_lines.append((path, frame.f_lineno))
         if not own and _get_package(frame) not in _TRANSPARENT_PACKAGES:
             if frame.f_code.co_name == _METHOD:
                 override = _format_frame(frame)
@@ -166,11 +180,13 @@ def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...],
                 own = _format_frame(frame)
             elif not library and _is_installed(path):
                 library = _format_frame(frame)
+        if own and is_application_file(path) and not is_test_code(path) and _get_package(frame) not in _TRANSPARENT_PACKAGES:
+            application_lines.append(CodeLine(path, frame.f_lineno, frame.f_code))
         frame = frame.f_back
     if not test_lines and is_test_code(own.rpartition(":")[0]):
         test_lines.append(own)
     site = LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override
-    return site, hash(tuple(positions)), tuple(test_lines), hash(tuple(application_lines))
+    return site, hash(tuple(positions)), tuple(test_lines), tuple(application_lines)
 
 
 def is_called_by_application() -> bool:

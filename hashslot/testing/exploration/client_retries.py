@@ -8,7 +8,7 @@ Only redis-py 3 has no such loop for connection errors, so its calls are repeate
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib import import_module
@@ -40,6 +40,27 @@ def force_retries() -> Iterator[None]:
             old = {owner.__name__: [owner] for owner in list_classes("client") if owner.__module__ == "redis.client"}
             patches.enter_context(wrap_methods(old.get("Redis", ()), "execute_command", _repeat_call))
             patches.enter_context(wrap_methods(old.get("Pipeline", ()), "execute", _repeat_call))
+        yield
+
+
+@contextmanager
+def limit_retries(is_futile: Callable[[], bool]) -> Iterator[None]:
+    """Make clients give up after one retry while `is_futile()`, inside the context. One without a limit keeps trying."""
+
+    def wrap(owner: type, original: Method) -> Method:
+        """Wrap `original`, a method of a client's `Retry` class."""
+
+        def call(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
+            """Call the original method on `policy`, or on a copy with fewer retries."""
+            if is_futile():
+                policy = copy.copy(policy)
+                policy._retries = min(policy._retries, 1)
+            return original(policy, *args, **kwargs)
+
+        return call
+
+    policies = list_classes("retry", "asyncio.retry")
+    with wrap_methods(policies, "call_with_retry", wrap), wrap_methods(policies, "get_retries", wrap):
         yield
 
 

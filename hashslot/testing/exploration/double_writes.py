@@ -91,8 +91,7 @@ def _duplicates_effect(first: Request, later: Request, requests: Sequence[Reques
 
     It has if it changes the same quantity again, such as a counter, or creates a second key with a similar name.
     """
-    earlier = {change.subject: change for change in first.changes}
-    if any(change.subject in earlier and _repeats_change(earlier[change.subject], change) for change in later.changes):
+    if has_changed_again(first, later):
         return True
     since = requests[first.index : later.index + 1]
     deleted = {state.key for request in since for state in request.keys if not state.exists}
@@ -101,6 +100,12 @@ def _duplicates_effect(first: Request, later: Request, requests: Sequence[Reques
         for old in _list_created_keys(first) - deleted - {state.key for state in later.keys}
         for new in _list_created_keys(later)
     )
+
+
+def has_changed_again(first: Request, later: Request) -> bool:
+    """Return whether the write `later` has moved a quantity further that the write `first` has changed."""
+    earlier = {change.subject: change for change in first.changes}
+    return any(change.subject in earlier and _repeats_change(earlier[change.subject], change) for change in later.changes)
 
 
 def _repeats_change(first: Change, later: Change) -> bool:

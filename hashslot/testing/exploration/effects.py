@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, get_args
 
 from hashslot.testing.exploration.call_sites import format_location
 from hashslot.testing.exploration.double_writes import find_repeat
@@ -12,6 +12,7 @@ from hashslot.testing.exploration.faults import REPLY_FAULTS, Fault
 from hashslot.testing.exploration.missing_ttls import UsualTtls
 from hashslot.testing.exploration.paired_writes import Damage
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
+from hashslot.testing.exploration.recoveries import Mistake, find_mistakes
 from hashslot.testing.exploration.unfinished_operations import find_unfinished
 
 
@@ -20,12 +21,12 @@ class SideEffect:
     """The subject of a warning.
 
     Attributes:
-        request: The write that has taken effect twice, or that lacks a later request.
+        request: The write that has taken effect twice, or that lacks a later request. See also `find_mistakes`.
         other: Its repeat, or that later request in the run without faults.
         key: The key without a TTL.
     """
 
-    kind: Literal["double write", "missing TTL"] | Damage
+    kind: Literal["double write", "missing TTL"] | Damage | Mistake
     run: RunResult
     request: Request
     other: Request
@@ -37,7 +38,19 @@ class SideEffect:
 
         The second is needed because different lines may follow the same write.
         """
-        return (self.request,) if self.kind == "double write" else (self.request, self.other)
+        return (self.request, self.other) if self.lacks_request else (self.request,)
+
+    @property
+    def handler(self) -> str:
+        """The location of the error handler that has made the mistake, or "" if the warning is not about one."""
+        if self.kind == "missed handler":
+            return self.run.recording.missed_handler
+        return self.run.recording.handler if self.kind in get_args(Mistake) else ""
+
+    @property
+    def lacks_request(self) -> bool:
+        """Whether the damage is that the request `other` is missing."""
+        return self.kind in ("missing TTL", *get_args(Damage))
 
 
 class Baseline:
@@ -65,6 +78,8 @@ class Baseline:
         if fired.fault is Fault.FAILED_REQUEST:
             for damage, write, missing in find_unfinished(usual, at, recording):
                 yield SideEffect(damage, run, write, missing)
+            for mistake, request, other in find_mistakes(usual, recording):
+                yield SideEffect(mistake, run, request, other)
 
 
 def has_asserted_repeated_delete(run: RunResult) -> bool:

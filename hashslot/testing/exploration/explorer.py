@@ -16,6 +16,7 @@ from typing import NamedTuple
 from hashslot.formats.quantities import format_count
 from hashslot.testing.exploration.effects import Baseline, SideEffect, has_asserted_repeated_delete
 from hashslot.testing.exploration.faults import (
+    FAILED_CALL_FAULTS,
     LASTING_FAULTS,
     NO_SLOTS,
     REPLY_FAULTS,
@@ -25,7 +26,7 @@ from hashslot.testing.exploration.faults import (
     Injection,
     RunPlan,
 )
-from hashslot.testing.exploration.identities import FindingId, SourceIndex, has_wrong_result
+from hashslot.testing.exploration.identities import FindingId, SourceIndex, has_wrong_result, name_problem
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
 from hashslot.testing.exploration.senders import list_setup_requests
@@ -229,6 +230,8 @@ def _count_outcome(findings: Findings, result: RunResult, place: Hashable, *, is
         findings.raised += 1
         findings.unretried += not result.recording.options.retry
     elif result.error is not None:
+        if result.recording.options.counts_errors:  # Each entry for the file of accepted findings needs its own replay.
+            place = place, name_problem(result), result.recording.handler
         kind = place if result.recording.fired else None, result.error.kind, result.error.location
         findings.failures.setdefault(kind, []).append(result)
     elif result.is_skipped:
@@ -276,7 +279,8 @@ def _has_failed(result: RunResult) -> bool:
 def _add_warnings(findings: Findings, effects: Iterable[SideEffect]) -> None:
     """Record each of `effects`, a double write or a missing TTL, as a warning in `findings`."""
     for effect in effects:
-        findings.warnings.setdefault(" ".join((effect.kind, *(each.place for each in effect.causes))), []).append(effect)
+        sources = (f"{each.source} {each.arrived.command}" for each in effect.causes)
+        findings.warnings.setdefault(" ".join((effect.kind, effect.handler, *sources)), []).append(effect)
         findings.is_strict |= effect.run.recording.options.strict
 
 
@@ -327,7 +331,7 @@ class BlockExplorer:
         self._compare_runs()
         for fault in self._options.faults:
             if (reason := self._impossible.get(fault)) and (reason != NO_SLOTS or fault in self._options.named):
-                self._note(f"{fault.value} was not tried: {reason}.")
+                self.add_note(f"{fault.value} was not tried: {reason}.")
         self._add_trials(self._second, (), self._name, False)
 
     def explore(self) -> Runs:
@@ -337,7 +341,7 @@ class BlockExplorer:
         """
         while self.pending and None not in self._findings.failures:
             if self._options.counts_errors and self._hangs >= _HANGS_MAX and self._findings.has_failed:
-                self._note(f"The remaining faults were not tried, because {_HANGS_MAX} runs did not end.")
+                self.add_note(f"The remaining faults were not tried, because {_HANGS_MAX} runs did not end.")
                 self._findings.is_cut_short = True
                 return
             yield from self.try_fault(self.pending.popleft())
@@ -360,7 +364,7 @@ class BlockExplorer:
                 "If the servers do not come from a hashslot fixture, call their reset() first."
             )
         if text := _describe_difference(self._first.count_commands(polls=True), self._second.count_commands(polls=True)):
-            self._note(f"The number of polls varies between runs: {text}.")
+            self.add_note(f"The number of polls varies between runs: {text}.")
 
     def _add_trials(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], earlier_place: Hashable, follows_poll: bool
@@ -371,7 +375,7 @@ class BlockExplorer:
         """
         sampled = sequence.sample(self._patterns)
         if not earlier and (omitted := len(sequence.explored) - len(sampled)):
-            self._note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
+            self.add_note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
         setup = list_setup_requests([*self._second.explored, *sequence.explored]) if self._options.counts_errors else ()
         for request, loop in sampled:
             for fault in () if request in setup else self._list_faults(request):
@@ -399,7 +403,7 @@ class BlockExplorer:
             self._findings.requests += 1
         if result.recording.waited_s and result.error is None and self.get_timeout(request) is None:
             self._tries_unknown_timeouts = False
-            self._note(
+            self.add_note(
                 f"late-reply was not tried for a client that did not disconnect within "
                 f"{result.recording.waited_s:g} s. If it has a timeout, pass that as {self._options.name_option('timeout')}."
             )
@@ -413,23 +417,23 @@ class BlockExplorer:
         if has_hung(result):
             self._hangs += 1
         if options.counts_errors and not options.strict and has_asserted_repeated_delete(result):
-            self._note(
+            self.add_note(
                 "Runs were not counted in which the test asserts the reply of a repeated DEL or UNLINK, which finds "
                 f"nothing to delete. With {options.name_option('strict')}, they fail: {request.place}"
             )
             return
         if (yield from self._fails_by_delay_alone(result)):
-            self._note(f"Runs were not counted that also fail if their request is only delayed: {request.place}")
+            self.add_note(f"Runs were not counted that also fail if their request is only delayed: {request.place}")
             return
         counts = yield from self._classify_findings(result)
         has_passed = counts and _count_outcome(self._findings, result, trial.place, is_poll=is_poll or trial.follows_poll)
         never_retries = not options.retry and request.call and request.call.retries == 0
         if trial.fault in REPLY_FAULTS and request.has_effect and never_retries:
-            self._note(_NO_RETRIES)
+            self.add_note(_NO_RETRIES)
         if options.retry and trial.fault is Fault.CLOSED and request.call is None and result.has_raised_injected_error:
-            self._note(_NO_FORCED_RETRIES)
+            self.add_note(_NO_FORCED_RETRIES)
         if result.has_raised_injected_error and result.recording.ended_tasks:
-            self._note(f"A run was not checked, because a task or thread ended: {result.recording.ended_tasks[0]}")
+            self.add_note(f"A run was not checked, because a task or thread ended: {result.recording.ended_tasks[0]}")
         if has_passed and options.pairs and not trial.earlier and trial.fault not in LASTING_FAULTS:
             self._add_trials(self._get_remainder(result.recording), result.plan.injections, trial.place, is_poll)
 
@@ -557,10 +561,10 @@ class BlockExplorer:
                 continue
             if fault is Fault.LATE_REPLY and request.arrived.command.endswith("subscribe"):  # A subscriber does not wait.
                 continue
-            if fault in UNAVOIDABLE_FAULTS and fault not in (*self._options.named, self._options.unavoidable_fault):
+            if fault in UNAVOIDABLE_FAULTS and fault not in (*self._options.named, *self._options.unavoidable_faults):
                 continue
             if omission := self._explain_omission(fault, request):
-                self._note(omission)
+                self.add_note(omission)
             else:
                 yield fault
 
@@ -575,6 +579,8 @@ class BlockExplorer:
                 "late-reply was not tried for a client without a timeout. "
                 f"If the code has its own, pass that as {self._options.name_option('timeout')}."
             )
+        if fault in FAILED_CALL_FAULTS and request.call is not None and request.call.is_in_destructor:
+            return "Requests from __del__ were not made to fail for good, because a destructor cannot pass an error on."
         if fault is not Fault.DOWNTIME or fault in self._options.named:
             return ""
         if not self._options.knows_errors:
@@ -597,7 +603,7 @@ class BlockExplorer:
         """Return whether the client of `request` is known to repeat it after a connection error."""
         return request.call is not None and (self._options.retry or bool(request.call.retries))
 
-    def _note(self, text: str) -> None:
+    def add_note(self, text: str) -> None:
         """Add the note `text` to the exploration's findings, unless they already have it."""
         if text not in self._findings.notes:
             self._findings.notes.append(text)

@@ -1,4 +1,4 @@
-"""The fault `failed-request`: one request fails however often it is sent, while all others work. Performs I/O: a file.
+"""The faults `failed-request` and `failed-reply`: each retry of one request fails. Performs I/O: a file.
 
 The nodes close the connection on each arrival of the same request, and count those arrivals in a shared file. The fault
 must be over when the test sends that request itself, to check the result. So the test's thread ends it, by using up the
@@ -12,6 +12,7 @@ import msgspec
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.testing.exploration.call_sites import Call, build_call_key
+from hashslot.testing.exploration.client_errors import ClientError
 from hashslot.testing.exploration.recording import Request
 
 _COUNTER = b"failed-request"
@@ -19,7 +20,7 @@ _ATTEMPTS_MAX = 200
 _UNOBSERVED_ATTEMPTS_MAX = 25
 """The limit for a client whose calls are unknown. It exceeds the default retries of redis-py (10) and ioredis (20)."""
 _APPLICATION_RETRY_S = 0.5
-"""For this long, the application's own repeats of the call fail too. A worker that keeps trying then succeeds."""
+"""The application's own repeats fail too, until it has paused for this long. A worker that keeps trying then succeeds."""
 
 
 class FailedRequest:
@@ -30,6 +31,7 @@ class FailedRequest:
         self._directory = directory
         self._request: Request | None = None
         self._began_ns = 0
+        self._errors: list[ClientError] = []
 
     def begin(self, request: Request) -> list[object]:
         """Begin the fault for `request`, and return the command that all nodes must receive for it."""
@@ -49,6 +51,17 @@ class FailedRequest:
             self._request = None
             self._directory.add_match(_COUNTER, _ATTEMPTS_MAX)
 
+    def is_failing_again(self) -> bool:
+        """Return whether the fault still lasts, although the client has already given up once."""
+        return self._request is not None and bool(self._errors)
+
+    def on_error(self, error: ClientError) -> None:
+        """Note that a client has given up. That ends `failed-reply`, so that the application's own retry takes effect."""
+        self._errors.append(error)
+        request = self._request
+        if request is not None and request.has_effect:
+            self.end()
+
     def on_call(self, key: tuple[bytes, ...], call: Call) -> None:
         """End the fault if `call`, whose arguments are `key`, is about to send the same request for another purpose."""
         request = self._request
@@ -59,5 +72,11 @@ class FailedRequest:
             return
         # A cluster's pipeline retries with calls of its own, which have another stack.
         is_repeated_by_application = call.stack_id == request.call.stack_id
-        if is_repeated_by_application and call.time_ns - self._began_ns > _APPLICATION_RETRY_S * 1e9:
+        if is_repeated_by_application and self._measure_wait_s(call) > _APPLICATION_RETRY_S:
             self.end()
+
+    def _measure_wait_s(self, call: Call) -> float:
+        """Return how long the application has waited before `call`, without the time of the attempts if that is known."""
+        if self._errors:
+            return sum(error.measure_pause_s() for error in self._errors)
+        return (call.time_ns - self._began_ns) / 1e9

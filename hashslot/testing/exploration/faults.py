@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
+from math import inf
 from urllib.parse import quote, unquote, unquote_to_bytes
 
 from hashslot.formats.units import parse_duration
@@ -28,6 +29,7 @@ class Fault(Enum):
     SLOT_MOVE = "slot-move"
     DOWNTIME = "downtime"
     FAILED_REQUEST = "failed-request"
+    FAILED_REPLY = "failed-reply"
     LOST_WRITE = "lost-write"
     STALE_REPLICA = "stale-replica"
     OOM = "oom"
@@ -36,14 +38,18 @@ class Fault(Enum):
 
 DEFAULT_FAULTS = (
     Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.SLOT_MOVE, Fault.DOWNTIME,
-    Fault.FAILED_REQUEST,
+    Fault.FAILED_REQUEST, Fault.FAILED_REPLY,
 )  # fmt: skip
-"""These lose no acknowledged write. All but the last two are over when the client notices them."""
-UNAVOIDABLE_FAULTS = frozenset((Fault.DOWNTIME, Fault.FAILED_REQUEST))
-"""These outlast a client's retries, so that the application gets an error. By default, a request gets one of them."""
-REPLY_FAULTS = frozenset((Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_AFTER))
+"""These lose no acknowledged write. All but the last three are over when the client notices them."""
+FAILED_CALL_FAULTS = frozenset((Fault.FAILED_REQUEST, Fault.FAILED_REPLY))
+"""These fail each retry of one request, while all other requests work."""
+UNAVOIDABLE_FAULTS = FAILED_CALL_FAULTS | {Fault.DOWNTIME}
+"""These outlast a client's retries, so that the application gets an error."""
+REPLY_FAULTS = frozenset((Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_AFTER, Fault.FAILED_REPLY))
 """These happen after the request has run. The others begin before it."""
-WRITE_FAULTS = frozenset((Fault.LOST_REPLY, Fault.CRASH_AFTER, Fault.LOST_WRITE, Fault.STALE_REPLICA, Fault.OOM))
+WRITE_FAULTS = frozenset(
+    (Fault.LOST_REPLY, Fault.CRASH_AFTER, Fault.FAILED_REPLY, Fault.LOST_WRITE, Fault.STALE_REPLICA, Fault.OOM)
+)
 """At a request without effect, these do nothing or equal another fault."""
 LASTING_FAULTS = UNAVOIDABLE_FAULTS | {Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE}
 """These last until the end of the block, or up to a time limit."""
@@ -62,7 +68,7 @@ NO_SLOTS = "a standalone server has no slots"
 
 def choose_duration_s(fault: Fault, *, is_call_known: bool) -> float:
     """Return after how many seconds the lasting `fault` usually ends. `is_call_known` refers to its request."""
-    if fault is Fault.FAILED_REQUEST and not is_call_known:
+    if fault in FAILED_CALL_FAULTS and not is_call_known:
         return UNOBSERVED_RETRIES_S_MAX
     return DOWNTIME_S_MAX if fault in UNAVOIDABLE_FAULTS else LASTING_S_MAX
 
@@ -107,9 +113,9 @@ class ExploreOptions:
     knows_errors: bool = True
 
     @property
-    def unavoidable_fault(self) -> Fault:
-        """The default one of `UNAVOIDABLE_FAULTS`. Downtime ends with its block, and would break a whole test's checks."""
-        return Fault.FAILED_REQUEST if self.counts_errors else Fault.DOWNTIME
+    def unavoidable_faults(self) -> frozenset[Fault]:
+        """The default `UNAVOIDABLE_FAULTS`. Downtime ends with its block, and would break a whole test's checks."""
+        return FAILED_CALL_FAULTS if self.counts_errors else frozenset((Fault.DOWNTIME,))
 
     def name_option(self, name: str) -> str:
         """Return the option `name` as the user writes it: as a flag of pytest for a whole test, or else as an argument."""
@@ -164,6 +170,7 @@ class Injection:
     `block_s` is how long the block lasts without faults. It is not part of the ID, so a replay assumes a long block.
     With `only_delay_s`, the request is held for that time instead of getting the fault.
     `usual_statuses` is as in `Recording`, and is not part of the ID either.
+    A late reply does not fire if it would have to wait for a timeout above `wait_s_max`.
     """
 
     fault: Fault
@@ -171,6 +178,7 @@ class Injection:
     block_s: float = field(default=_UNKNOWN_BLOCK_S, compare=False)
     only_delay_s: float = 0
     usual_statuses: tuple[int, ...] = field(default=(), compare=False)
+    wait_s_max: float = field(default=inf, compare=False)
 
     def __str__(self) -> str:
         """Return the ID of this planned fault as fault/command/key/position, such as `lost-reply/decrby/balance/1w`."""

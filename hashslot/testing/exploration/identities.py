@@ -8,22 +8,23 @@ If the statement is unknown, as for a request of another process, the masked key
 from __future__ import annotations
 
 import ast
-import gc
 import linecache
 import re
-import warnings
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR, is_test_file
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.faults import REPLY_FAULTS, ExploreOptions, Fault
 from hashslot.testing.exploration.key_masks import mask_key
+from hashslot.testing.exploration.paired_writes import Damage
 from hashslot.testing.exploration.points import KeyGeneralizer
 from hashslot.testing.exploration.recording import Request, RunResult
+from hashslot.testing.exploration.recoveries import Mistake
+from hashslot.testing.exploration.syntax import parse_source
 from hashslot.testing.exploration.time_limit import has_hung
 
 SEPARATOR = " | "
@@ -31,13 +32,13 @@ _UNKNOWN_FUNCTION = "unknown"
 _FAULTS_OF_WARNINGS = {
     "double write": Fault.LOST_REPLY,
     "missing TTL": Fault.DOWNTIME,
-    "leaked lock": Fault.FAILED_REQUEST,
-    "half-finished update": Fault.FAILED_REQUEST,
-    "dangling reference": Fault.FAILED_REQUEST,
+    **dict.fromkeys((*get_args(Damage), *get_args(Mistake)), Fault.FAILED_REQUEST),
 }
 _KEY_TEXT = re.compile(r"key (?P<prefix>[A-Za-z_.-]+:)?\S*")
 """The text of an unknown statement. No Python statement has this form, and neither has an entry of version 0.5."""
 _SETTER_SEPARATOR = " from "
+_CALLERS = re.compile(r"( # (for|caught in) [^#']+::[\w.<>]+)+$")
+"""After a statement, the functions that have called its helper, and that have caught its error."""
 
 
 class Statement(NamedTuple):
@@ -66,12 +67,12 @@ class FindingId(NamedTuple):
     @property
     def statement(self) -> Statement:
         """The statement that sends the request."""
-        return Statement(self.function, self.text)
+        return Statement(self.function, _CALLERS.sub("", self.text))
 
     def widen(self) -> FindingId:
-        """Return the entry that version 0.5 wrote for this finding, which has only the prefixes of keys."""
+        """Return the entry that version 0.5 wrote for this finding, which has no callers, and only the prefixes of keys."""
         kind, separator, setter = self.problem.partition(_SETTER_SEPARATOR)
-        return self._replace(problem=kind + separator + _widen_text(setter), text=_widen_text(self.text))
+        return self._replace(problem=kind + separator + _widen_text(setter), text=self.statement.widen().text)
 
     def is_tested_by(self, options: ExploreOptions) -> bool:
         """Return whether an exploration with `options` injects the faults that show this problem."""
@@ -116,6 +117,15 @@ def has_wrong_result(run: RunResult) -> bool:
     return run.error.kind == "AssertionError" or not name or is_test_file(name)
 
 
+def name_problem(run: RunResult) -> str:
+    """Return the problem of the failed `run` as an accepted finding names it, such as "KeyError after downtime"."""
+    assert run.error is not None
+    # One test notices a lost message by an assertion, and another by waiting for ever.
+    problem = "failure" if has_hung(run) or has_wrong_result(run) else run.error.kind
+    faults = "+".join(classify_fault(each.fault, each.request).value for each in run.recording.fired)
+    return f"{problem} after {faults}"
+
+
 class SourceIndex:
     """The statements of a project's files."""
 
@@ -134,8 +144,8 @@ class SourceIndex:
         If a later request is missing, such as the one that sets a TTL, the ID also names its statement.
         """
         request, other = effect.request, effect.other
-        if effect.kind == "double write":
-            return self._identify(effect.kind, request, effect.run.plan.injections[0].breakpoint.pattern)
+        if not effect.lacks_request:
+            return self._identify(effect.kind, request, effect.run.plan.injections[0].breakpoint.pattern, effect.handler)
         is_one_key = effect.kind in ("missing TTL", "leaked lock")
         missing = self.find_statement(other, _compare_keys(other, request) if is_one_key else b"")
         problem = effect.kind + _SETTER_SEPARATOR + missing.text.replace("|", "/")
@@ -149,26 +159,34 @@ class SourceIndex:
         fired = run.recording.fired
         if run.error is None or run.has_raised_injected_error or not fired:
             return None
-        # One test notices a lost message by an assertion, and another by waiting for ever.
-        problem = "failure" if has_hung(run) or has_wrong_result(run) else run.error.kind
-        faults = "+".join(classify_fault(each.fault, each.request).value for each in fired)
         pattern = run.plan.injections[len(fired) - 1].breakpoint.pattern
-        return self._identify(f"{problem} after {faults}", fired[-1].request, pattern)
+        return self._identify(name_problem(run), fired[-1].request, pattern, run.recording.handler)
 
-    def _identify(self, problem: str, request: Request, pattern: bytes) -> FindingId:
-        """Build the `FindingId` for `problem` from the command of `request` and the source statement that sent it."""
-        statement = self.find_statement(request, pattern)
-        return FindingId(statement.function, problem, request.arrived.command.upper().replace("|", " "), statement.text)
+    def _identify(self, problem: str, request: Request, pattern: bytes, handler: str = "") -> FindingId:
+        """Build the `FindingId` for `problem` from the command of `request` and the source statement that sent it.
+
+        It also names the functions of a helper's caller and of the location `handler`, if they are other ones.
+        """
+        function, text = self.find_statement(request, pattern)
+        named = {function}
+        for role, location in (("for", request.call.caller if request.call else ""), ("caught in", handler)):
+            if (other := self._look_up(location)) and other.function not in named:
+                named.add(other.function)
+                text += f" # {role} {other.function}"
+        return FindingId(function, problem, request.arrived.command.upper().replace("|", " "), text)
+
+    def _look_up(self, location: str) -> Statement | None:
+        """Return the statement at `location`, which is a file and a line, or None."""
+        path, _, line = location.rpartition(":")
+        return self._index_file(path).get(int(line)) if line.isdecimal() else None
 
     def find_statement(self, request: Request, pattern: bytes = b"") -> Statement:
         """Return the statement in the application's source code that sent `request`.
 
         If that is unknown, return a placeholder named after the request's key. `pattern` is as for `mask_key`.
         """
-        if request.call is not None and request.call.site:
-            path, _, line = request.call.site.partition(LIBRARY_SEPARATOR)[0].rpartition(":")
-            if line.isdecimal() and (statement := self._index_file(path).get(int(line))):
-                return statement
+        if request.call is not None and (statement := self._look_up(request.call.site.partition(LIBRARY_SEPARATOR)[0])):
+            return statement
         return Statement(_UNKNOWN_FUNCTION, f"key {mask_key(request.arrived.key or b'', pattern)}")
 
     def is_removed(self, statement: Statement) -> bool:
@@ -189,7 +207,7 @@ class SourceIndex:
             name = own.relative_to(self._root) if own.is_file() and own.is_relative_to(self._root) else Path(path)
             # linecache finds an installed file on the import path.
             source = "".join(linecache.updatecache(str(own) if own.is_file() else path))
-            with suppress(SyntaxError, ValueError), warnings.catch_warnings(action="ignore"):
+            with suppress(SyntaxError, ValueError):
                 self._files[path] = index_statements(name.as_posix(), source)
         return self._files[path]
 
@@ -201,7 +219,7 @@ def index_statements(name: str, source: str) -> dict[int, Statement]:
     """
     statements, counts = {}, Counter[tuple[str, str]]()
     texts_by_line: dict[int, list[str]] = {}
-    for scope, node in _walk_statements(_parse_source(source), ()):
+    for scope, node in _walk_statements(parse_source(source), ()):
         function = f"{name}::{'.'.join(scope) or '<module>'}"
         text = ast.unparse(node).partition("\n")[0].replace('"', "'").strip()  # The quotes depend on Python's version.
         texts_by_line.setdefault(node.lineno, []).append(text)
@@ -212,21 +230,6 @@ def index_statements(name: str, source: str) -> dict[int, Statement]:
         for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):
             statements[line] = Statement(function, text)
     return statements
-
-
-def _parse_source(source: str) -> ast.Module:
-    """Parse `source` without collecting garbage.
-
-    In some releases of Python 3.11 and 3.12, the parser raises SystemError if a destructor formats a traceback meanwhile,
-    as that of a failed asyncio task does.
-    """
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        return ast.parse(source)
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def _walk_statements(parent: ast.AST, scope: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], ast.stmt]]:

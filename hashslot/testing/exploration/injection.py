@@ -19,11 +19,13 @@ from hashslot.node.net.clock import monotonic_ms, ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
 from hashslot.testing.exploration.call_sites import CallLog, is_called_by_application
-from hashslot.testing.exploration.client_retries import force_retries
+from hashslot.testing.exploration.client_errors import ClientErrorLog
+from hashslot.testing.exploration.client_retries import force_retries, limit_retries
 from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff, skip_cluster_pauses, skip_refresh_wait
 from hashslot.testing.exploration.ended_tasks import record_ended_tasks
 from hashslot.testing.exploration.failed_request import FailedRequest
 from hashslot.testing.exploration.faults import (
+    FAILED_CALL_FAULTS,
     LASTING_FAULTS,
     NO_SLOTS,
     UNKNOWN_TIMEOUT_S,
@@ -33,6 +35,7 @@ from hashslot.testing.exploration.faults import (
     Injection,
     choose_duration_s,
 )
+from hashslot.testing.exploration.handlers import locate_handler, locate_missed_handler
 from hashslot.testing.exploration.log_tracebacks import log_plain_tracebacks
 from hashslot.testing.exploration.recording import FiredFault, Recording, Request, Response, TraceReader
 from hashslot.testing.exploration.responses import observe_responses
@@ -44,6 +47,7 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S = 0.001
 _CLIENT_POLL_INTERVAL_S = 0.02
 _TIMEOUT_MARGIN_S = 2.0
+_SKIPPED_WAIT_S = 0.2
 _RECOVERY_S = 1.0
 """The time that a block is assumed to need for handling a timeout."""
 _CLOSE_CLIENTS = [["CLIENT", "KILL", "TYPE", kind] for kind in ("normal", "pubsub")]
@@ -106,6 +110,7 @@ class TracedBlock:
         """How long the block may go on after a timeout. A skipped wait would be missing from any deadline in that time."""
         self._early_timeout = EarlyTimeout(self._remaining_s)
         self._failed_request = FailedRequest(target.directory)
+        self._fails_call = any(injection.fault in FAILED_CALL_FAULTS for injection in injections)
         self._breakpoint_count = 0
         self._is_ending = False
         self._has_lost_trace = False
@@ -128,13 +133,15 @@ class TracedBlock:
         with ExitStack() as cleanup:
             cleanup.callback(path.unlink, missing_ok=True)
             self._reader = TraceReader(cleanup.enter_context(path.open("w+b", buffering=0)), calls, self.recording.requests)
-            cleanup.enter_context(calls.observe())
+            if self._fails_call:
+                cleanup.enter_context(skip_backoff())  # From the start, so that a forked child inherits it.
+                cleanup.enter_context(skip_cluster_pauses())
+                cleanup.enter_context(limit_retries(self._failed_request.is_failing_again))
+                cleanup.enter_context(ClientErrorLog(self.recording.client_errors, self._failed_request.on_error).observe())
+            cleanup.enter_context(calls.observe())  # Its wrappers must be the outermost, to see the caller's stack.
             cleanup.enter_context(log_plain_tracebacks())
             if self.recording.options.knows_errors:
                 cleanup.enter_context(observe_responses(self._on_response))
-            if any(injection.fault is Fault.FAILED_REQUEST for injection in self._injections):
-                cleanup.enter_context(skip_backoff())  # From the start, so that a forked child inherits it.
-                cleanup.enter_context(skip_cluster_pauses())
             if self._injections:
                 cleanup.enter_context(record_ended_tasks(self.recording))
             if self.recording.options.retry and any(each.fault not in UNRETRIED_FAULTS for each in self._injections):
@@ -163,6 +170,9 @@ class TracedBlock:
         self.recording.has_crossed_second = ended_ms // 1000 != self._began_ms // 1000
         with self._repairs, self._cleanup:
             self.poll()
+        for error in self.recording.client_errors[-1:]:
+            self.recording.handler = locate_handler(error.path, error.kind)
+            self.recording.missed_handler = locate_missed_handler(error.path, error.kind)
         if not self._injections:
             self.recording.has_own_faults = self._has_lost_trace or self._count_faults() != self._earlier_faults
 
@@ -210,7 +220,13 @@ class TracedBlock:
         self._breakpoint_count += 1
         counter = b"breakpoint-%d" % self._breakpoint_count
         self._target.directory.remove_matches(counter)
-        return ["REHEARSE", "TRACE", "BREAK", counter, msgspec.json.encode(at)]
+        return [
+            "REHEARSE",
+            "TRACE",
+            "BREAK",
+            counter,
+            msgspec.json.encode(msgspec.structs.replace(at, measures_all=self._fails_call)),
+        ]
 
     def _set_breakpoint(self, at: Breakpoint) -> None:
         """Set the breakpoint `at` on all nodes, so that they hold back the matching request. Matches count from now."""
@@ -262,7 +278,7 @@ class TracedBlock:
             next_index = len(self.recording.requests)
             if fault is not Fault.LATE_REPLY:
                 self._inject(fault, stop)
-            elif not (yield from self._await_timeout(stop)):
+            elif not (yield from self._await_timeout(stop, injection.wait_s_max)):
                 self._end_trace()
                 return
             held_s = (ticks_ns() - stop.request.arrived.time_ns) / 1e9
@@ -278,7 +294,7 @@ class TracedBlock:
         A failed request is extended while its client still retries, which can take seconds on a busy machine.
         """
         is_call_known = request.call is not None
-        for _ in range(_FAILED_REQUEST_PERIODS_MAX if fault is Fault.FAILED_REQUEST and is_call_known else 1):
+        for _ in range(_FAILED_REQUEST_PERIODS_MAX if fault in FAILED_CALL_FAULTS and is_call_known else 1):
             attempts = self._failed_request.count_attempts()
             yield from self._sleep(choose_duration_s(fault, is_call_known=is_call_known))
             if self._failed_request.count_attempts() == attempts:
@@ -297,7 +313,7 @@ class TracedBlock:
                 self._repairs.enter_context(skip_backoff())
                 self._repairs.callback(self._send, node, "REHEARSE", "TRACE", "REFUSE", 0)
                 self._target.execute([node], ["REHEARSE", "TRACE", "REFUSE", _REFUSALS_MAX], *_CLOSE_CLIENTS)
-            case Fault.FAILED_REQUEST:
+            case Fault.FAILED_REQUEST | Fault.FAILED_REPLY:
                 self._repairs.callback(self._failed_request.end)
                 self._target.execute(self._target.list_nodes(), self._failed_request.begin(stop.request))
                 self._send(node, "CLIENT", "KILL", "ID", stop.client_id)
@@ -366,11 +382,11 @@ class TracedBlock:
             waiting = yield from self._await_stop()
         return waiting
 
-    def _await_timeout(self, stop: _Stop) -> Generator[None, None, bool]:
+    def _await_timeout(self, stop: _Stop, wait_s_max: float) -> Generator[None, None, bool]:
         """Wait for a client to time out while its reply is withheld at the breakpoint `stop`. Return whether it has.
 
         Most clients disconnect when they time out. A client that stays connected counts as timed out only if the test has
-        stated its timeout.
+        stated its timeout. A timeout above `wait_s_max` happens only if its wait can be skipped.
         """
         stated_s = self.recording.options.timeout_s
         call = stop.request.call
@@ -380,8 +396,12 @@ class TracedBlock:
             limit_s = call.timeout_s + _TIMEOUT_MARGIN_S
         else:
             limit_s = UNKNOWN_TIMEOUT_S
-        deadline_ns = ticks_ns() + limit_s * 1e9
         may_skip = self._may_skip_wait(stop.request)
+        timeout_s = stated_s or (call.timeout_s if call else None) or UNKNOWN_TIMEOUT_S
+        if timeout_s > wait_s_max:
+            limit_s = _SKIPPED_WAIT_S if may_skip else POLL_INTERVAL_S
+            stated_s = None
+        deadline_ns = ticks_ns() + limit_s * 1e9
         while not self._is_ending and self._send(stop.node, "CLIENT", "LIST", "ID", stop.client_id):
             if may_skip and self._early_timeout.arm():
                 self._send(stop.node, "CLIENT", "KILL", "ID", stop.client_id)

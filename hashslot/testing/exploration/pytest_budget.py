@@ -10,7 +10,7 @@ import sys
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, TypedDict
 
@@ -18,7 +18,7 @@ import pytest
 
 from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.exploration.explorer import BlockExplorer, Findings, KnownFindings, Trial, list_blocks
-from hashslot.testing.exploration.faults import UNKNOWN_TIMEOUT_S, Fault, RunPlan
+from hashslot.testing.exploration.faults import FAILED_CALL_FAULTS, UNKNOWN_TIMEOUT_S, Fault, RunPlan
 from hashslot.testing.exploration.identities import classify_fault
 from hashslot.testing.exploration.leftovers import contain_runs
 from hashslot.testing.exploration.pytest_options import format_replay
@@ -32,6 +32,9 @@ from hashslot.testing.exploration.senders import is_sent_by_test
 from hashslot.testing.exploration.time_limit import has_hung
 
 _WITHOUT_APPLICATION = "No fault was tried, because the test sends all requests itself. To try some, use an explore() block."
+_LONG_WAIT = "late-reply was left out where the client's timeout is too long for the rest of the budget."
+_WAIT_SHARE_MAX = 1 / 3
+"""A run may wait for this share of the remaining time, because a finding takes three runs."""
 _FIXTURES_S = 0.01
 """The estimated time of a test's fixtures, until it has run again. Its first setup may have started the servers."""
 
@@ -73,6 +76,7 @@ class BudgetedSuite:
         self._attempted: set[LineFault] = set()
         self._tried: set[LineFault] = set()
         self._run_count = 0
+        self._remaining_s = budget_s
         self._candidate: Candidate | None = None
         self.current: RepeatedTest | None = None
         """The test that is running again."""
@@ -95,7 +99,8 @@ class BudgetedSuite:
         began_ns = ticks_ns()
         with contain_runs():
             while not (session.shouldfail or session.shouldstop):
-                self._candidate = self._schedule.choose(self._budget_s - (ticks_ns() - began_ns) / 1e9)
+                self._remaining_s = self._budget_s - (ticks_ns() - began_ns) / 1e9
+                self._candidate = self._schedule.choose(self._remaining_s)
                 if self._candidate is None:
                     break
                 self.current, count = self._members[self._candidate.test].test, len(self._known.confirmed)
@@ -201,13 +206,13 @@ class BudgetedSuite:
         """Describe `trial`, a run of `test`, for the schedule."""
         request = trial.request
         call = request.call
-        place = call.site if call and call.site else self._known.sources.find_statement(request).text
+        place = request.source if call and call.site else self._known.sources.find_statement(request).text
         combination = LineFault(place, _name_command(request), trial.fault)
         candidate = Candidate(test, combination, classify_fault(trial.fault, request), is_sent_by_test(request))
         if trial.fault is Fault.LATE_REPLY:
             candidate.wait_s = block.get_timeout(request) or UNKNOWN_TIMEOUT_S
-        if trial.fault is Fault.FAILED_REQUEST:
-            candidate.situation = combination, call.path_id if call else None, request.outcome
+        if trial.fault in FAILED_CALL_FAULTS:
+            candidate.situation = combination, call.application_lines if call else None, request.outcome
         candidate.is_hidden = candidate.similar in (Fault.CLOSED, Fault.SLOT_MOVE) and block.is_retried(request)
         return candidate
 
@@ -219,12 +224,18 @@ class BudgetedSuite:
         block, trial = member.remaining[candidate]
         was_postponed = self._schedule.postponed.pop(candidate, None) is not None
         runs, results = block.try_fault(trial), list[RunResult]()
+        wait_s_max = _WAIT_SHARE_MAX * self._remaining_s
         with suppress(StopIteration):
             plan = next(runs)
             while True:
                 is_first = not any(result.has_fired or result.error for result in results)
                 is_short = is_first or any(map(has_hung, results))
+                plan = replace(plan, injections=tuple(replace(each, wait_s_max=wait_s_max) for each in plan.injections))
                 result = self._run(member, plan, has_short_limit=is_short and bool(plan.injections))
+                if is_first and result.recording.waited_s and candidate.wait_s > wait_s_max:
+                    self._schedule.record(candidate, member.test.elapsed_s, has_reached=False)
+                    block.add_note(_LONG_WAIT)
+                    return
                 if is_first:
                     has_reached = (result.has_fired and result.has_verdict) or bool(result.recording.waited_s)
                     self._schedule.record(

@@ -24,7 +24,13 @@ from hashslot.testing.exploration.pytest_options import format_replay, read_opti
 from hashslot.testing.exploration.recording import RunError
 from hashslot.testing.exploration.runs import ExplorationError, Run, describe_error, inject_in_background
 from hashslot.testing.exploration.termination import raise_if_terminated
-from hashslot.testing.exploration.time_limit import choose_limit_s, choose_short_limit_s, compute_waits_s, limit_time
+from hashslot.testing.exploration.time_limit import (
+    choose_limit_s,
+    choose_short_limit_s,
+    compute_waits_s,
+    limit_time,
+    measure_backoff_s,
+)
 from hashslot.testing.isolation import SessionServers
 from hashslot.testing.unittest_cases import surround_test_method
 
@@ -181,11 +187,16 @@ class RepeatedTest:
         Raises: ExplorationError; one of `INTERRUPTS` after a signal, or if the servers are gone.
         """
         item = self.item
-        limit_s = min(limit_s, self.choose_limit_s(self.run.result.plan, when, self.elapsed_s))
+        full_limit_s = self.choose_limit_s(self.run.result.plan, when, self.elapsed_s)
+        limit_s = min(limit_s, full_limit_s)
+
+        def get_extension_s() -> float:
+            """Return the time to add to a short limit, because an application that waits to retry does not hang."""
+            return min(measure_backoff_s(self.run.result), full_limit_s - limit_s)
 
         def run_hook() -> None:
             """Call pytest's hook for the test phase `when` (setup, call or teardown), within the time limit."""
-            with limit_time(limit_s) if limit_s < inf else nullcontext(), ExitStack() as guard:
+            with limit_time(limit_s, get_extension_s) if limit_s < inf else nullcontext(), ExitStack() as guard:
                 guard.push(lambda kind, error, trace: exit_if_forked(self.pid, error))
                 getattr(item.ihook, f"pytest_runtest_{when}")(item=item, **arguments)
 

@@ -163,7 +163,10 @@ class ExploredSuite:
             self.lines += [f"Not tried: {each}" for each in sorted(untried)]
         if combinations:
             share = f"{tried} of {len(combinations)} combinations of line, command and fault"
-            self.lines.append(f"Tried {share} ({100 * tried // len(combinations)} %). Runs left out: {self._runs_left}.")
+            self.lines.append(f"Tried {share} ({100 * tried // len(combinations)} %).")
+        if self._runs_left:
+            purpose = "" if untried else ", which would try the same combinations in other tests or at other requests"
+            self.lines.append(f"Left out {format_count(self._runs_left, 'run')}{purpose}.")
         if untried and not self._options.lists_untried:
             self.lines.append("To list the other combinations, add --hashslot-explore-untried.")
         if not all(result["is_finished"] for result in results):
@@ -176,7 +179,7 @@ class ExploredSuite:
 
         Its fault-free run was already reported as passed, so this is a second result in the counts and JUnit reports.
         """
-        text = "\n\n".join([outcome["summary"], *(text for _, _, text in outcome["entries"])])
+        text = "\n\n".join([outcome["summary"], *(text for _, _, text, *_ in outcome["entries"])])
         build_report = partial(pytest.TestReport, test, self._locations.get(test, (test, None, test)), {})
         self._config.hook.pytest_runtest_logreport(report=build_report("failed", text, "call", hashslot_exploration=outcome))
         self._config.hook.pytest_runtest_logreport(report=build_report("passed", None, "teardown"))
@@ -221,7 +224,9 @@ class ExploredSuite:
             f"Accepted findings in {file.path.name}: {len(occurred)} occurred, {len(gone)} gone, "
             f"and {len(file.entries - occurred - gone)} not fully checked."
         )
-        self.lines += [f"Covers a whole prefix, until --hashslot-explore-update: {entry}" for entry in sorted(wide)]
+        for entry in sorted(wide):
+            scope = "all callers" if "::" in entry.function else "a whole prefix"
+            self.lines.append(f"Covers {scope}, until --hashslot-explore-update: {entry}")
         self.lines += [f"Not accepted: {finding}" for finding in sorted(seen) if finding not in file]
 
     def _update_file(

@@ -21,7 +21,7 @@ class ExplorationOutcome(TypedDict):
     Attributes:
         is_whole_body: Whether `--hashslot-explore` has made the block, and not the test itself.
         runs: The numbers of runs with faults: "passed", "raised", "unretried", "accepted" and "failed".
-        entries: The kind, key and text of each `report.Entry`.
+        entries: The fields of each `report.Entry`.
         identities: The lines that would accept its findings.
         statements: The `identities.Statement` of each of its requests.
         is_exhaustive: Whether all its runs have been performed, with stable results.
@@ -56,7 +56,7 @@ def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *
         },
         gaps=list(findings.gaps),
         notes=[line for line in omissions if line not in findings.gaps and not line.startswith("...")],
-        entries=[[entry.kind, entry.key, entry.text] for entry in list_entries(findings, format_replay)],
+        entries=[list(entry) for entry in list_entries(findings, format_replay)],
         has_failed=findings.has_failed,
         identities=sorted(map(str, findings.identities)),
         statements=[],
@@ -132,16 +132,19 @@ def _format_entries(outcomes: Mapping[str, ExplorationOutcome], kind: str) -> It
 
     Findings that more tests have shown come first.
     """
-    texts, tests = dict[str, str](), dict[str, dict[str, None]]()
+    causes: dict[str, dict[str, tuple[str, str]]] = {}
+    tests: dict[str, dict[str, None]] = {}
     for test, outcome in outcomes.items():
-        for entry_kind, key, text in outcome["entries"]:
+        for entry_kind, key, text, symptom, brief in outcome["entries"]:
             if entry_kind == kind:
-                if "\nError: " not in texts.setdefault(key, text) and "\nError: " in text:
-                    texts[key] = text  # This warning also explains why tests have failed.
+                shown, _ = causes.setdefault(key, {}).setdefault(symptom, (text, brief))
+                if "\nError: " not in shown and "\nError: " in text:
+                    causes[key][symptom] = text, brief  # This warning also explains why tests have failed.
                 tests.setdefault(key, {})[test] = None
-    for key in sorted(texts, key=lambda key: -len(tests[key])):
+    for key in sorted(causes, key=lambda key: -len(tests[key])):
         yield f"{kind.capitalize()} in {_list_tests(list(tests[key]))}"
-        yield from texts[key].splitlines()
+        for position, (_, (text, brief)) in enumerate(sorted(causes[key].items())):
+            yield from (brief if position else text).splitlines()
         yield ""
 
 

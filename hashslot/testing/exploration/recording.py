@@ -24,8 +24,16 @@ from hashslot.node.rehearse.trace import (
     TraceEvent,
 )
 from hashslot.testing.exploration.call_sites import Call, CallLog
+from hashslot.testing.exploration.client_errors import ClientError
 from hashslot.testing.exploration.errors import ErrorTypes, is_explained
-from hashslot.testing.exploration.faults import UNAVOIDABLE_FAULTS, UNRETRIED_FAULTS, ExploreOptions, Fault, RunPlan
+from hashslot.testing.exploration.faults import (
+    FAILED_CALL_FAULTS,
+    UNAVOIDABLE_FAULTS,
+    UNRETRIED_FAULTS,
+    ExploreOptions,
+    Fault,
+    RunPlan,
+)
 
 _DECODER: msgspec.json.Decoder[TraceEvent] = msgspec.json.Decoder(TraceEvent)
 _NUMBERED_TOKEN = re.compile(r"\b[A-Za-z]*[0-9][A-Za-z0-9]*")
@@ -55,6 +63,12 @@ class Request:
         if self.call is not None and self.call.site:
             return self.call.site
         return f"{self.arrived.command} {_NUMBERED_TOKEN.sub('*', (self.arrived.key or b'').decode(errors='replace'))}"
+
+    @property
+    def source(self) -> str:
+        """The `place` of this request, with the caller's location if that place is in a helper."""
+        caller = self.call.caller if self.call else ""
+        return f"{self.place}, for {caller}" if caller else self.place
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +111,9 @@ class Recording:
         has_crossed_second: Whether a new second of the real clock has begun during the block.
         ended_tasks: A sentence for each asyncio task or thread that the injected error has ended.
         usual_statuses: The `error_status` of each response in a run without faults, if that is known.
+        client_errors: The errors that clients have raised after one of `FAILED_CALL_FAULTS`.
+        handler: The location at which the application has caught the last of them and gone on, or "".
+        missed_handler: The location of a handler that was meant for that error and has not caught it, or "".
     """
 
     options: ExploreOptions
@@ -111,6 +128,9 @@ class Recording:
     ended_tasks: list[str] = field(default_factory=list)
     responses: list[Response] = field(default_factory=list)
     usual_statuses: tuple[int, ...] = ()
+    client_errors: list[ClientError] = field(default_factory=list)
+    handler: str = ""
+    missed_handler: str = ""
 
     def has_response_between(self, request: Request, other: Request) -> bool:
         """Return whether a response has ended the operation of one request before the other has arrived."""
@@ -146,7 +166,7 @@ class Recording:
         A task or thread may end only with an error that the exploration has forced past the client's retries.
         """
         faults = {fired.fault for fired in self.fired}
-        is_forced = Fault.FAILED_REQUEST in faults or (self.options.retry and not faults.isdisjoint(UNRETRIED_FAULTS))
+        is_forced = bool(faults & FAILED_CALL_FAULTS) or (self.options.retry and not faults.isdisjoint(UNRETRIED_FAULTS))
         return self.has_error_response or (is_forced and bool(self.ended_tasks))
 
 
@@ -195,7 +215,7 @@ class RunResult:
         faults = {fired.fault for fired in self.recording.fired}
         if not self.has_raised_injected_error:
             return bool(faults)
-        return faults <= {Fault.FAILED_REQUEST, *UNRETRIED_FAULTS}
+        return faults <= FAILED_CALL_FAULTS | UNRETRIED_FAULTS
 
     @property
     def has_raised_injected_error(self) -> bool:

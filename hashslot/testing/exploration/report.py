@@ -10,8 +10,10 @@ from hashslot.node.rehearse.recent_requests import format_request
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import LASTING_FAULTS, Fault, RunPlan
-from hashslot.testing.exploration.identities import has_wrong_result
+from hashslot.testing.exploration.identities import classify_fault, has_wrong_result, name_problem
 from hashslot.testing.exploration.recording import Request, RunError, RunResult
+from hashslot.testing.exploration.recoveries import BUSY_RETRIES_MIN
+from hashslot.testing.exploration.time_limit import has_hung
 
 _FOLLOWING_MAX = 8
 _GAPS_MAX = 10
@@ -26,6 +28,7 @@ _SENTENCES = {
     Fault.SLOT_MOVE: "The key's slot moved to another primary just before the request.",
     Fault.DOWNTIME: "The server closed all connections from this request on, for longer than the client retries.",
     Fault.FAILED_REQUEST: "The connection closed before the request ran, and again at each retry.",
+    Fault.FAILED_REPLY: "The request ran, and the connection closed before its reply and at each retry of the client.",
     Fault.LOST_WRITE: "The write was acknowledged, and then lost in a crash of the primary.",
     Fault.STALE_REPLICA: "The replicas received neither this write nor later ones.",
     Fault.OOM: "The server was out of memory from this request on.",
@@ -36,6 +39,13 @@ _DAMAGES = {
     "half-finished update": "An update stopped halfway, so that an element or an amount was lost.",
     "dangling reference": "An update stopped halfway, so that a collection lists a record that does not exist.",
 }
+_MISTAKES = {
+    "repeated operation": "A write took effect twice, because the application started over after a later request failed.",
+    "busy retry": f"The application retried at least {BUSY_RETRIES_MIN} times without a pause, until the fault ended.",
+    "missed handler": "The client's error passed a handler for Python's built-in ConnectionError, which is another class.",
+    "unchecked release": "After an error, a lock was deleted without a check of its owner.",
+}
+_FALLBACK_REMEDY = "If this fallback is intended, accept it: --hashslot-explore-accept=FILE --hashslot-explore-update."
 _REPEAT_REMEDY = "Make the request safe to repeat, for example with an ID that a script records together with the write."
 _ERROR_REMEDY = "Let the error reach the caller, instead of going on as if the request had succeeded or found nothing."
 _REMEDIES = {
@@ -44,6 +54,10 @@ _REMEDIES = {
     "leaked lock": "Release the lock in a `finally` block.",
     "half-finished update": "Make both writes in one transaction or script. Keep a job with LMOVE until it is done.",
     "dangling reference": "Make both writes in one transaction, or create the record first and delete it last.",
+    "repeated operation": "Retry only the request that has failed, or make all writes in one script that is safe to repeat.",
+    "busy retry": "Wait between the attempts, and limit their number.",
+    "missed handler": "Catch the client's own class, such as redis.ConnectionError.",
+    "unchecked release": "Retry the script, or let the lock expire. Another owner may hold it by now.",
 }
 
 
@@ -51,15 +65,17 @@ class Entry(NamedTuple):
     """One finding of a report.
 
     Attributes:
-        key: Equal for the same finding in different tests: its kind, and the application's line.
+        key: Equal for the entries with one cause, in any test: the application's handler, or its line and the fault.
         text: Its formatted block.
-        runs: The number of runs that have shown it.
+        symptom: Differs between the entries of one cause that are accepted separately. The lowest says the most.
+        brief: The rows that stand for it below another entry with the same cause.
     """
 
     kind: Literal["warning", "failure", "unstable"]
     key: str
     text: str
-    runs: int
+    symptom: str
+    brief: str
 
 
 def summarize(findings: Findings) -> str:
@@ -113,21 +129,37 @@ def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) ->
     for key, effects in findings.warnings.items():
         failed = [effect for effect in effects if _has_failed_check(effect.run)]
         explained.update(effect.run.plan for effect in failed)
-        text = _format_block(_describe_warning((failed or effects)[0], format_replay))
-        entries.append(Entry("warning", key, text, len({effect.run.plan for effect in effects})))
+        entries.append(_build_warning_entry(key, (failed or effects)[0], format_replay))
     for group in findings.failures.values():
-        if not (runs := [run for run in group if run.plan not in explained]):
-            continue
-        error = runs[0].error
-        assert error is not None
-        text = _format_block(_describe_failure(runs, format_replay))
-        fired = runs[0].recording.fired
-        is_wrong_result = fired and _has_failed_check(runs[0])  # Each test notices it in a way of its own.
-        key = f"wrong result {fired[-1].request.place}" if is_wrong_result else f"{error.kind} {error.location}"
-        entries.append(Entry("failure", key, text, len(runs)))
+        if runs := [run for run in group if run.plan not in explained]:
+            entries.append(_build_failure_entry(runs, format_replay))
     for entry in list_entries(findings.unstable, format_replay) if findings.unstable else ():
         entries.append(entry._replace(kind="unstable", text=f"{_format_block([('Status', _UNSTABLE)])}\n{entry.text}"))
     return entries
+
+
+def _build_warning_entry(symptom: str, effect: SideEffect, format_replay: Callable[[RunPlan], str]) -> Entry:
+    """Return the entry for the warning about `effect`."""
+    key = f"{effect.kind} {effect.handler}" if effect.handler else symptom
+    brief = [*_describe_request("Also", effect.request), ("Replay", format_replay(effect.run.plan))]
+    return Entry("warning", key, _format_block(_describe_warning(effect, format_replay)), symptom, _format_block(brief))
+
+
+def _build_failure_entry(runs: list[RunResult], format_replay: Callable[[RunPlan], str]) -> Entry:
+    """Return the entry for `runs`, which have failed in the same way at the same request."""
+    run = runs[0]
+    assert run.error is not None
+    text = _format_block(_describe_failure(runs, format_replay))
+    if not run.recording.fired:
+        return Entry("failure", f"{run.error.kind} {run.error.location}", text, "", "")
+    fired = run.recording.fired[-1]
+    request = f"{fired.request.arrived.command.upper()} from {fired.request.source}"
+    key = run.recording.handler or f"{request} {classify_fault(fired.fault, fired.request).value}"
+    rank = 1 if has_wrong_result(run) or has_hung(run) else 0  # An exception in the application is never intended.
+    symptom = f"{name_problem(run)} at {request}"
+    error = _format_error(run.error).partition("\n")[0]
+    brief = _format_block([("Also", f"{symptom}\n{error}"), ("Replay", format_replay(run.plan))])
+    return Entry("failure", key, text, f"{rank} {symptom}", brief)
 
 
 def _has_failed_check(run: RunResult) -> bool:
@@ -153,6 +185,14 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
         yield from _describe_request("Request", effect.request)
         yield "Cause", _SENTENCES[fired.fault]
         yield "Repeat", _format_request(effect.other)
+    elif effect.kind in _MISTAKES:
+        yield "Warning", _MISTAKES[effect.kind]
+        yield from _describe_request("Request", effect.request)
+        yield "Cause", _SENTENCES[fired.fault]
+        if effect.request is not fired.request:
+            yield from _describe_request("Failed", fired.request)
+        if effect.other is not fired.request:
+            yield "Repeat", _format_request(effect.other)
     else:
         lost_ttl = f"The key {format_request([effect.key]).decode()} was left without the TTL that it otherwise has."
         yield "Warning", _DAMAGES.get(effect.kind, lost_ttl)
@@ -160,6 +200,8 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
         yield "Cause", _SENTENCES[fired.fault]
         yield "Request", _format_request(fired.request)
         yield from _describe_request("Missing", effect.other)
+    if handler := effect.handler or effect.run.recording.handler:
+        yield "Handler", handler
     if effect.run.error is not None and _has_failed_check(effect.run):
         yield from _describe_ended_tasks(effect.run)
         yield "Error", _format_error(effect.run.error)
@@ -177,7 +219,7 @@ def _describe_request(label: str, request: Request) -> Iterator[tuple[str, str]]
     """Yield (label, text) report rows: `request` under `label`, then the source line that sent it, if known."""
     yield label, _format_request(request)
     if request.call is not None and request.call.site:
-        yield "From", request.call.site
+        yield "From", request.source
 
 
 def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:
@@ -189,6 +231,8 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
     for fired in recording.fired:
         yield "Fault", _SENTENCES[fired.fault]
         yield from _describe_request("Request", fired.request)
+    if recording.handler:
+        yield "Handler", recording.handler
     if recording.fired:
         following = recording.requests[recording.fired[0].request.index + 1 :]
         more = [f"... and {len(following) - _FOLLOWING_MAX} more"] if len(following) > _FOLLOWING_MAX else []
@@ -217,7 +261,12 @@ def _choose_remedy(run: RunResult) -> str:
         later.outcome and later.arrived.args == fired.request.arrived.args
         for later in run.recording.requests[fired.request.index + 1 :]
     )
-    return _REPEAT_REMEDY if is_repeated and fired.fault not in LASTING_FAULTS else _ERROR_REMEDY
+    if is_repeated and fired.fault not in LASTING_FAULTS:
+        return _REPEAT_REMEDY
+    remedy = _ERROR_REMEDY
+    if fired.fault is Fault.FAILED_REPLY:
+        remedy = "Let the error reach the caller, or allow for a write that has taken effect in spite of its error."
+    return f"{remedy}\n{_FALLBACK_REMEDY}" if run.recording.handler and has_wrong_result(run) else remedy
 
 
 def _format_request(request: Request) -> str:

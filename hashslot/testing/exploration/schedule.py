@@ -25,6 +25,8 @@ _SLOW_SHARE = 0.05
 """A test that takes more than this share of the budget has priority only at lines that no quicker test has reached."""
 _UNSETTLED_RUNS_MAX = 8
 """A situation loses its priority after this many runs in which the application has swallowed the error unnoticed."""
+_LONG_DELAY_S = 1.0
+"""A combination that has delayed one test by more than this is expected to delay the others too."""
 _FIRST_WAIT_SHARE = 0.02
 """Waits can often be skipped, so only this share of one is expected, until a run has waited in full."""
 
@@ -68,6 +70,8 @@ class Candidate:
 
         Their runs probably show the same finding.
         """
+        if self.combination.fault is Fault.FAILED_REPLY:  # It tests the application's retry, and not the client's.
+            return self.combination
         return self.combination._replace(fault=self.similar)
 
 
@@ -83,6 +87,8 @@ class Schedule:
         self.usual_s: dict[str, float] = {}
         """For each test, how long a run without faults takes."""
         self._measured_s: dict[tuple[str, Fault], float] = {}
+        self._delays_s: dict[LineFault, float] = {}
+        """How much longer than usual the last run of each combination has taken, as with the application's backoff."""
         self._wait_share = _FIRST_WAIT_SHARE
         self._covered: set[LineFault] = set()
         self._quick_places: set[str] = set()
@@ -107,6 +113,7 @@ class Schedule:
         `has_passed` says whether the test has passed, which settles nothing about a swallowed error.
         """
         self._measured_s[candidate.test, candidate.combination.fault] = duration_s
+        self._delays_s[candidate.combination] = duration_s - self.usual_s[candidate.test]
         if 0 < candidate.wait_s <= duration_s:
             self._wait_share = 1
         self._test_runs[candidate.test, candidate.group] += 1
@@ -159,11 +166,14 @@ class Schedule:
         test, group_runs = candidate.test, self._group_runs[candidate.group]
         expected_s = self.usual_s[test] + self._wait_share * candidate.wait_s
         cost = max(self.usual_s[test], self._measured_s.get((test, candidate.combination.fault), expected_s))
+        delay_s = self._delays_s.get(candidate.combination, 0)
+        if is_delayed := delay_s > _LONG_DELAY_S:
+            cost = max(cost, delay_s)
         reasons = [candidate.is_sent_by_test, candidate.wait_s > 0]
         if candidate.situation is not None and candidate.situation not in self._settled:
             runs = self._situation_runs[candidate.situation]
             cost *= (1 + group_runs) * (1 + runs) * (1 + self._test_runs[test, candidate.group])
-            return self._is_slow(test) and runs > 0, cost * _UNPROMISING_WEIGHT ** sum(reasons)
+            return is_delayed or (self._is_slow(test) and runs > 0), cost * _UNPROMISING_WEIGHT ** sum(reasons)
         if candidate.combination in self._covered:
             # Whether a repeated write or a swallowed error shows depends most on the assertions.
             reasons.append(candidate.similar not in (Fault.LOST_REPLY, Fault.DOWNTIME))

@@ -10,7 +10,7 @@ import _thread
 import signal
 import threading
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import inf
 from types import FrameType
@@ -27,6 +27,7 @@ from hashslot.testing.exploration.recording import RunResult
 _BASE_S = 15.0
 _SLOWDOWN = 10
 _SHORT_BASE_S, _SHORT_SLOWDOWN = 1.5, 1.5
+_BACKOFF_S_MAX = 10.0
 _REPEAT_S = 0.5
 """The exception is raised again after this time, because an event loop or a bare `except` may have swallowed it."""
 _SIGNAL = signal.Signals.__members__.get("SIGVTALRM", signal.SIGABRT)
@@ -37,6 +38,7 @@ _INTERRUPTIBLE_MODULES = (
     "pytest_runs",
     "pytest_suite",
     "call_sites",
+    "client_errors",
     "client_retries",
     "client_waits",
     "ended_tasks",
@@ -82,9 +84,16 @@ def compute_waits_s(plan: RunPlan, first: RunResult) -> float:
     return sum(waits_s.get(injection.fault, 0) for injection in plan.injections)
 
 
+def measure_backoff_s(result: RunResult) -> float:
+    """Return how long the test's thread has paused after its client's errors so far, up to a limit."""
+    recording = result.recording
+    errors = (error for error in recording.client_errors if error.origin.thread_id == recording.thread_id)
+    return min(sum(error.measure_pause_s() for error in errors), _BACKOFF_S_MAX)
+
+
 @contextmanager
-def limit_time(limit_s: float) -> Iterator[None]:
-    """Raise RunTimeout inside the context once it has lasted `limit_s` seconds. Only the main thread can be limited."""
+def limit_time(limit_s: float, get_extension_s: Callable[[], float] = lambda: 0) -> Iterator[None]:
+    """Raise RunTimeout inside the context after `limit_s` plus `get_extension_s()` seconds, in the main thread only."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -102,8 +111,12 @@ def limit_time(limit_s: float) -> Iterator[None]:
     def watch() -> None:
         """Wait for the time limit, and then interrupt the main thread repeatedly until it leaves the context."""
         wait_s = limit_s
+        extended_s = 0.0
         while not has_ended.wait(wait_s):
             wait_s = _REPEAT_S
+            if extended_s < get_extension_s():
+                extended_s += wait_s
+                continue
             if hasattr(signal, "pthread_kill"):
                 signal.pthread_kill(threading.main_thread().ident or 0, _SIGNAL)
             else:

@@ -39,7 +39,7 @@ def judge_cell(cell: Cell, record: Mapping[str, Any]) -> Judgement:
     exploration = record.get("exploration")
     if exploration is None:
         return Judgement(Verdict.ERROR, "The test was not explored.")
-    for text in (exploration["summary"], *exploration["gaps"], *(text for _, _, text in exploration["entries"])):
+    for text in (exploration["summary"], *exploration["gaps"], *(text for _, _, text, *_ in exploration["entries"])):
         if _FAILED_WITHOUT_FAULTS.search(text):
             return Judgement(Verdict.ERROR, text)
     reason = " ".join([exploration["summary"], *exploration["gaps"][:1]])

@@ -136,7 +136,7 @@ def test_swallowed_write_fails_the_gate_although_the_application_retries_and_the
         """
     run.makepyfile(shop=shop, test_shop=test)
     result = run.runpytest_inprocess(*GATE)
-    result.stdout.fnmatch_lines(["Request: SET name ann", "Replay:*failed-request/set/name/1*", "*5 passed, 1 failed,*"])
+    result.stdout.fnmatch_lines(["Request: SET name ann", "Replay:*failed-request/set/name/1*", "*6 passed, 1 failed,*"])
 
 
 LEAKED_LOCK = "A lock was not released after an error."
@@ -231,8 +231,8 @@ def test_gate_option_retries_fails_on_a_warning_and_counts_only_runs_with_a_verd
     run.makepyfile(shop="def visit(r): r.incr('visits')", test_shop=test)
     result = run.runpytest_inprocess("--hashslot-gate")
     assert result.ret == pytest.ExitCode.TESTS_FAILED
-    result.stdout.fnmatch_lines(["Warning: A write took effect twice*", "Tried 6 of 6 combinations*"])
-    run.runpytest_inprocess("--hashslot-explore-budget=60s").stdout.fnmatch_lines(["Tried 2 of 6 combinations*"])
+    result.stdout.fnmatch_lines(["Warning: A write took effect twice*", "Tried 7 of 7 combinations*"])
+    run.runpytest_inprocess("--hashslot-explore-budget=60s").stdout.fnmatch_lines(["Tried 3 of 7 combinations*"])
 
 
 def test_entry_for_a_half_finished_update_names_both_statements(run):

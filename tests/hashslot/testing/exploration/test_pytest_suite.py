@@ -165,7 +165,7 @@ def test_budget_that_ends_lists_the_rest_and_calls_no_untried_entry_gone(run):
     update.stdout.fnmatch_lines(
         ["Updating known.txt: run 1, and at least 2 to go.*", "Tried 1 of 2 *", "The file may lack *left out 1 run. Update*"]
     )
-    run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE).stdout.fnmatch_lines(["Tried 2 of 2 *Runs left out: 0."])
+    run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE).stdout.fnmatch_lines(["Tried 2 of 2 * (100 %)."])
 
 
 @with_and_without_budget
@@ -237,7 +237,7 @@ def test_workers_share_a_budget_and_keep_their_session_fixtures(run):
     result = run.runpytest_subprocess(*EXPLORE, BUDGET, "-n2")
     assert result.ret == pytest.ExitCode.TESTS_FAILED
     result.assert_outcomes(passed=5, failed=4)
-    result.stdout.fnmatch_lines(["Warning in * and 1 more", "Tried 3 of 3 * (100 %). Runs left out: 0."])
+    result.stdout.fnmatch_lines(["Warning in * and 1 more", "Tried 3 of 3 * (100 %)."])
 
 
 def test_budget_leaves_out_a_test_that_depends_on_the_order(run):

@@ -13,6 +13,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
+from importlib import import_module
 from unittest import SkipTest
 
 import pytest
@@ -298,6 +299,7 @@ def test_crash_behind_sentinel():
 @pytest.fixture
 def count_errors(monkeypatch):
     """Makes blocks treat errors as `pytest --hashslot-explore` does."""
+    import_module("hashslot.testing.exploration.pytest_options")  # A later first import would keep the patched function.
     monkeypatch.setattr(faults_module, "build_options", lambda *args: replace(build_options(*args), counts_errors=True))
 
 
@@ -308,7 +310,7 @@ def test_injected_error_is_counted_and_a_client_without_retries_is_named(server,
             assert client.get("a") == b"1"
 
     summary, note = explore(server, use_url).splitlines()
-    assert summary == "10 runs with faults at 2 requests: 0 passed, and 10 ended with the injected error."
+    assert summary == "11 runs with faults at 2 requests: 0 passed, and 11 ended with the injected error."
     assert "never retries" in note
 
 
