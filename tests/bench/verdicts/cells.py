@@ -17,6 +17,11 @@ BUGS = (
     "leaked-lock",
     "half-update",
     "cached-error",
+    "new-token",
+    "repeated-operation",
+    "busy-retry",
+    "missed-handler",
+    "unchecked-release",
 )
 FORMS = ("broken", "correct")
 

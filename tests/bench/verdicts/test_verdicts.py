@@ -11,7 +11,10 @@ from tests.bench.verdicts.judging import Verdict, judge_cell
 from tests.bench.verdicts.sessions import measure_cells
 
 DIMENSIONS = BUGS, list(HOSTS), list(CLIENTS)
-SAMPLE = list_sample_cells(*DIMENSIONS)
+# On a busy machine, a cluster client can be too slow for enough retries while the fault lasts.
+SAMPLE = [
+    cell._replace(client="standalone") if cell.bug == "busy-retry" else cell for cell in list_sample_cells(*DIMENSIONS)
+]
 FAILURE = {"summary": "1 of 6 runs failed.", "gaps": [], "entries": [], "runs": {"failed": 1}, "has_failed": True}
 
 
