@@ -36,6 +36,8 @@ KEY_OF_P1 = "b"
 OUTAGES = (("kill", 1000), ("kill", 5000), ("pause", 2000))
 """Each fault, with a node timeout in ms."""
 SIMULATED_FAULTS = {"kill": "kill", "pause": "power-off"}
+NEEDS_NETWORK_FAULTS = ("slow-shard",)
+"""The experiments that only hashslot can run."""
 MISSED = "MISSED"
 
 
@@ -50,14 +52,18 @@ def agrees(value: float, reference: float) -> bool:
 def measure_durations(servers: dict[str, str], _seeds: int) -> ResultTable:
     table = ResultTable("Duration of each command with its defaults, s", ["experiment", *servers, "target"])
     for name in experiment.READY:
-        durations_s = []
-        for path in servers.values():
+        durations_s = {}
+        for kind, path in servers.items():
+            if name in NEEDS_NETWORK_FAULTS and kind != "hashslot":
+                continue
             start_s = time.monotonic()
             subprocess.run(
                 [sys.executable, "-m", "hashslot", "experiment", name, f"server={path}"], stdout=sys.stderr, check=True
             )
-            durations_s.append(time.monotonic() - start_s)
-        table.rows.append([name, *(f"{each:.0f}" for each in durations_s), judge(max(durations_s) <= MAX_DURATION_S)])
+            durations_s[kind] = time.monotonic() - start_s
+        if durations_s:
+            cells = [f"{durations_s[kind]:.0f}" if kind in durations_s else "-" for kind in servers]
+            table.rows.append([name, *cells, judge(max(durations_s.values()) <= MAX_DURATION_S)])
     return table
 
 
