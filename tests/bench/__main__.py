@@ -3,7 +3,7 @@
 `docs/internals/benchmarks.md`, the report, explains the output.
 
 Subcommands:
-    report              measure and rewrite every table of the report, in about half an hour
+    report              measure and rewrite every table of the report, in up to an hour
     apps                real libraries, application mixes, value sizes, latency and whole clusters
     complexity          the cost of operations on small and very large collections
     elements            memory per element
@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -36,14 +35,11 @@ from rich.console import Console
 
 from tests.bench import (
     applications,
-    cluster,
     encrypted,
     eviction,
-    load,
     memory,
     memory_targets,
     pauses,
-    pauses_requests,
     persistence,
     report,
     states,
@@ -54,14 +50,13 @@ from tests.bench.errors import BenchError
 from tests.bench.pauses_plan import PausePlan
 from tests.bench.report_sections import SECTIONS
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
-from tests.bench.servers import BASELINE, NAMES, OURS, find_real_server, prepare_hashslot, prepare_previous, read_version
-from tests.bench.simple_commands import SimpleCommandResults
+from tests.bench.servers import BASELINE, NAMES, OURS, find_real_server, prepare_hashslot, prepare_previous
+from tests.bench.simple_commands import PARTS, measure_parts
 from tests.bench.tables import ResultTable
 from tests.support.processes.client import RequestFailed
 from tests.support.processes.servers import ServerProgram
 from tests.support.tools import ROOT
 
-PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
 WIDTH_OF_FILES = 150
 
 
@@ -181,26 +176,8 @@ def main(
         kinds = _parse_servers(OURS if baseline else servers, checkout)
         if baseline:
             kinds.insert(0, prepare_hashslot(baseline.absolute(), BASELINE))
-        results = SimpleCommandResults(
-            {kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=round_count
-        )
-        if "SPEED" in wanted:
-            results.alone = load.measure(kinds, requests, pipelines, round_count, share, show_status)
-        if "REPLICA" in wanted and (writes := [request for request in requests if request.writes]):
-            results.replicated = load.measure(kinds, writes, pipelines, round_count, share, show_status, replica=True)
-        if "MEMORY" in wanted:
-            contents = (
-                memory.create_string_datasets()
-                if quick
-                else memory.create_string_datasets() + memory.create_small_collection_datasets()
-            )
-            results.memory = memory.measure(kinds, contents, show_status)
-        if "PING" in wanted:
-            results.pings = pauses_requests.measure_during_pipeline(
-                kinds, pauses_requests.PIPELINED_SETS, round_count, show_status
-            )
-        if "UP" in wanted:
-            results.start = cluster.measure(max(round_count, 3), show_status)
+        plan = BenchPlan(kinds, round_count, share, (), (), show_status)
+        results = measure_parts(wanted, plan, requests, pipelines, has_collections=not quick)
     _print_results(form, results.as_json(), results.tables(), results.caption())
 
 
@@ -256,7 +233,7 @@ def apps(
 def rewrite_report(sections: Sequence[str]) -> None:
     """Measure and rewrite the tables of the benchmark report, or only those of each SECTION.
 
-    All sections together take about half an hour. They need Linux, root, and a machine that runs nothing else.
+    All sections together take up to an hour. They need Linux, root, and a machine that runs nothing else.
     """
     with _show_progress("checking the machine") as show_status:
         remaining = report.rewrite(sections, _parse_servers("redis,redis8,valkey,hashslot"), show_status)

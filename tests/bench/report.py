@@ -7,6 +7,7 @@ old tables first, and a run of single sections is refused if the caption would b
 from __future__ import annotations
 
 import os
+import platform
 import sys
 import sysconfig
 import time
@@ -14,10 +15,10 @@ import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-import psutil
-
+from hashslot.node.base.files import write_atomically
 from hashslot.node.base.version import HASHSLOT_VERSION
 from tests.bench.comparison import MODES, BenchPlan, require
+from tests.bench.quiet_machine import wait_until_quiet
 from tests.bench.report_sections import REPORT, SECTIONS
 from tests.bench.servers import OURS, describe_platform, read_version
 from tests.support.processes.namespaces import missing_requirement
@@ -26,9 +27,6 @@ from tests.support.processes.servers import ServerProgram
 CAPTION = "caption"
 NOT_MEASURED = "This section has not been measured yet."
 END_MARKER = "<!-- end of tables -->\n"
-_QUIET_PERCENT = 10
-"""The most CPU time that other work may use before a section starts, in percent of one core."""
-_QUIET_TIMEOUT_S = 60
 
 
 def split_page(page: Path, name: str) -> tuple[str, str, str]:
@@ -42,11 +40,11 @@ def split_page(page: Path, name: str) -> tuple[str, str, str]:
 
 def write_section(page: Path, name: str, text: str) -> None:
     before, _, after = split_page(page, name)
-    page.write_text(f"{before}\n{text.strip()}\n\n{after}", encoding="utf-8")
+    write_atomically(page, f"{before}\n{text.strip()}\n\n{after}".encode(), keeps_mode=True)
 
 
 def describe_python_build() -> str:
-    """Return why this Python counts as optimized. Debian optimizes its build without recording a flag for that.
+    """Return why this Python counts as optimized. Debian and its derivatives record no flag for that.
 
     Raises: BenchError for any other build, such as pyenv's default, which is much slower.
     """
@@ -54,7 +52,8 @@ def describe_python_build() -> str:
         return "built with `--enable-optimizations`"
     is_debian = sys.base_prefix == "/usr" and Path("/etc/debian_version").exists()
     require(is_debian, "this Python may not be optimized: use Debian's, or one built with --enable-optimizations")
-    return "Debian's build"
+    distribution = platform.freedesktop_os_release()["NAME"].removesuffix(" GNU/Linux")
+    return f"{distribution}'s build"
 
 
 def describe_conditions(kinds: Sequence[ServerProgram]) -> str:
@@ -75,15 +74,6 @@ def describe_conditions(kinds: Sequence[ServerProgram]) -> str:
     )
 
 
-def wait_until_quiet() -> None:
-    """Wait for one second in which the machine is nearly idle.
-
-    Raises: BenchError if there is none within a minute.
-    """
-    is_quiet = any(sum(psutil.cpu_percent(1, percpu=True)) <= _QUIET_PERCENT for _ in range(_QUIET_TIMEOUT_S))
-    require(is_quiet, "the machine is busy: stop its other work, and try again")
-
-
 def rewrite(names: Sequence[str], kinds: Sequence[ServerProgram], show_status: Callable[[str], None]) -> list[str]:
     """Measure and write the sections `names`, or all if there are none.
 
@@ -94,9 +84,12 @@ def rewrite(names: Sequence[str], kinds: Sequence[ServerProgram], show_status: C
     is_same_setup = split_page(REPORT, CAPTION)[1] == caption
     require(is_same_setup or not names, "the report is from another version or platform: name no section, to measure all")
     wait_until_quiet()
-    names, failed = list(dict.fromkeys(names or SECTIONS)), []
+    names = list(dict.fromkeys(names or SECTIONS))
+    failed = []
     for name in names:
         write_section(SECTIONS[name].page, name, NOT_MEASURED)
+        if chart := SECTIONS[name].chart:
+            chart.unlink(missing_ok=True)
     write_section(REPORT, CAPTION, caption)
     for number, name in enumerate(names, 1):
         section, began_s = SECTIONS[name], time.monotonic()

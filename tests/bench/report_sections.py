@@ -1,4 +1,4 @@
-"""The measurements of the benchmark report, with rounds and lengths that add up to about half an hour."""
+"""The measurements of the benchmark report, with rounds and lengths that add up to less than an hour."""
 
 from __future__ import annotations
 
@@ -10,17 +10,13 @@ from pathlib import Path
 from tests.bench import (
     applications,
     backups,
-    cluster,
     disruption,
     durability,
     encrypted,
     eviction,
     fixtures,
-    load,
-    memory,
     memory_targets,
     pauses,
-    pauses_requests,
     persistence,
     simulator_accuracy,
     synchronous,
@@ -31,7 +27,7 @@ from tests.bench.comparison import BenchPlan, require
 from tests.bench.pauses_plan import PausePlan
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS
 from tests.bench.servers import NAMES, OURS
-from tests.bench.simple_commands import SimpleCommandResults
+from tests.bench.simple_commands import PARTS, measure_parts
 from tests.bench.tables import ResultTable
 from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES
@@ -50,6 +46,8 @@ class Section:
     rounds: int = 1
     share: float = 1.0
     page: Path = REPORT
+    chart: Path | None = None
+    """A file that `measure` writes, which is removed together with the old tables."""
 
 
 def _select_servers(plan: BenchPlan, *names: str) -> list[ServerProgram]:
@@ -86,20 +84,7 @@ def _measure_pauses(name: str, plan: BenchPlan) -> list[ResultTable]:
 
 def _measure_simple_commands(plan: BenchPlan) -> list[ResultTable]:
     requests = [REQUESTS[name] for name in QUICK]
-    writes = [request for request in requests if request.writes]
-    datasets = memory.create_string_datasets() + memory.create_small_collection_datasets()
-    results = SimpleCommandResults(
-        servers={},
-        load=0,
-        rounds=plan.rounds,
-        alone=load.measure(plan.kinds, requests, PIPELINES, plan.rounds, plan.share, plan.show_status),
-        replicated=load.measure(plan.kinds, writes, PIPELINES, plan.rounds, plan.share, plan.show_status, replica=True),
-        memory=memory.measure(plan.kinds, datasets, plan.show_status),
-        pings=pauses_requests.measure_during_pipeline(
-            plan.kinds, pauses_requests.PIPELINED_SETS, plan.rounds, plan.show_status
-        ),
-        start=cluster.measure(3, plan.show_status),
-    )
+    results = measure_parts(PARTS, plan, requests, PIPELINES)
     tables = results.build_page_tables()
     tables[0].note = f"The best of {plan.rounds} rounds of {plan.share:g} times the default length."
     return tables
@@ -137,16 +122,17 @@ def _measure_startup(plan: BenchPlan) -> list[ResultTable]:
 
 
 SECTIONS = {
-    "cluster-aof": Section(partial(_measure_apps, "cluster-aof")),
+    "cluster-aof": Section(partial(_measure_apps, "cluster-aof"), rounds=3),
     "cluster": Section(partial(_measure_apps, "cluster")),
     "cluster-apps": Section(partial(_measure_apps, "cluster-apps")),
     "cluster-24": Section(partial(_measure_apps, "cluster-24")),
     "idle": Section(partial(_measure_apps, "idle"), rounds=3),
-    "libraries": Section(partial(_measure_apps, "libraries"), rounds=3),
+    "libraries": Section(partial(_measure_apps, "libraries"), rounds=3, chart=_CHART),
     "mixes": Section(partial(_measure_apps, "mixes"), rounds=3),
     "commands": Section(_measure_core_commands, rounds=3),
     "connections": Section(partial(_measure_apps, "connections"), rounds=3),
     "values": Section(partial(_measure_apps, "values"), rounds=3, share=0.5),
+    "loading": Section(partial(_measure_apps, "loading")),
     "cluster-latency": Section(partial(_measure_apps, "cluster-latency"), rounds=3, share=0.5),
     "simple-commands": Section(_measure_simple_commands, rounds=2, share=0.2),
     "tls": Section(_measure_tls),

@@ -1,19 +1,22 @@
-"""The results of `python -m tests.bench` without a subcommand, as tables and as JSON."""
+"""`python -m tests.bench` without a subcommand: its measurements, as tables and as JSON."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from tests.bench import memory
+from tests.bench import cluster, load, memory, pauses_requests
 from tests.bench.cluster import StartupCost
+from tests.bench.comparison import BenchPlan
 from tests.bench.load import CLIENTS, Results
 from tests.bench.memory import MemoryCost
-from tests.bench.requests import KEYS, REPLICATED_TARGETS, REQUESTS, Targets
-from tests.bench.servers import OURS, describe_machine
+from tests.bench.requests import KEYS, REPLICATED_TARGETS, REQUESTS, BenchRequest, Targets
+from tests.bench.servers import OURS, describe_machine, read_version
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 
+PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
 _STARTUP_TARGET = StartupCost(seconds=0.6, mib=100.0)
 _PING_TARGET_MS = 10.0
 
@@ -96,6 +99,36 @@ class SimpleCommandResults:
         ]
         table.rows.append(["PING", *cells])
         return table
+
+
+def measure_parts(
+    parts: Sequence[str],
+    plan: BenchPlan,
+    requests: Sequence[BenchRequest],
+    pipelines: Sequence[int],
+    has_collections: bool = True,
+) -> SimpleCommandResults:
+    """Measure `parts`, which are among `PARTS`. Without `has_collections`, memory is measured for strings alone."""
+    versions = {kind.name: read_version(kind) for kind in plan.kinds}
+    results = SimpleCommandResults(versions, load=os.getloadavg()[0], rounds=plan.rounds)
+    if "SPEED" in parts:
+        results.alone = load.measure(plan.kinds, requests, pipelines, plan.rounds, plan.share, plan.show_status)
+    if "REPLICA" in parts and (writes := [request for request in requests if request.writes]):
+        results.replicated = load.measure(
+            plan.kinds, writes, pipelines, plan.rounds, plan.share, plan.show_status, replica=True
+        )
+    if "MEMORY" in parts:
+        datasets = memory.create_string_datasets()
+        if has_collections:
+            datasets += memory.create_small_collection_datasets()
+        results.memory = memory.measure(plan.kinds, datasets, plan.show_status)
+    if "PING" in parts:
+        results.pings = pauses_requests.measure_during_pipeline(
+            plan.kinds, pauses_requests.PIPELINED_SETS, plan.rounds, plan.show_status
+        )
+    if "UP" in parts:
+        results.start = cluster.measure(max(plan.rounds, 3), plan.show_status)
+    return results
 
 
 def compute_cpu_ratio(results: Results, case: tuple[str, int]) -> float | None:

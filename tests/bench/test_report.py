@@ -1,9 +1,11 @@
 """The benchmark report never mixes the figures of different versions or platforms."""
 
+from itertools import count
+
 import pytest
 
 from hashslot.node.base.version import HASHSLOT_VERSION
-from tests.bench import report
+from tests.bench import quiet_machine, report
 from tests.bench.errors import BenchError
 from tests.bench.report_sections import REPORT, SECTIONS, Section
 from tests.bench.tables import ResultTable
@@ -30,7 +32,8 @@ def page(tmp_path, monkeypatch):
     monkeypatch.setattr(report, "REPORT", page)
     monkeypatch.setattr(report, "SECTIONS", sections)
     monkeypatch.setattr(report, "describe_conditions", lambda kinds: "new")
-    monkeypatch.setattr(report.psutil, "cpu_percent", lambda interval, percpu: [1, 1])
+    monkeypatch.setattr(quiet_machine.psutil, "cpu_percent", lambda interval, percpu: [1, 1])
+    monkeypatch.setattr(quiet_machine, "read_other_programs", dict)
     return page
 
 
@@ -64,11 +67,26 @@ def test_interrupted_run_names_every_section_without_figures(page):
 
 
 def test_busy_machine_leaves_the_report_unchanged(page, monkeypatch):
-    monkeypatch.setattr(report.psutil, "cpu_percent", lambda interval, percpu: [100, 0])
+    monkeypatch.setattr(quiet_machine.psutil, "cpu_percent", lambda interval, percpu: [100, 0])
     before = page.read_text()
     with pytest.raises(BenchError, match="busy"):
         rewrite()
     assert page.read_text() == before
+
+
+def test_light_work_of_another_program_is_refused_by_name(page, monkeypatch):
+    times_s = count(0, 0.1)
+    monkeypatch.setattr(quiet_machine, "read_other_programs", lambda: {"shell": 900, "redis-server": next(times_s)})
+    with pytest.raises(BenchError, match="such as redis-server"):
+        rewrite()
+
+
+def test_failed_section_loses_its_old_chart(page):
+    chart = page.with_suffix(".svg")
+    chart.write_text("old")
+    report.SECTIONS["broken"] = Section(fail, page=page, chart=chart)
+    rewrite()
+    assert not chart.exists()
 
 
 def test_missing_end_marker_does_not_cost_the_text_up_to_the_next_one(page):
