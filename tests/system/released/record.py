@@ -31,7 +31,7 @@ def list_documented_python_entries():
             if member is None or member[1] in documented:
                 yield entry
     page = (ROOT / "docs" / "api.md").read_text(encoding="utf-8")
-    for module_name, name in re.findall(r"`(factories|plan|simulate)\.(\w+)`", page):
+    for module_name, name in re.findall(r"`(experiment|factories|plan|simulate)\.(\w+)`", page):
         value = getattr(importlib.import_module(f"hashslot.{module_name}"), name)
         if not inspect.isclass(value):
             yield from interface.describe(f"hashslot.{module_name}:{name}", value)
