@@ -10,7 +10,9 @@ import msgspec
 from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.planning.discarded import DiscardedListing, StoredSet, sort_for_restore
 from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.discarded_keys import DiscardedSet
+from hashslot.gossip.ids import NodeId
 
 
 def list_sets(cluster: RemoteCluster) -> DiscardedListing:
@@ -37,6 +39,14 @@ def list_sets(cluster: RemoteCluster) -> DiscardedListing:
             except msgspec.DecodeError as error:
                 unlisted[node] = f"its list needs a newer version of this tool ({error})"
     return DiscardedListing(sort_for_restore(sets), unlisted)
+
+
+def has_no_sets(cluster: RemoteCluster, node: NodeId) -> bool:
+    """Return whether INFO confirms that `node` keeps no discarded keys. Nodes of 0.4 do not report that.
+
+    Raises: AdminError if the request fails.
+    """
+    return parse_info_fields(cluster.execute(node, "INFO", "cluster")).get("cluster_discarded_sets") == "0"
 
 
 def select_sets(listing: DiscardedListing, names: Sequence[str]) -> list[StoredSet]:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 
 from hashslot.admin.connection import UNEXPECTED_PASSWORD, AdminConnection, AdminError, ErrorReply, NodeUnreachable
-from hashslot.admin.discarded_sets import list_sets
+from hashslot.admin.discarded_sets import has_no_sets, list_sets
 from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.planning.durability import format_options
 from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
@@ -284,7 +284,7 @@ def _require_no_last_copy(cluster: RemoteCluster, member: ObservedNode) -> None:
     """Check that removing `member` would not remove the only copy of some data.
 
     Raises: AdminError if `member` is a replica whose primary is missing or may lack data, if it still lists sets of keys
-    that it has dropped (DISCARDED LIST), or if it does not answer that command.
+    that it has dropped (DISCARDED LIST), or if neither that command nor INFO rules such sets out.
     """
     observed = cluster.observed
     primary = observed.members.get(member.entry.primary) if member.entry.primary else None
@@ -302,6 +302,8 @@ def _require_no_last_copy(cluster: RemoteCluster, member: ObservedNode) -> None:
             f"{member.name} keeps discarded keys, which may exist nowhere else ({', '.join(names)}): "
             "see `list-discarded`, bring them back with `restore-discarded`, then run `dismiss-discarded`"
         )
+    if listing.unlisted.get(member.id, "").startswith("NOPERM") and has_no_sets(cluster, member.id):
+        return
     if member.id in listing.unlisted:
         raise AdminError(
             f"cannot check whether {member.name} keeps discarded keys ({listing.unlisted[member.id]}): "

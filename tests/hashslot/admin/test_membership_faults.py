@@ -74,6 +74,21 @@ def test_del_node_refuses_a_node_that_keeps_discarded_keys(start_nodes):
     assert execute(claimant, "EXISTS", "{06S}") == 1
 
 
+def test_del_node_needs_no_permission_to_list_discarded_keys_if_there_are_none(start_nodes):
+    loser, claimant = nodes = start_nodes(2, "--cluster-allow-replica-migration", "no")
+    run("create", *nodes, "--allow-few", "--yes")
+    for node in nodes:
+        execute(node, "ACL", "SETUSER", "operator", "on", ">secret", "~*", "+@all", "-discarded")
+    execute(loser, "SET", "{06S}", "only here")
+    discard_first_half(claimant)
+    removal = ("del-node", claimant, loser, "--user", "operator", "-a", "secret", "--yes")
+    assert "keeps discarded keys (NOPERM" in run(*removal, status=1).output
+    for command in ("restore-discarded", "dismiss-discarded"):
+        run(command, claimant, "--yes")
+    run(*removal)
+    assert count_members(claimant) == 1
+
+
 def test_del_node_refuses_the_replica_of_a_primary_that_dies_before_the_removal(start_nodes, monkeypatch):
     primary, replica, _ = nodes = start_nodes(3)
     run("create", *nodes, "--replicas", 2, "--allow-few", "--yes")
