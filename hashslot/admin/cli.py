@@ -22,7 +22,7 @@ from hashslot.admin.options import (
     combine_options,
     confirm_plan,
 )
-from hashslot.formats.option_types import ADDRESS, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
+from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -620,7 +620,7 @@ def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: b
 
 @admin_command(cluster, "call", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 @click.option("--only", type=click.Choice(("primaries", "replicas")), help="Run the command only on nodes with this role.")
-@CLUSTER_ARGUMENT
+@click.argument("entry", metavar="CLUSTER", type=ADDRESS_FOR_WRITES)
 @click.argument("words", nargs=-1, required=True, type=click.UNPROCESSED, metavar="COMMAND [ARGUMENT]...")
 def call(connect_options: ConnectOptions, entry: HostPort, only: str | None, words: tuple[str, ...]) -> None:
     """Run a command on all nodes.

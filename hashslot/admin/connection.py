@@ -85,9 +85,13 @@ def parse_host_port(text: str) -> HostPort:
 def resolve_address(text: str, options: ConnectOptions) -> tuple[HostPort, ConnectOptions]:
     """Return the server that the HOST:PORT or URL `text` names, and `options` with the URL's login and TLS.
 
-    Raises: ValueError if it is invalid.
+    Warns about the URL's unused parts. Raises: ValueError if it is invalid.
     """
-    return parse_host_port(text), apply_url_options(parse_address(text), options)
+    from hashslot.formats.option_types import warn_about_unused_parts
+
+    address = parse_address(text)
+    warn_about_unused_parts(address)
+    return parse_host_port(text), apply_url_options(address, options)
 
 
 def apply_url_options(address: ServerAddress, options: ConnectOptions) -> ConnectOptions:

@@ -157,7 +157,7 @@ def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddres
     for address in addresses:
         options = apply_url_options(address, options)
     if options.tls is not None and (problem := options.tls.explain_unused_file()):
-        raise click.UsageError(problem)
+        click.echo(f"Warning: {problem}", err=True)
     return options
 
 

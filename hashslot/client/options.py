@@ -33,9 +33,9 @@ class TlsOptions:
     def explain_unused_file(self) -> str:
         """Return why OpenSSL would silently ignore one of the files, or ""."""
         if "key" in self.files and "cert" not in self.files:
-            return "--key needs the certificate that belongs to it. Pass --cert too."
+            return "--key has no effect without the certificate that belongs to it. Pass --cert too."
         if "cacertdir" in self.files and not os.path.isdir(self.files["cacertdir"]):
-            return f"--cacertdir {self.files['cacertdir']} is not a directory. For a file, use --cacert."
+            return f"--cacertdir {self.files['cacertdir']} is not a directory, and has no effect. For a file, use --cacert."
         return ""
 
     @cached_property

@@ -17,7 +17,9 @@ REDIS_PY_ARGUMENTS = {"cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cer
 """redis-py's name for each of redis-cli's TLS options."""
 _TLS_PARAMETERS = (*REDIS_PY_ARGUMENTS.values(), "ssl_cert_reqs")
 _PARAMETERS = ("db", "username", "password", *_TLS_PARAMETERS)
-"""What a URL's query may have. The names are redis-py's."""
+"""The parameters of a URL's query that take effect. The names are redis-py's."""
+_SYNONYMS = {"database": "db"}
+_FALSE_VALUES = ("false", "no", "0")
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,23 +36,40 @@ class ServerAddress:
     insecure: bool = False
     database: int | None = field(default=None, compare=False)
     """None if the address names none. It is not compared, because the server is the same."""
+    has_unknown_parts: bool = field(default=False, compare=False)
+    """Whether the URL has a fragment or an unknown parameter. Neither is quoted, because it may be part of a password."""
+
+    def explain_unused_parts(self, *, handles_database: bool = False) -> list[str]:
+        """Return a warning for each part of the URL that has no effect, except for a database if `handles_database`."""
+        warnings = []
+        if self.database and not handles_database:
+            warnings.append(explain_unused_database(self.database))
+        if self.has_unknown_parts:
+            warnings.append(f"A part of the URL has no effect. The known parameters are {', '.join(_PARAMETERS)}.")
+        return warnings
 
 
-def parse_address(text: str, *, allows_database: bool = False) -> ServerAddress:
+def explain_unused_database(database: int) -> str:
+    """Return the warning of a command that was given a `database`, but concerns the whole server."""
+    return f"Naming database {database} has no effect, because this command concerns the whole server."
+
+
+def explain_refused_database(database: int) -> str:
+    """Return the error of a command that was given a `database`, but could write to another one."""
+    return f"this command cannot be limited to database {database}, and could change other keys. Leave the database out"
+
+
+def parse_address(text: str) -> ServerAddress:
     """Parse HOST:PORT, [IPv6]:PORT, IPv6:PORT, :PORT, PORT or redis[s]://[USER:PASSWORD@]HOST[:PORT][/DATABASE][?QUERY].
 
     The default host is 127.0.0.1. valkey[s]:// means the same as redis[s]://.
 
-    Raises: ValueError for anything else, or for a database above 0 without `allows_database`. The message has no password.
+    Raises: ValueError for anything else. The message has no password.
     """
     text = text.strip()
     address = _parse_url(text) if "://" in text else _parse_host_and_port(text)
     if not address.port:
         raise ValueError("0 is not a valid port")
-    if address.database and not allows_database:
-        raise ValueError(
-            f"the URL names database {address.database}, but this command covers all databases. Remove it from the URL"
-        )
     return address
 
 
@@ -72,16 +91,19 @@ def _parse_url(text: str) -> ServerAddress:
         raise ValueError(malformed) from None
     if url.scheme not in _PLAIN_SCHEMES + TLS_SCHEMES:
         raise ValueError(f"{url.scheme}:// is not supported, only redis:// and rediss://, or valkey:// and valkeys://")
-    if "#" in text or text.count("@") > url.netloc.count("@"):  # A part of the login would be taken for something else.
+    if text.count("@") > url.netloc.count("@"):  # A part of the login would be taken for something else.
         raise ValueError(malformed)
     tls = url.scheme in TLS_SCHEMES
     parts = {"username": url.username, "password": url.password, "db": url.path.strip("/")}
     values = {name: unquote(value) for name, value in parts.items() if value}
-    for name, value in parse_qsl(url.query, keep_blank_values=True):
+    has_unknown_parts = bool(url.fragment)
+    for spelling, value in parse_qsl(url.query, keep_blank_values=True):
+        name = _SYNONYMS.get(spelling.lower(), spelling.lower())
+        if name.startswith(("ssl", "tls")) and value.lower() not in _FALSE_VALUES and not tls:
+            raise ValueError("the URL has a TLS parameter, but would connect without TLS. Start it with rediss://")
         if name not in _PARAMETERS:
-            raise ValueError(f"the URL's query may have only {', '.join(_PARAMETERS)}. Remove the other parameters")
-        if name in _TLS_PARAMETERS and not tls:
-            raise ValueError(f"{name} needs a rediss:// URL")
+            has_unknown_parts = True
+            continue
         if values.setdefault(name, value) != value:
             raise ValueError(f"the URL has two values for {name}. Remove one")
     if not values.get("db", "0").isdecimal():
@@ -98,4 +120,5 @@ def _parse_url(text: str) -> ServerAddress:
         tls_files=tuple((option, values[name]) for option, name in REDIS_PY_ARGUMENTS.items() if name in values),
         insecure=verification == "none",
         database=int(values["db"]) if "db" in values else None,
+        has_unknown_parts=has_unknown_parts,
     )

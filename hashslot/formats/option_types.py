@@ -1,4 +1,4 @@
-"""The types of the values that several commands take, so that each kind of value is spelled alike. No I/O.
+"""The types of the values that several commands take, so that each kind of value is spelled alike. Performs I/O: warns.
 
 Each parser is imported when it is first used, because `hashslot node` imports this module.
 """
@@ -6,6 +6,7 @@ Each parser is imported when it is first used, because `hashslot node` imports t
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -59,11 +60,24 @@ class Duration(OptionType):
         return int(duration) if duration.is_integer() else duration
 
 
-def _parse_address(text: str) -> ServerAddress:
-    """Parse HOST:PORT or a URL. Raises: ValueError if it is invalid."""
-    from hashslot.formats.addresses import parse_address
+def warn_about_unused_parts(address: ServerAddress) -> None:
+    """Print a warning to standard error for each part of `address` that has no effect."""
+    for warning in address.explain_unused_parts():
+        click.echo(f"Warning: {warning}", err=True)
 
-    return parse_address(text)
+
+def _parse_address(text: str, *, writes_keys: bool = False) -> ServerAddress:
+    """Parse HOST:PORT or a URL, and warn about its unused parts.
+
+    Raises: ValueError if it is invalid, or if it names a database above 0 for a command that `writes_keys`.
+    """
+    from hashslot.formats.addresses import explain_refused_database, parse_address
+
+    address = parse_address(text)
+    if address.database and writes_keys:
+        raise ValueError(explain_refused_database(address.database))
+    warn_about_unused_parts(address)
+    return address
 
 
 class TextFromUrl(str):
@@ -112,6 +126,8 @@ def _parse_setting(text: str) -> tuple[str, str]:
 
 
 ADDRESS = OptionType("address", _parse_address)
+ADDRESS_FOR_WRITES = OptionType("address", partial(_parse_address, writes_keys=True))
+"""For a command that can write keys, which must not end up in another database than the URL names."""
 NODE = OptionType("node", _parse_node_name)
 NODES = OptionType("node", _parse_node_names)
 NODE_WEIGHT = OptionType("node=w", _parse_node_weight)

@@ -18,7 +18,7 @@ import click
 
 from hashslot.admin.options import with_connection_options
 from hashslot.formats.host_port import split_host_port
-from hashslot.formats.option_types import ADDRESS, TAG_OPTION, OptionType
+from hashslot.formats.option_types import ADDRESS_FOR_WRITES, TAG_OPTION, OptionType
 from hashslot.local.cluster_options import (
     CommandWithSettings,
     list_given_cluster_options,
@@ -39,7 +39,7 @@ def _parse_cluster_or_log(text: str) -> object:
     Raises: click.BadParameter if it is neither.
     """
     try:
-        return ADDRESS(text)
+        return ADDRESS_FOR_WRITES(text)
     except click.BadParameter as error:
         if os.path.exists(text):
             return Path(text)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, with_connection_options
-from hashslot.formats.option_types import ADDRESS, Duration
+from hashslot.formats.option_types import ADDRESS_FOR_WRITES, Duration
 from hashslot.local.cluster_options import (
     CommandWithSettings,
     list_given_cluster_options,
@@ -50,7 +50,7 @@ _FAULT_LIST = "\b\nFaults:\n" + "\n".join(f"  {name:17}{description}" for name, 
 @with_cluster_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @with_connection_options
-@click.argument("entry", metavar="[CLUSTER]", required=False, type=ADDRESS)
+@click.argument("entry", metavar="[CLUSTER]", required=False, type=ADDRESS_FOR_WRITES)
 def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flags: Any) -> None:
     """Check a cluster for lost writes and stale reads.
 

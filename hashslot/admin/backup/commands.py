@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import PLAN_OPTIONS, admin_command, confirm_plan
-from hashslot.formats.option_types import ADDRESS
+from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES
 
 if TYPE_CHECKING:
     from hashslot.admin.backup.restore import ExistingKeys
@@ -23,11 +23,9 @@ if TYPE_CHECKING:
 backup_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""
 
-_ADDRESS_ARGUMENT = click.argument("entry", metavar="ADDRESS", type=ADDRESS)
-
 
 @admin_command(backup_commands, "backup")
-@_ADDRESS_ARGUMENT
+@click.argument("entry", metavar="ADDRESS", type=ADDRESS)
 @click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
 def backup(connect_options: ConnectOptions, entry: HostPort, directory: Path) -> None:
     """Back up a running cluster or a standalone server.
@@ -57,7 +55,7 @@ def backup(connect_options: ConnectOptions, entry: HostPort, directory: Path) ->
     "--skip-unsupported", is_flag=True, help="Leave out the keys, libraries and indexes that the target cannot take."
 )
 @PLAN_OPTIONS
-@_ADDRESS_ARGUMENT
+@click.argument("entry", metavar="ADDRESS", type=ADDRESS_FOR_WRITES)
 @click.argument("paths", nargs=-1, required=True, metavar="DIR|FILE...", type=click.Path(exists=True, path_type=Path))
 def restore(
     connect_options: ConnectOptions,

@@ -54,6 +54,7 @@ class ConsoleOptions:
         """Create the default options of `redis-cli` if `is_redis_cli`, and otherwise those of `hashslot cli`."""
         self.is_redis_cli = is_redis_cli
         self.command: list[str] = []
+        self.warnings: list[str] = []
 
     def adopt_url_tls(self, address: ServerAddress) -> None:
         """Store the TLS settings of `address`, except for the files that an option has named."""
@@ -319,10 +320,7 @@ def _apply_address(options: ConsoleOptions, text: str) -> None:
     from hashslot.formats.addresses import parse_address
 
     try:
-        if options.is_redis_cli:
-            address = parse_address(_take_database(options, text))
-        else:
-            address = parse_address(text, allows_database=True)
+        address = parse_address(_take_database(options, text) if options.is_redis_cli else text)
     except ValueError as error:
         raise ConsoleError(f"Invalid address: {error}.") from None
     options.host = "" if text.isdecimal() else address.host
@@ -331,6 +329,7 @@ def _apply_address(options: ConsoleOptions, text: str) -> None:
         return
     if address.database is not None:
         options.database = address.database
+    options.warnings += address.explain_unused_parts(handles_database=True)
     options.adopt_url_tls(address)
     if address.password or urlsplit(text).password is not None:
         options.user, options.password = address.user or options.user, address.password
@@ -362,8 +361,10 @@ def _check_combination(options: ConsoleOptions, given: set[str]) -> None:
     for name, modes in _NEEDS.items():
         if name in given and not any(getattr(options, mode) for mode in modes.split()):
             raise ConsoleError(f"{name} needs --{' or --'.join(modes.split())}.")
-    if options.database and (whole := given & {"--cluster", "--rdb"}):
-        raise ConsoleError(f"{min(whole)} cannot be limited to database {options.database}. Leave the database out.")
+    if options.database and options.rdb:
+        from hashslot.formats.addresses import explain_unused_database
+
+        options.warnings.append(explain_unused_database(options.database))
     if options.command and (chosen := given.intersection(_MODES_WITHOUT_COMMAND)):
         raise ConsoleError(f"{min(chosen)} takes no command, but {options.command[0]!r} was given.")
     if not (options.command or options.script) and (unused := given & {"-r", "-x", "-X", "--quoted-input"}):

@@ -19,11 +19,11 @@ from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleEr
 from hashslot.cli.console.connection import ServerUnavailable, build_tls_options
 from hashslot.cli.console.formatting import format_raw
 from hashslot.cli.console.session import ConsoleSession
-from hashslot.cli.console.streams import print_line, print_note, write_output
+from hashslot.cli.console.streams import print_line, print_note, warn_once, write_output
 from hashslot.cli.console.typed_replies import ERROR
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
-from hashslot.formats.addresses import ServerAddress, parse_address
+from hashslot.formats.addresses import ServerAddress, explain_refused_database, explain_unused_database, parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.standard_streams import get_standard_input
@@ -56,6 +56,7 @@ def run_cluster_command(options: ConsoleOptions) -> int:
         advice = f"Use `hashslot cluster {_EQUIVALENTS[name]}`" if name in _EQUIVALENTS else "See `hashslot cluster --help`"
         raise ConsoleError(f"hashslot's client does not support --cluster {name}. {advice}.")
     addresses = _parse_node_arguments(name, options.command)
+    _check_unused_input(name, options, addresses)
     nodes = [HostPort(address.host, address.port) for address in addresses]
     connect_options = _build_connect_options(options, addresses)
     try:
@@ -95,6 +96,23 @@ def _parse_node_arguments(name: str, arguments: list[str]) -> list[ServerAddress
         return [parse_address(text if "://" in text else text.partition("@")[0]) for text in arguments]
     except ValueError as error:
         raise ConsoleError(f"Invalid address format: {error}") from None
+
+
+def _check_unused_input(name: str, options: ConsoleOptions, addresses: Sequence[ServerAddress]) -> None:
+    """Warn about a database, and about any other part of `addresses` that has no effect on the subcommand `name`.
+
+    Raises: ConsoleError if `call` is given a database, because its command would run in database 0.
+    """
+    databases = [address.database for address in addresses]
+    if not options.is_redis_cli:  # Scripts pass the same options to all its calls.
+        databases.append(options.database)
+    for database in filter(None, databases):
+        if name == "call":
+            raise ConsoleError(f"--cluster call: {explain_refused_database(database)}.")
+        warn_once(explain_unused_database(database))
+    for address in addresses:
+        for warning in address.explain_unused_parts(handles_database=True):
+            warn_once(warning)
 
 
 def _build_connect_options(options: ConsoleOptions, addresses: Sequence[ServerAddress]) -> ConnectOptions:

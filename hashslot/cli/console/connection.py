@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions
+from hashslot.cli.console.streams import warn_once
 from hashslot.cli.console.typed_replies import TypedReply, TypedReplyParser, encode_command
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ def build_tls_options(options: ConsoleOptions) -> TlsOptions:
     is_insecure = options.insecure or (options.is_url_insecure and not (options.cacert or options.cacertdir))
     tls = TlsOptions(files, "nothing" if is_insecure else "host" if checks_host else "authority")
     if not options.is_redis_cli and (problem := tls.explain_unused_file()):
-        raise ConsoleError(problem)
+        warn_once(problem)
     try:
         _ = tls.context
     except OSError as error:

@@ -18,7 +18,7 @@ from hashslot.cli.console.connection import Endpoint
 from hashslot.cli.console.lines import print_help, run_input_lines
 from hashslot.cli.console.runner import run_command
 from hashslot.cli.console.session import ConsoleSession
-from hashslot.cli.console.streams import print_line, print_note
+from hashslot.cli.console.streams import print_line, print_note, warn_once
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.node.base.standard_streams import StandardInputError, get_standard_input, is_terminal
 from hashslot.node.text.quoting import split_arguments
@@ -88,6 +88,8 @@ def _run(options: ConsoleOptions) -> int:
         version = f"redis-cli {REDIS_VERSION}" if options.is_redis_cli else f"hashslot cli {HASHSLOT_VERSION}"
         print_line(format_help(options.is_redis_cli) if options.help else version)
         return 0
+    for warning in options.warnings:
+        warn_once(warning)
     _complete_options(options)
     if options.cluster:
         from hashslot.cli.console.cluster_manager import run_cluster_command

@@ -3,6 +3,7 @@
 import os
 import sys
 from contextlib import suppress
+from functools import cache
 
 from hashslot.node.base.standard_streams import write_fully
 
@@ -15,6 +16,12 @@ def write_output(data: bytes) -> None:
 def print_line(text: str) -> None:
     """Write the line `text` to standard output."""
     write_output(text.encode(errors="replace") + b"\n")
+
+
+@cache
+def warn_once(text: str) -> None:
+    """Write the warning `text` to standard error, unless this process has already done so."""
+    print_note(f"Warning: {text}")
 
 
 def print_note(text: str) -> None:

@@ -1,4 +1,4 @@
-"""Each part of an address, and each kind of file, takes effect in every command or is refused.
+"""Each part of an address, and each kind of file, takes effect in every command, gives a warning or is refused.
 
 The arguments come from the commands' declarations. A new one that takes free text needs a row in one of the tables.
 """
@@ -68,6 +68,7 @@ REQUIRED_OPTIONS = {
 }
 LOCAL_COMMANDS = ("down", "logs", "restart", "scale", "status")
 """Their address chooses among the user's own servers. Only `status` logs in, which test_running.py covers."""
+WRITING_COMMANDS = ("cli:cluster", "cluster call:", "cluster restore:", "lab:", "verify:")
 
 
 def build_command_line(path, command, chosen):
@@ -129,14 +130,23 @@ def _own_directories(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ADDRESSES)
-def test_each_part_of_a_url_reaches_the_server_or_is_refused_before_connecting(name):
-    for url in ("redis://{}/3", "redis://{}?db=3"):
+def test_each_part_of_a_url_reaches_the_server_gives_a_warning_or_is_refused_before_connecting(name):
+    is_local = name.startswith(LOCAL_COMMANDS)
+    for url in ("redis://{}/3", "redis://{}?db=3", "redis://{}?Database=3"):
         output, received = run_against_listener(ADDRESSES[name], url)
-        assert received[:2] == ["SELECT", "3"] or (not received and "database 3" in output), output
-    for url in ("redis://:secret@{}?protocol=3", "redis://:secret@{}/name", "redis://{}#secret"):
+        if name.startswith(WRITING_COMMANDS):
+            assert not received and "cannot be limited to database 3" in output, output
+        elif name.startswith("cli:"):
+            assert received[:2] == ["SELECT", "3"] and "no effect" not in output, output
+        else:
+            assert (received or is_local) and "database 3 has no effect" in output, output
+    for url in ("redis://:secret@{}?protocol=3&ssl=false", "redis://{}?password=a&secret", "redis://:a@{}#secret"):
+        output, received = run_against_listener(ADDRESSES[name], url)
+        assert (received or is_local) and "the URL has no effect" in output and "secret" not in output, output
+    for url in ("redis://:secret@{}?ssl=true", "redis://:secret@{}/name"):
         output, received = run_against_listener(ADDRESSES[name], url)
         assert not received and "the URL" in output and "secret" not in output, output
-    if not name.startswith(LOCAL_COMMANDS):
+    if not is_local:
         for url in ("redis://ann:s%40@{}/0", "redis://{}?username=ann&password=s%40"):
             output, received = run_against_listener(ADDRESSES[name], url)
             assert received[:3] == ["AUTH", "ann", "s@"], output
@@ -155,20 +165,42 @@ def test_tls_parameters_of_a_url_take_effect(encrypted, template):
         assert subprocess.run([*COMMAND, *template.format(url).split()], timeout=60, check=False).returncode == status
 
 
-@pytest.mark.parametrize("command", ["cli --rdb out.rdb", "cli --cluster info"])
-def test_mode_that_covers_all_databases_refuses_to_select_one(command):
-    output, received = run_against_listener(command + " {url} -n 3", "redis://{}")
+def test_call_on_all_nodes_refuses_to_select_a_database():
+    output, received = run_against_listener("cli -n 3 --cluster call {url} FLUSHDB", "redis://{}")
     assert "database 3" in output and not received
 
 
-@pytest.mark.parametrize("command", ["cli", "cluster info"])
-@pytest.mark.parametrize(("option", "error"), [("--key", "Pass --cert too"), ("--cacertdir", "is not a directory")])
-def test_file_that_openssl_would_ignore_is_refused(command, option, error):
+@pytest.fixture(scope="module")
+def without_client_certificates():
+    with hashslot.Cluster(nodes=1, tls=True, tls_auth_clients="no") as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("template", "warning"),
+    [
+        ("cli --key file {} PING", "Pass --cert too"),
+        ("cluster info --key file {}", "Pass --cert too"),
+        ("cli --cacertdir file {} PING", "is not a directory"),
+        ("cluster info --cacertdir file {}", "is not a directory"),
+        ("cli -n 3 --cluster info {}", "database 3"),
+        ("cluster backup {}&db=3 backup", "database 3"),
+    ],
+)
+def test_command_succeeds_with_one_warning_about_an_option_without_effect(without_client_certificates, template, warning):
     Path("file").touch()
-    output, received = run_against_listener(
-        f"{command} {option} file {{url}}" + (" PING" if command == "cli" else ""), "rediss://{}"
-    )
-    assert error in output and not received
+    url = f"rediss://127.0.0.1:{without_client_certificates.port}?ssl_ca_certs="
+    url += dict(ADDRESS(without_client_certificates.url).tls_files)["cacert"]
+    process = subprocess.run([*COMMAND, *template.format(url).split()], capture_output=True, text=True, timeout=60, check=True)
+    assert process.stderr.count(warning) == 1 and warning not in process.stdout
+
+
+def test_snapshot_has_all_databases_although_the_url_names_one():
+    with hashslot.Server() as server, server.get_client() as client:
+        client.set("stored", 1)
+        command = [*COMMAND, "cli", f"redis://127.0.0.1:{server.port}/3", "--rdb", "-"]
+        process = subprocess.run(command, capture_output=True, timeout=60, check=True)
+    assert b"stored" in process.stdout and b"database 3 has no effect" in process.stderr
 
 
 # Files ----------------------------------------------------------------------------------------------------------------
