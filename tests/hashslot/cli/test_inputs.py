@@ -225,6 +225,7 @@ NODE = "node --port $PORT"
 UP = "up --nodes 1 --port $PORT"
 STARTED = "up --nodes 1 --port $PORT --dir data --detach > /dev/null; hashslot "
 LAB = "lab --json --nodes 1 --port $PORT"
+EXPERIMENT = "experiment steady shards=1 replicas=0 rate=100 warmup=100ms lasts=500ms after=500ms"
 TLS = "--tls --cacert cacert --cert cert --key key"
 FILES = {
     "node:arguments": [
@@ -261,7 +262,10 @@ FILES = {
     ],
     "lab:recording": [FileUse("lab --json --replay {}", "frames.jsonl", "4321")],
     "simulate:scenario": [FileUse("simulate {}", "scenario.toml", "Is it read?")],
-    "simulate:settings": [FileUse("simulate hot-key keys={} --seeds 2 --jobs 2", "monitor.log", "busiest")],
+    "simulate:assignments": [FileUse("simulate hot-key keys={} --seeds 2 --jobs 2", "monitor.log", "busiest")],
+    "experiment:scenario": [FileUse("experiment {} --show", "scenario.toml", "Is it read?")],
+    "experiment:assignments": [FileUse(EXPERIMENT + " keys={}", "monitor.log", "p99")],
+    "experiment:settings": [FileUse(EXPERIMENT + " --setting include={}", "invalid.conf", "no-such-setting")],
     "cli:script": [FileUse("cli $URL --eval {}", "script.lua", "4321")],
     **{
         f"cli:{name}": [FileUse(f"cli {TLS} --{name} {{}} $TLS_PORT PING", name, "PONG")]
@@ -277,6 +281,8 @@ OUTPUTS = {
     "lab:record": FileUse("lab $URL --record {}", "out.jsonl", '"nodes"'),
     "plan:page": FileUse("plan monitor.log -o {}", "out.html", "<html"),
     "simulate:files": FileUse("simulate scenario.toml -o {}", "out.csv", "seed,"),
+    "experiment:files": FileUse(EXPERIMENT + " -o {}", "out.csv", "seed,"),
+    "experiment:record": FileUse(EXPERIMENT + " --record {}", "out.jsonl", '"nodes"'),
 }
 DIRECTORIES = {
     "up:directory": FileUse(UP + " --dir {}", "data", "/data/", "CONFIG GET dir"),
@@ -293,7 +299,7 @@ DIRECTORIES = {
     ),
 }
 OTHER_TEXT = re.compile(
-    r".*:(password|user|tags|names)|cluster call:words|cluster reshard:ranges|plan:accept|simulate:figure|verify:faults"
+    r".*:(password|user|tags|names|figure)|cluster call:words|cluster reshard:ranges|plan:accept|verify:faults"
     r"|up:bind|lab:page|cli:(host|socket_path|sni|name|stdin_tag|pattern|element_delimiter|reply_delimiter)"
 )
 """The arguments that are neither a URL nor a file to read or write."""
