@@ -116,7 +116,7 @@ def run_against_listener(template, url):
                 assert process.returncode
                 return process.stderr, received
             result = CliRunner().invoke(main, words, catch_exceptions=False)
-            assert result.exit_code
+            assert result.exit_code or words[0] == "down"  # It succeeds if nothing runs there.
             return result.output, received
         finally:
             with socket.create_connection(("127.0.0.1", port)) as last:
@@ -191,7 +191,9 @@ def test_command_succeeds_with_one_warning_about_an_option_without_effect(withou
     Path("file").touch()
     url = f"rediss://127.0.0.1:{without_client_certificates.port}?ssl_ca_certs="
     url += dict(ADDRESS(without_client_certificates.url).tls_files)["cacert"]
-    process = subprocess.run([*COMMAND, *template.format(url).split()], capture_output=True, text=True, timeout=60, check=True)
+    process = subprocess.run(
+        [*COMMAND, *template.format(url).split()], capture_output=True, text=True, timeout=60, check=True
+    )
     assert process.stderr.count(warning) == 1 and warning not in process.stdout
 
 
