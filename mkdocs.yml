@@ -30,6 +30,7 @@ nav:
   - Home:
       - Contents: README.md
       - Overview: overview.md
+      - install.md
       - changelog.md
   - Tutorials:
       - tutorials/first-cluster.md
@@ -38,6 +39,7 @@ nav:
       - tutorials/measure-resharding.md
   - Guides:
       - Test your application:
+          - existing-suite.md
           - testing.md
           - test-faults.md
           - exploring.md

@@ -34,6 +34,8 @@ RUN_ELSEWHERE = {
         "server-image": "tests/deploy/containers/conftest.py",
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
+    "docs/existing-suite.md": {"install": "tests/hashslot/testing/test_documented_examples.py"},
+    "docs/install.md": {"install": "tests/system/packaging/test_readme.py"},
     "docs/kubernetes.md": dict.fromkeys(
         ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/kubernetes/test_kubernetes.py"
     ),
@@ -42,7 +44,7 @@ RUN_ELSEWHERE = {
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
     **{page: {"plot": "tests/hashslot/simulation/test_documentation.py"} for page in SIMULATION_PAGES},
     "docs/test-other-languages.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
-    "docs/testing.md": dict.fromkeys(("install", "options"), "tests/hashslot/testing/test_documented_examples.py"),
+    "docs/testing.md": {"options": "tests/hashslot/testing/test_documented_examples.py"},
     **{page: {"install": "tests/system/packaging/test_readme.py"} for page in TUTORIALS},
     "docs/tutorials/measure-resharding.md": {
         "install": "tests/system/packaging/test_readme.py",

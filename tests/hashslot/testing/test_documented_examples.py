@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import blocks
+from tests.support.manual import blocks, shell_blocks, shell_lines
 from tests.support.processes.nodejs import SCRIPTS_DIR
 from tests.support.processes.ports import is_listening
 from tests.support.processes.up import COMMAND
@@ -26,24 +26,24 @@ pytest_plugins = ["pytester"]
 PAGE = "\n".join(
     path.read_text(encoding="utf-8") for path in (ROOT / "docs/testing.md", *sorted(ROOT.glob("docs/test-*.md")))
 )
+SUITE_PAGE = "docs/existing-suite.md"
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 TESTS = [one for one in EXAMPLES if "\ndef test_" in "\n" + one]
 PROGRAMS = [one for one in EXAMPLES if one not in TESTS]
 
 
-def command(mark: str) -> list[str]:
-    """Return the arguments of the command under the marker `mark`."""
-    found = re.search(rf"<!-- command: {mark} -->\n```sh\n(.*?)\n```", PAGE)
-    assert found is not None
-    return shlex.split(found[1])
+def command(page: str, mark: str) -> list[str]:
+    """Return the arguments of the command under the marker `mark` in `page`."""
+    (text,) = (block.text for block in shell_blocks(page) if block.marker == mark)
+    return shlex.split(text)
 
 
 def test_example_tests_pass(pytester: pytest.Pytester) -> None:
-    assert len(TESTS) == 16
+    assert len(TESTS) == 15
     require_library("freezegun", "freezegun")
     pytester.makepyfile(**{f"test_{number}": text for number, text in enumerate(TESTS)})
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function")
-    words = command("options")
+    words = command("docs/testing.md", "options")
     assert words[0] == "pytest"
     done = pytester.runpytest_inprocess("-p", "no:cacheprovider", *words[1:])
     done.assert_outcomes(passed=sum(one.count("def test_") + one.count("range(2)") for one in TESTS))
@@ -75,13 +75,13 @@ def test_nodejs_example_passes_between_up_and_down(tmp_path: Path) -> None:
 
 def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
     """Reuses this environment's dependencies, and uses the Python engine so that nothing is compiled."""
-    (requirement,) = blocks("docs/testing.md", "text")
+    (requirement,) = blocks(SUITE_PAGE, "text")
     (tmp_path / "requirements-dev.txt").write_text(requirement.replace("git+URL", ROOT.as_uri()))
     venv.create(tmp_path / "venv", with_pip=False)
     python = tmp_path / "venv" / "bin" / "python"
     packages = sysconfig.get_path("purelib")
     environment = {**os.environ, "HASHSLOT_NATIVE": "0", "PYTHONPATH": packages, "PIP_NO_BUILD_ISOLATION": "0"}
-    words = command("install")
+    words = command(SUITE_PAGE, "install")
     assert words[:2] == ["pip", "install"]
     installed = subprocess.run(
         [python, "-m", *words, "--force-reinstall", "--no-deps"], cwd=tmp_path, env=environment, capture_output=True,
@@ -97,5 +97,6 @@ def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
 
 
 def test_ci_example_has_only_the_tested_commands() -> None:
-    (steps,) = blocks("docs/testing.md", "yaml")
-    assert [shlex.split(line) for line in re.findall(r"^- run: (.*)", steps, re.M)] == [command("install"), ["pytest"]]
+    (steps,) = blocks(SUITE_PAGE, "yaml")
+    install, *_, gate = shell_lines(SUITE_PAGE)
+    assert re.findall(r"^- run: (.*)", steps, re.M) == [install, gate]

@@ -1,4 +1,4 @@
-"""Each start command in the README and the tutorials brings up six nodes from a fresh clone."""
+"""Each start command in the README, the installation guide and the tutorials brings up six nodes from a fresh clone."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import TUTORIALS, shell_blocks
+from tests.support.manual import TUTORIALS, read_page, shell_blocks
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
@@ -20,10 +20,11 @@ pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 COMMANDS = [
     *re.findall(r"<!-- command: start -->\n```sh\n(.*?)\n```", README),
-    *(one.replace("URL", f"file://{ROOT}") for one in re.findall(r"`(uvx [^`]*)`", README)),
+    *(one.replace("URL", f"file://{ROOT}") for one in re.findall(r"`(uvx [^`]*)`", read_page("docs/install.md"))),
 ]
+INSTALL_PAGES = ["docs/install.md", *TUTORIALS]
 INSTALL, INSTALL_WITH_PYTEST = sorted(
-    {block.text.strip() for page in TUTORIALS for block in shell_blocks(page) if block.marker == "install"}, key=len
+    {block.text.strip() for page in INSTALL_PAGES for block in shell_blocks(page) if block.marker == "install"}, key=len
 )
 
 
@@ -42,7 +43,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def test_readme_has_three_start_commands() -> None:
+def test_all_three_start_commands_are_found() -> None:
     assert [one.split()[0] for one in COMMANDS] == ["python3", "uvx", "uvx"]
 
 

@@ -1,0 +1,137 @@
+"""With each setup of docs/existing-suite.md, the gate finds a planted bug. `test_pages.py` runs the page's main example."""
+
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.manual import blocks, read_page
+from tests.support.processes.environments import ensure_python_environment, is_installed
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+
+PAGE = "docs/existing-suite.md"
+FRAMEWORKS = ("django>=5.2", "pytest-django", "fastapi", "httpx", "uvicorn")
+DOUBLE_WRITE = "A write took effect twice"
+LOST_TTL = "was left without the TTL"
+
+DJANGO_URLS = """
+from django.core.cache import cache
+from django.http import HttpResponse
+from django.urls import path
+
+def visit(request):
+    cache.add("visits", 0)
+    return HttpResponse(str(cache.incr("visits")))
+
+urlpatterns = [path("visit", visit)]
+"""
+DJANGO_TEST = """
+import os
+
+from django.test import TestCase
+
+class VisitTest(TestCase):
+    def test_visit(self):
+        self.assertIn("REDIS_URL", os.environ)
+        self.assertContains(self.client.post("/visit"), "1")
+"""
+FASTAPI_APP = """
+import os
+from contextlib import asynccontextmanager
+
+from fastapi import FastAPI
+from redis.asyncio import Redis
+
+@asynccontextmanager
+async def lifespan(app):
+    async with Redis.from_url(os.environ["REDIS_URL"]) as app.state.redis:
+        yield
+
+app = FastAPI(lifespan=lifespan)
+
+@app.post("/login")
+async def log_in():
+    await app.state.redis.set("session", "ann")
+    await app.state.redis.expire("session", 600)
+"""
+HTTP_TEST = """
+def test_login(http):
+    assert http.post("/login").status_code == 200
+"""
+CLUSTER_APP = """
+def count_visit():
+    return get_client().incr("visits")
+"""
+CLUSTER_TEST = """
+from visits import count_visit
+
+def test_visit():
+    assert count_visit() == 1
+"""
+
+
+def list_examples(heading):
+    """Return the code blocks in the page's section `heading`."""
+    section = read_page(PAGE).partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(r"^```\w+\n(.*?)^```$", section, re.M | re.S)
+
+
+def run_python(directory, *arguments, status=0):
+    """Run Python in `directory`, check its exit status, and return its output."""
+    done = subprocess.run([sys.executable, *arguments], cwd=directory, capture_output=True, text=True, check=False)
+    output = done.stdout + done.stderr
+    assert done.returncode == status, output
+    return output
+
+
+def assert_gate_finds(directory, warning):
+    output = run_python(directory, "-m", "pytest", "--hashslot-gate", status=1)
+    assert warning in output and "1 failed, 1 passed" in output, output
+
+
+@pytest.fixture
+def frameworks(monkeypatch):
+    """Let subprocesses import the web frameworks."""
+    if not (os.environ.get("CI") or os.environ.get("HASHSLOT_APPS") or is_installed("python", FRAMEWORKS)):
+        pytest.skip("the web frameworks are not installed yet: HASHSLOT_APPS=all does that")
+    libraries = next(ensure_python_environment(FRAMEWORKS).parents[1].glob("lib/*/site-packages"))
+    monkeypatch.setenv("PYTHONPATH", str(libraries))
+    monkeypatch.delenv("REDIS_URL", raising=False)
+
+
+@pytest.mark.usefixtures("frameworks")
+def test_django_project_passes_with_manage_py_and_fails_the_gate(tmp_path):
+    ini, caches, main_block = list_examples("Django")
+    run_python(tmp_path, "-m", "django", "startproject", "mysite", ".")
+    (tmp_path / "pytest.ini").write_text(ini)
+    (tmp_path / "mysite/urls.py").write_text(DJANGO_URLS)
+    (tmp_path / "mysite/tests.py").write_text(DJANGO_TEST)
+    with (tmp_path / "mysite/settings.py").open("a") as settings:
+        settings.write(caches)
+    manage = tmp_path / "manage.py"
+    manage.write_text("\n".join([*manage.read_text().splitlines()[:-2], main_block]))
+
+    assert "Ran 1 test" in run_python(tmp_path, "manage.py", "test")
+    assert_gate_finds(tmp_path, DOUBLE_WRITE)
+
+
+@pytest.mark.usefixtures("frameworks")
+@pytest.mark.parametrize("heading", ["FastAPI", "A server in a subprocess"])
+def test_gate_finds_the_lost_ttl_of_a_web_application(tmp_path, heading):
+    (conftest,) = list_examples(heading)
+    (tmp_path / "pytest.ini").write_text(next(blocks(PAGE, "ini")))
+    (tmp_path / "conftest.py").write_text(conftest)
+    (tmp_path / "main.py").write_text(FASTAPI_APP)
+    (tmp_path / "test_login.py").write_text(HTTP_TEST)
+    assert_gate_finds(tmp_path, LOST_TTL)
+
+
+def test_gate_finds_the_double_write_of_a_cluster_client(tmp_path):
+    conftest, client = list_examples("A cluster client")
+    (tmp_path / "conftest.py").write_text(conftest)
+    (tmp_path / "visits.py").write_text(client + CLUSTER_APP)
+    (tmp_path / "test_visits.py").write_text(CLUSTER_TEST)
+    assert_gate_finds(tmp_path, DOUBLE_WRITE)
