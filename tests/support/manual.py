@@ -27,7 +27,12 @@ MOVED_PAGES = ["docs/access.md", "docs/simulation-scenarios.md"]
 """Pages that an earlier release names, and that only point to their new places."""
 
 RUN_ELSEWHERE = {
-    "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/short"},
+    "README.md": {
+        "start": "tests/system/packaging/test_readme.py",
+        "test": ".ci/short",
+        "compose": "tests/deploy/containers/compose.py",
+        "measure": "tests/hashslot/experiments/test_runner.py",
+    },
     "docs/containers.md": {
         "compose": "tests/deploy/containers/compose.py",
         **dict.fromkeys(("add-shard", "del-shard", "upgrade"), "tests/deploy/containers/test_compose_changes.py"),

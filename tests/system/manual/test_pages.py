@@ -53,7 +53,7 @@ hashslot cluster create 7000 7001 7002 --replicas 0 --yes
 for n in 0 1 2; do hashslot cluster add-node 700$((n + 3)) 7000 --replica-of 127.0.0.1:700$n --yes; done
 """
 GIVEN = {
-    "README.md": SHOP_FILES,
+    "README.md": "hashslot up\n",
     "docs/lab.md": SHOP_FILES + "hashslot up --nodes 3\n",
     "docs/plan.md": "".join(
         f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> catalog.log\n"

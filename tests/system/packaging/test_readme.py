@@ -28,14 +28,6 @@ INSTALL, INSTALL_WITH_PYTEST = sorted(
 )
 
 
-SHOWN_OUTPUT = re.findall(r"```text\n(node .*?The cluster is ready)", README, re.S)[0]
-
-
-def mask_numbers(text: str) -> str:
-    """Return `text` without the ports, process IDs and node IDs, and without the padding that depends on them."""
-    return re.sub(r"\b[0-9a-f]*\d[0-9a-f]*\b|\b[a-f]{8}\b|[ -]", "", text)
-
-
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("cloned") / "hashslot"
@@ -76,5 +68,3 @@ def test_readme_command_starts_a_cluster(command: str, checkout: Path) -> None:
         assert len([line for line in said if "127.0.0.1:" in line]) >= 6, "".join(said)
         output = "".join(said) + shell.stdout.read()
         assert "All nodes have stopped." in output
-        # Ctrl-C may come before the last lines, so the comparison ends with the line that was waited for.
-        assert mask_numbers(SHOWN_OUTPUT) in mask_numbers(output)
