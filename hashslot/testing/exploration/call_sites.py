@@ -49,6 +49,7 @@ class Call:
         application_lines: The lines of the project on its stack, innermost first and without test code.
         timeout_s: The client's timeout; infinite if it has none, and None if unknown, as for an asyncio client without one.
         retries: How often the client repeats the command after a connection error; None if unknown.
+        bypasses_pipeline: Whether a cluster's pipeline has passed the command directly to its strategy, as it does with DEL.
     """
 
     time_ns: int
@@ -58,6 +59,7 @@ class Call:
     application_lines: tuple[CodeLine, ...] = ()
     timeout_s: float | None = None
     retries: int | None = None
+    bypasses_pipeline: bool = False
     origin: CallOrigin = field(default_factory=find_origin)
 
     @property
@@ -117,7 +119,7 @@ class CallLog:
 
                 An object may keep this wrapper after the context has ended.
                 """
-                if is_active and not owner.__name__.endswith("Strategy"):
+                if is_active and not _is_strategy(owner):
                     self._on_command(owner, client, args, kwargs)
                 elif is_active and sys._getframe(1).f_code.co_name != _METHOD:
                     # A cluster's pipeline passes commands such as DEL to its strategy without its own `execute_command`.
@@ -145,9 +147,14 @@ class CallLog:
         if calls and owner.__name__ == "ClusterNode":
             return  # It passes on the call of a cluster client, which has the settings.
         settings = read_timeout_s(client, owner.__module__), read_retries(client, owner.__module__, options)
-        calls.append(Call(ticks_ns(), *_describe_stack(sys._getframe()), *settings))
+        calls.append(Call(ticks_ns(), *_describe_stack(sys._getframe()), *settings, bypasses_pipeline=_is_strategy(owner)))
         if self._on_call is not None:
             self._on_call(key, calls[-1])
+
+
+def _is_strategy(owner: type) -> bool:
+    """Return whether `owner` is a class to which a cluster's pipeline passes its commands."""
+    return owner.__name__.endswith("Strategy")
 
 
 def _encode_argument(arg: object) -> bytes:

@@ -11,7 +11,7 @@ import ast
 import linecache
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, get_args
@@ -94,6 +94,16 @@ def _compare_keys(request: Request, other: Request) -> bytes:
     return KeyGeneralizer([other.arrived.key or b""]).choose(request.arrived.key)
 
 
+def _name_by_key(request: Request, pattern: bytes = b"") -> Statement:
+    """Return the placeholder for an unknown statement that has sent `request`. `pattern` is as for `mask_key`."""
+    return Statement(_UNKNOWN_FUNCTION, f"key {mask_key(request.arrived.key or b'', pattern)}")
+
+
+def find_released_statement(request: Request, pattern: bytes = b"") -> Statement | None:
+    """Return the placeholder for the statement of `request` if it is known now, but was unknown to version 0.5."""
+    return _name_by_key(request, pattern) if request.call is not None and request.call.bypasses_pipeline else None
+
+
 def classify_fault(fault: Fault, request: Request) -> Fault:
     """Return the simplest fault that has the same effect on the data as injecting `fault` at `request`.
 
@@ -129,11 +139,13 @@ def name_problem(run: RunResult) -> str:
 class SourceIndex:
     """The statements of a project's files."""
 
-    def __init__(self, root: Path | None = None) -> None:
+    def __init__(self, root: Path | None = None, kept: Container[FindingId] = frozenset()) -> None:
         """Create an empty cache of the statements in source files, for finding the one that sent a request.
 
-        Files are named relative to `root`, by default the current directory.
+        Files are named relative to `root`, by default the current directory. A finding that is in `kept` with its
+        `find_released_statement` keeps that identity.
         """
+        self._kept = kept
         self._directory = Path.cwd()
         self._root = root or self._directory
         self._files: dict[str, dict[int, Statement]] = {}
@@ -167,13 +179,18 @@ class SourceIndex:
 
         It also names the functions of a helper's caller and of the location `handler`, if they are other ones.
         """
+        command = request.arrived.command.upper().replace("|", " ")
+        if released := find_released_statement(request, pattern):
+            identity = FindingId(released.function, problem, command, released.text)
+            if identity in self._kept:
+                return identity
         function, text = self.find_statement(request, pattern)
         named = {function}
         for role, location in (("for", request.call.caller if request.call else ""), ("caught in", handler)):
             if (other := self._look_up(location)) and other.function not in named:
                 named.add(other.function)
                 text += f" # {role} {other.function}"
-        return FindingId(function, problem, request.arrived.command.upper().replace("|", " "), text)
+        return FindingId(function, problem, command, text)
 
     def _look_up(self, location: str) -> Statement | None:
         """Return the statement at `location`, which is a file and a line, or None."""
@@ -187,7 +204,7 @@ class SourceIndex:
         """
         if request.call is not None and (statement := self._look_up(request.call.site.partition(LIBRARY_SEPARATOR)[0])):
             return statement
-        return Statement(_UNKNOWN_FUNCTION, f"key {mask_key(request.arrived.key or b'', pattern)}")
+        return _name_by_key(request, pattern)
 
     def is_removed(self, statement: Statement) -> bool:
         """Return whether `statement`, which a finding refers to, is no longer in its Python source file."""

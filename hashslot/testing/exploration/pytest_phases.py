@@ -17,7 +17,7 @@ import pytest
 
 from hashslot.testing.exploration.faults import RunPlan
 from hashslot.testing.exploration.forks import exit_if_forked
-from hashslot.testing.exploration.identities import SourceIndex
+from hashslot.testing.exploration.identities import SourceIndex, find_released_statement
 from hashslot.testing.exploration.injection import ExplorationTarget
 from hashslot.testing.exploration.leftovers import collect_garbage
 from hashslot.testing.exploration.pytest_options import format_replay, read_options
@@ -116,8 +116,10 @@ class RepeatedTest:
 
         One run does not show which parts of a key are random, so unknown statements have only their keys' prefixes.
         """
-        requests = (request for block in self.first_run.result.blocks.values() for request in block.requests)
-        return [list(statement) for statement in {sources.find_statement(request).widen() for request in requests}]
+        requests = [request for block in self.first_run.result.blocks.values() for request in block.requests]
+        statements = {sources.find_statement(request).widen() for request in requests}
+        statements |= {released.widen() for released in map(find_released_statement, requests) if released}
+        return [list(statement) for statement in statements]
 
     def describe_stop(self, reason: str) -> str:
         """Return the message that the current run has stopped for `reason`, with a replay command if the run has faults."""

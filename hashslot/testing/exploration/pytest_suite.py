@@ -45,7 +45,8 @@ class ExploredSuite:
         self._config, self._explored, self._options = config, explored, read_suite_options(config)
         options, worker_input = self._options, getattr(config, "workerinput", {})
         accepted = options.accepted or frozenset[FindingId]()
-        self.known = KnownFindings(SourceIndex(config.rootpath), accepted, accepts_all=options.updates)
+        sources = SourceIndex(config.rootpath, kept=() if options.updates else accepted)
+        self.known = KnownFindings(sources, accepted, accepts_all=options.updates)
         self._is_worker = bool(worker_input)
         self._workers = WorkerDirectory(worker_input[_DIRECTORY_INPUT]) if _DIRECTORY_INPUT in worker_input else None
         if self._workers is not None and not self._workers.path.is_dir():
