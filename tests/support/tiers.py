@@ -43,7 +43,7 @@ TIERS = {
     "clients": ("deploy/test_metrics.py", "system/applications", "system/clients"),
     "containers": ("deploy/containers",),
     "faults": ("system/faults",),
-    "fixtures": ("bench/verdicts", "hashslot/testing"),
+    "fixtures": ("bench/verdicts", "hashslot/testing", "system/released/test_accepted_by_0_5_0.py"),
     "generated": (
         "node/persistence/test_boundary_values.py",
         "system/generated",

@@ -90,3 +90,21 @@ MIGRATED_STRINGS = {f"{{{tag}}}:{number}": f"{tag} {number}" for tag in MIGRATED
 }
 MIGRATED_STREAM, MIGRATED_STREAM_IDS = "{b}:stream", [f"{number}-1" for number in range(1, 1101)]
 """A value so large that an atomic migration sends it as RESTORE-CHUNK."""
+
+EVERY_TYPE: list[list[object]] = [
+    *STANDALONE[: STANDALONE.index(["SELECT", 3])],
+    ["ARSET", "array", 1000, "far", "further"],
+    ["VADD", "vectors", "VALUES", 2, 3, 4, "member", "NOQUANT", "SETATTR", '{"year": 2000}'],
+    ["FT.SUGADD", "titles", "harbour", 2, "PAYLOAD", "first"],
+    ["TS.ADD", "{b}series", 5, 1.5, "LABELS", "room", "attic"],
+    ["FT.CREATE", "books", "PREFIX", 1, "book:", "SCHEMA", "year", "NUMERIC", "SORTABLE"],
+    *[["HSET", f"book:{number}", "year", 2000 + number] for number in range(6)],
+]
+AFTER_REWRITE: list[list[object]] = [
+    *[["PEXPIREAT", key, YEAR_2100_MS + number] for number, key in enumerate(("list", "json", "stream", "{b}series"))],
+    ["RPUSH", "list", "once"],
+    ["INCR", "number"],
+    ["DEL", "book:0"],
+    ["TS.ADD", "{b}series", 6, 2.5],
+]
+LIBRARY = "#!lua name=greetings\nredis.register_function('greet', function() return 'hello' end)"
