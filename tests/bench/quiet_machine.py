@@ -17,12 +17,13 @@ _TIMEOUT_S = 60
 
 
 def read_other_programs() -> dict[str, float]:
-    """Return the CPU time in seconds of each other process, by its name and ID. Kernel threads are left out."""
+    """Return the CPU time in seconds of each other process with its ended children, by name and ID. Omits kernel threads."""
     times_s = {}
     for process in psutil.process_iter(["name", "cmdline", "cpu_times"]):
         times = process.info["cpu_times"]
         if process.pid != os.getpid() and process.info["cmdline"] and times:
-            times_s[f"{process.info['name']} (pid {process.pid})"] = times.user + times.system
+            total_s = times.user + times.system + times.children_user + times.children_system
+            times_s[f"{process.info['name']} (pid {process.pid})"] = total_s
     return times_s
 
 

@@ -63,6 +63,7 @@ def _add_note(tables: list[ResultTable], note: str) -> list[ResultTable]:
 def _measure_apps(part: str, plan: BenchPlan) -> list[ResultTable]:
     results = applications.PARTS[part].measure(plan)
     if part == "libraries":
+        _CHART.parent.mkdir(exist_ok=True)
         _CHART.write_text(applications.draw_libraries_chart(results), encoding="utf-8")
     return _add_note(applications.PARTS[part].build_tables(results), f"{applications.describe_rounds(plan).capitalize()}.")
 
