@@ -58,6 +58,11 @@ def test_members_of_the_planners_report_still_exist(version):
     assert interface.find_missing_entries(interface.load_released(version), "hashslot.plan.report") == []
 
 
+@pytest.mark.parametrize("version", list_versions_since("0.6.0"))
+def test_python_names_of_experiments_still_exist(version):
+    assert interface.find_missing_entries(interface.load_released(version), "hashslot.experiment") == []
+
+
 @pytest.mark.parametrize("version", list_versions_since("0.4.0"))
 def test_fixtures_still_exist(version):
     assert set(interface.load_released(version)["fixtures"]) <= set(interface.list_fixtures())
