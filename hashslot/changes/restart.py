@@ -7,7 +7,7 @@ a node again before that node is stopped, so the node returns even if this comma
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from hashslot.admin import display
@@ -69,6 +69,8 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     try:
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
+        if "sync-eligible" in requested and not setup.settings.sync_eligible:
+            _end_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, stored_options)
     finally:
         cluster.publish_nodes()
@@ -173,6 +175,21 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
     setup.set_node_options(new_options)
     display.print_line(f"All nodes are ready to start with appendonly {value}, and that value is stored.")
     return switched_options
+
+
+def _end_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
+    """Turn synchronous mode off on the primaries among `nodes`, which would not hand over to an ineligible replica.
+
+    Raises: AdminError if a node refuses, or the mode does not end.
+    """
+    with cluster.connect() as remote:
+        primaries = {node for node in nodes if remote.observed.members[node].is_primary}
+        for node in primaries:
+            remote.execute(node, "CONFIG", "SET", "sync-eligible", "no")
+        remote.wait_until(
+            lambda observed: not any(observed.members[node].sync_state for node in primaries), "the end of synchronous mode"
+        )
+    display.print_line("Synchronous mode is off.")
 
 
 def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str]) -> None:

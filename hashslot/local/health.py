@@ -7,7 +7,7 @@ for the fixtures if all nodes are ready, agree on the layout, and suspect no fai
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from hashslot.admin.planning.observed import (
@@ -110,6 +110,14 @@ def explain_not_ready(name: str, status: StatusFields, target: int = 0) -> str:
     if status.get("sync_state") in ("off", "catching-up") and (target < 0 or int(status["sync_replicas"]) < target):
         return f"{name} has not joined the in-sync set of its shard"
     return ""
+
+
+def choose_common_target(targets: Iterable[int | None]) -> int:
+    """Return the size of the in-sync sets that nodes with these `targets` all aim for: -1 for all replicas.
+
+    The targets differ while a rolling restart changes them. None stands for an unknown one.
+    """
+    return min((target for target in targets if target is not None and target >= 0), default=-1)
 
 
 def _explain_unconfirmed(name: str, status: StatusFields, *states: str) -> str:

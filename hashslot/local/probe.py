@@ -46,6 +46,19 @@ class StatusProbe:
             return {}
         return parse_info_fields(info) if isinstance(info, bytes) else {}
 
+    def fetch_sync_target(self) -> int | None:
+        """Return the node's `target-sync-replicas`, 0 if it is not `sync-eligible`, or None if the query fails."""
+        requests = [["CONFIG", "GET", "sync-eligible"], ["CONFIG", "GET", "target-sync-replicas"]]
+        try:
+            replies = self._ensure_connected().execute_all(requests)
+        except OSError:
+            self.close()
+            return None
+        match replies:
+            case [[_, eligible], [_, target]]:
+                return int(target) if eligible == b"yes" else 0
+        return None
+
     def fetch_discarded_sets(self) -> list[DiscardedSet] | None:
         """Return the sets of keys that the node has dropped, saved or not (DISCARDED LIST), or None if the query fails."""
         try:

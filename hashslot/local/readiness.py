@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Mapping, Sequence
+from contextlib import closing
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import Address
 from hashslot.local.cluster_dir import StoredMember
-from hashslot.local.health import StatusFields, explain_not_ready, parse_members
+from hashslot.local.health import StatusFields, choose_common_target, explain_not_ready, parse_members
 from hashslot.local.probe import StatusProbe
 
 if TYPE_CHECKING:
@@ -36,10 +38,11 @@ class ReadinessCheck:
         """Set up the polling of the `local` nodes, which the launcher has started with these PIDs, until they are ready.
 
         `external` are the members that run elsewhere; those that own slots must be listening too. `login` holds the
-        arguments of AUTH, and `tls` is the context to connect with, if any. `target_sync_replicas` is the nodes' setting.
+        arguments of AUTH, and `tls` is the context to connect with, if any. `target_sync_replicas` is the stored setting.
         """
         self._target_sync_replicas = target_sync_replicas
         self._waiting = {format_address(node): StatusProbe(node.ip, node.port, login, tls) for node in local}
+        self._probes = list(self._waiting.values())
         self._pids = {format_address(node): pid for node, pid in local.items()}
         self._external_owners = [node for node in external if node.slot_count]
         self.statuses: dict[str, StatusFields] = {}
@@ -64,7 +67,7 @@ class ReadinessCheck:
         self.is_waiting_for_external_node = False
         for name, probe in list(self._waiting.items()):
             status = probe.fetch_status()
-            if reason := explain_not_ready(name, status, self._target_sync_replicas):
+            if reason := self._explain_not_ready(name, status):
                 return reason
             # Another launcher may have won the port. On Windows, the started process can be a wrapper of the interpreter.
             if os.name == "posix" and probe.fetch_server_info().get("process_id") != str(self._pids[name]):
@@ -82,6 +85,23 @@ class ReadinessCheck:
     def take_over(self, name: str) -> None:
         """Make the node `name`, which `fetch_unready_statuses` has just returned, serve its shard with the data it has."""
         self._waiting[name].fail_over("TAKEOVER")
+
+    def _explain_not_ready(self, name: str, status: StatusFields) -> str:
+        """Return why the node `name` is not ready, or "". Queries the nodes' settings only if the answer depends on them."""
+        if reason := explain_not_ready(name, status):
+            return reason
+        if not explain_not_ready(name, status, self._target_sync_replicas):
+            return ""
+        return explain_not_ready(name, status, self._common_target)
+
+    @cached_property
+    def _common_target(self) -> int:
+        """The size that the in-sync sets can reach, since nodes that have not restarted lack the stored settings."""
+        targets: list[int | None] = [self._target_sync_replicas]
+        for probe in self._probes:
+            with closing(probe):
+                targets.append(probe.fetch_sync_target())
+        return choose_common_target(targets)
 
     def _still_owns_slots(self, owner: StoredMember) -> bool:
         """Return whether the cluster member `owner` still owns slots, according to a local node's CLUSTER NODES.

@@ -215,6 +215,22 @@ def test_restart_warns_of_users_that_are_not_in_the_aclfile(cluster, tmp_path):
     assert "will be gone: unsaved." in run("restart", "--dry-run")
 
 
+def test_restart_turns_synchronous_mode_on_and_off(cluster, tmp_path):
+    cluster.start("--shards", 2, "--replicas", 1, "--dir", tmp_path / "data")
+    with cluster.keep_writing():
+        run("restart", "--setting", "sync-eligible=yes", "--yes")
+        assert sorted(cluster.read_info("sync_state")) == ["active", "active", "in-sync", "in-sync"]
+        run("restart", "--setting", "sync-eligible=no", "--yes")
+        assert {cluster.execute(port, "INFO").get("sync_state", "off") for port in cluster.ports} == {"off"}
+
+
+def test_restart_enlarges_the_in_sync_set(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
+    with cluster.keep_writing():
+        run("restart", "--setting", "target-sync-replicas=2", "--yes")
+        assert sorted(cluster.read_info("sync_state")) == ["active", "in-sync", "in-sync"]
+
+
 def test_replaced_primary_is_not_stopped_if_its_successor_has_died(cluster, tmp_path, monkeypatch):
     cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data")
     assert "add --setting appendfsync=always" in run("restart", "--sync-eligible", "yes", "--dry-run")

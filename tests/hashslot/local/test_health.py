@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.local.health import explain_not_ready, is_healthy, parse_status
+from hashslot.local.health import choose_common_target, explain_not_ready, is_healthy, parse_status
 from hashslot.local.summary import summarize_health
 
 A, B = "a" * 40, "b" * 40
@@ -38,6 +38,11 @@ def test_node_that_is_not_ready_is_explained_and_makes_the_cluster_unhealthy(sta
 def test_replica_outside_the_in_sync_set_is_awaited_only_until_the_set_is_full():
     status = REPLICA | {"sync_state": "catching-up", "sync_replicas": "1"}
     assert [target for target in (-1, 0, 1, 2) if explain_not_ready("node", status, target)] == [-1, 2]
+
+
+@pytest.mark.parametrize(("targets", "common"), [([-1, None], -1), ([-1, 2, 1], 1), ([2, 0, -1], 0)])
+def test_nodes_with_different_targets_reach_only_the_smallest(targets, common):
+    assert choose_common_target(targets) == common
 
 
 def test_ready_nodes_are_healthy_only_if_they_agree_and_suspect_no_failure():
