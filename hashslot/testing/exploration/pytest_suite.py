@@ -31,6 +31,11 @@ from hashslot.testing.exploration.termination import interrupt_on_sigterm
 
 _DIRECTORY_INPUT = "hashslot_explore_directory"
 
+_NO_REQUEST_REMEDY = (
+    "Check that the tests use hashslot's servers: `hashslot_env` in your pytest settings must name the variable from which "
+    "your application reads its Redis URL."
+)
+
 
 class ExploredSuite:
     """The plugin for a session that explores whole tests, or accepts findings."""
@@ -173,7 +178,8 @@ class ExploredSuite:
         if not all(result["is_finished"] for result in results):
             self._errors.append("the exploration stopped before its budget was spent.")
         elif not any(sum(outcome["runs"].values()) for outcome in self.outcomes.values()) and not tried:
-            self._errors.append("no fault was tried. Check that the tests use hashslot's servers, or raise the budget.")
+            remedy = "Raise the budget." if self._runs_left else _NO_REQUEST_REMEDY
+            self._errors.append(f"no fault was tried. {remedy}")
 
     def _log_failure(self, test: str, outcome: ExplorationOutcome) -> None:
         """Report to pytest that `test` has failed under injected faults, with `outcome` as the message.
