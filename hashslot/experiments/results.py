@@ -16,6 +16,10 @@ _NOT_RECOVERED = (
     "The cluster had not recovered when the run ended, so the outage is a lower bound. A failover needs an eligible "
     "replica, and the votes of more than half of all primaries."
 )
+_STILL_FAILING = (
+    "Requests were still failing or stalling when the run ended, so the last event has no phase after it. With `wait`, "
+    "that happens if the replicas lag, or if a failover leaves too few of them."
+)
 _INTERVAL_S = 0.25
 _MAX_INTERVALS = 240
 """A long run has intervals of a multiple of `_INTERVAL_S`."""
@@ -52,6 +56,8 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
         notes.append(f"The first event came too early to measure anything before it. {UNIT_ADVICE}")
     if not observed.has_recovered:
         notes.append(_NOT_RECOVERED)
+    elif parameters["after"] and _ends_in_outage(phases):
+        notes.append(_STILL_FAILING)
     if limit:
         notes.append(LIMIT_NOTES[limit])
     verdicts = {"recovered": observed.has_recovered, "limit": limit, "notes": " ".join(notes)}
@@ -72,3 +78,11 @@ def _list_intervals(run: TimeSpan) -> list[TimeSpan]:
     length_s = min(run.length_s, _INTERVAL_S * math.ceil(run.length_s / _INTERVAL_S / _MAX_INTERVALS))
     starts_s = (run.start_s + index * length_s for index in range(int(run.length_s / length_s)))
     return [TimeSpan(start_s, start_s + length_s) for start_s in starts_s]
+
+
+def _ends_in_outage(phases: dict[TimeSpan, SpanMetrics]) -> bool:
+    """Return whether the last of `phases` is an event's phase *during*, and has an outage."""
+    if not phases:
+        return False
+    span, metrics = list(phases.items())[-1]
+    return span.name.startswith("during") and bool(metrics["outage_ms"])

@@ -205,3 +205,8 @@ def test_ctrl_c_held_down_from_the_launchers_start_prints_one_line(kind):
         until(process.children, "the launcher", timeout_s=120)
         until(interrupt, "the exit", timeout_s=120)
         assert (process.stderr.read(), process.returncode) == ("hashslot experiment: interrupted.\n", 130)
+
+
+def test_note_says_that_wait_keeps_failing_once_the_only_replica_is_promoted():
+    row = run_once("failover", wait=1, node_timeout=1000, before=200, after=2000)
+    assert "still failing" in row["notes"]
