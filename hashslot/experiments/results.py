@@ -56,7 +56,7 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
         notes.append(f"The first event came too early to measure anything before it. {UNIT_ADVICE}")
     if not observed.has_recovered:
         notes.append(_NOT_RECOVERED)
-    elif parameters["after"] and _ends_in_outage(phases):
+    elif _ends_in_outage(phases) and parameters["after"]:
         notes.append(_STILL_FAILING)
     if limit:
         notes.append(LIMIT_NOTES[limit])
