@@ -142,7 +142,6 @@ def test_foreground_server_is_listed_until_it_is_killed_and_down_spares_it(comma
         ("lab --tag {a}*", "keys of a log"),
         ("lab missing.log", "no such file"),
         ("simulate failover --node-timeout 1s", "node-timeout=VALUE"),
-        ("simulate failover --shards 3 --replicas 1,2", "single number"),
         ("simulate failover --jbos 2", "--jobs"),
         ("simulate failover --shards 0", "at least one shard"),
         ("node --setting=maxmemory", "has no value"),
@@ -159,6 +158,12 @@ def test_mistake_gets_a_hint(command, hint):
 def test_simulated_shards_include_their_replicas():
     assert "nodes=8 replicas=1" in run("simulate", "failover", "--shards", 4)
     assert "nodes=4" in run("simulate", "hot-key", "shards=4", "skew=1", "cure=none", "keys=10")
+
+
+def test_simulated_shards_can_be_compared_with_different_numbers_of_replicas():
+    output = run("simulate", "failover", "--shards", 3, "--replicas", "1,2")
+    assert "shards=3" in output
+    assert [line.split()[0] for line in output.splitlines() if line[:1].isdigit() and "|" in line] == ["1", "2"]
 
 
 @pytest.mark.parametrize("text", ["rediss://u:{}@db:1", "of=redis://:{}@db", "requirepass={}", "--setting=masterauth {}"])

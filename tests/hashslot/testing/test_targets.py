@@ -147,7 +147,7 @@ import contextlib, pytest, redis
 
 REQUESTS = ["DEL a b", "DEL a b", "KEYS secret", "SELECT 1", "EVAL return 0", "EVAL redis.call('object','freq','a') 1 a"]
 
-@pytest.mark.parametrize("text", [*REQUESTS, "NOSUCH", "GET"])
+@pytest.mark.parametrize("text", [*REQUESTS, "NOSUCH", "GET"], ids=lambda text: text.split()[0])
 def test_swallowed(redis_node, text):
     with contextlib.suppress(redis.ResponseError):
         redis_node.execute_command(*text.split())

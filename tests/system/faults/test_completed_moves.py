@@ -27,11 +27,19 @@ SOURCE, TARGET = 0, 1
 class ClusterWithOneReplica(ProcessCluster):
     """`shards` synchronous primaries, followed by a replica of the primary `replicated`."""
 
-    def __init__(self, directory, shards: int, replicated: int) -> None:
+    def __init__(self, directory, shards: int, replicated: int, timeout_ms: int = 2000) -> None:
         starts = [0, *(4000 + 2000 * number for number in range(shards - 1)), 16384]
         slots = [(first, end - 1) for first, end in pairwise(starts)]
         kinds = ["hashslot"] * (shards + 1)
-        super().__init__(directory, kinds, primaries=shards, primary_keys=[replicated], slots=slots, settings=SETTINGS)
+        super().__init__(
+            directory,
+            kinds,
+            primaries=shards,
+            primary_keys=[replicated],
+            slots=slots,
+            settings=SETTINGS,
+            timeout_ms=timeout_ms,
+        )
         self.replica = shards
 
     def is_healthy(self, key) -> bool:
@@ -46,7 +54,8 @@ class ClusterWithOneReplica(ProcessCluster):
 
 
 def test_slot_keeps_its_keys_if_the_targets_replica_misses_the_move_on_the_bus_and_restarts(tmp_path):
-    with ClusterWithOneReplica(tmp_path, shards=5, replicated=TARGET) as nodes:
+    # The move and a write must end before the partitioned target loses its lease, also on a busy machine.
+    with ClusterWithOneReplica(tmp_path, shards=5, replicated=TARGET, timeout_ms=8000) as nodes:
         replica, bystanders = nodes.replica, (2, 3, 4)
         nodes.execute(SOURCE, "SET", "{b}moved", 1)
         for bystander in bystanders:

@@ -18,7 +18,8 @@ ALL_OCCURRED = f"Accepted findings in accepted.txt: {len(ENTRIES)} occurred, 0 g
 
 
 @pytest.fixture
-def project(tmp_path):
+def project(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)  # CI's options need plugins that the project turns off.
     project = shutil.copytree(STORED, tmp_path / "project")
     (project / "tests.py.txt").rename(project / "tests.py")
     return project
