@@ -36,6 +36,8 @@ from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 
 _REDIRECT_S = 1.0
 """How long a replaced primary keeps redirecting its clients before it stops."""
+_SYNC_SETTINGS = ("sync-eligible", "target-sync-replicas")
+"""The settings on which the nodes of a shard must agree before they can exchange their roles."""
 _POLL_S = 0.02
 _REPORT_AFTER_S = 5.0
 
@@ -69,8 +71,8 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     try:
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
-        if "sync-eligible" in requested and not setup.settings.sync_eligible:
-            _end_synchronous_mode(cluster, children.keys())
+        if requested.intersection(_SYNC_SETTINGS):
+            _switch_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, stored_options)
     finally:
         cluster.publish_nodes()
@@ -177,19 +179,28 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
     return switched_options
 
 
-def _end_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
-    """Turn synchronous mode off on the primaries among `nodes`, which would not hand over to an ineligible replica.
+def _switch_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
+    """Give the running `nodes` the new `_SYNC_SETTINGS`, and wait until those have taken effect.
 
-    Raises: AdminError if a node refuses, or the mode does not end.
+    `min-sync-replicas` is only lowered here. It rises with each node's restart, when the in-sync sets are complete.
+
+    Raises: AdminError or LaunchError if a node refuses, or the mode does not start or end.
     """
+    settings = cluster.setup.settings
+    arguments = [argument for name in _SYNC_SETTINGS for argument in (name, settings.format_value(name))]
     with cluster.connect() as remote:
         primaries = {node for node in nodes if remote.observed.members[node].is_primary}
-        for node in primaries:
-            remote.execute(node, "CONFIG", "SET", "sync-eligible", "no")
-        remote.wait_until(
-            lambda observed: not any(observed.members[node].sync_state for node in primaries), "the end of synchronous mode"
-        )
-    display.print_line("Synchronous mode is off.")
+        for node in [*primaries, *(set(nodes) - primaries)]:
+            _, old_minimum = remote.execute(node, "CONFIG", "GET", "min-sync-replicas")
+            minimum = min(int(old_minimum), settings.min_sync_replicas)
+            remote.execute(node, "CONFIG", "SET", "min-sync-replicas", minimum, *arguments)
+        if not settings.sync_eligible or not settings.target_sync_replicas:
+            remote.wait_until(
+                lambda observed: not any(observed.members[node].sync_state for node in primaries),
+                "the end of synchronous mode",
+            )
+    cluster.launcher.wait_until_ready(display.print_line)
+    display.print_line(f"All nodes run with {' '.join(arguments)}.")
 
 
 def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str]) -> None:

@@ -115,7 +115,7 @@ def explain_not_ready(name: str, status: StatusFields, target: int = 0) -> str:
 def choose_common_target(targets: Iterable[int | None]) -> int:
     """Return the size of the in-sync sets that nodes with these `targets` all aim for: -1 for all replicas.
 
-    The targets differ while a rolling restart changes them. None stands for an unknown one.
+    The targets can differ after CONFIG SET. None stands for an unknown one.
     """
     return min((target for target in targets if target is not None and target >= 0), default=-1)
 

@@ -96,7 +96,7 @@ class ReadinessCheck:
 
     @cached_property
     def _common_target(self) -> int:
-        """The size that the in-sync sets can reach, since nodes that have not restarted lack the stored settings."""
+        """The size that the in-sync sets can reach, since running nodes may differ from the stored settings."""
         targets: list[int | None] = [self._target_sync_replicas]
         for probe in self._probes:
             with closing(probe):

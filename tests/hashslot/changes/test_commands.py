@@ -224,6 +224,15 @@ def test_restart_turns_synchronous_mode_on_and_off(cluster, tmp_path):
         assert {cluster.execute(port, "INFO").get("sync_state", "off") for port in cluster.ports} == {"off"}
 
 
+def test_restart_changes_the_minimum_of_replicas_together_with_the_mode(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data", password="secret")
+    for eligible, minimum in (("yes", 1), ("no", 0)):
+        run("restart", "--setting", f"sync-eligible={eligible}", "--setting", f"min-sync-replicas={minimum}", "--yes")
+        with cluster.connect() as client:
+            assert client.set("written", eligible)
+        cluster.assert_complete()
+
+
 def test_restart_enlarges_the_in_sync_set(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
     with cluster.keep_writing():
