@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
@@ -72,7 +73,11 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
         if requested.intersection(_SYNC_SETTINGS):
-            _switch_synchronous_mode(cluster, children.keys())
+            switched = _switch_synchronous_mode(cluster, children.keys())
+            named = {name: value for name, value in switched.items() if name in requested}
+            stored_options = _store_early(cluster, stored_options, named)
+            display.print_line(f"All nodes run with {' '.join(format_arguments(named))}, and that is stored.")
+            _await_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, stored_options)
     finally:
         cluster.publish_nodes()
@@ -155,13 +160,26 @@ def _check_memory(cluster: LiveCluster, remote: RemoteCluster, children: Sequenc
 # Restarting -----------------------------------------------------------------------------------------------------------
 
 
+def _store_early(cluster: LiveCluster, stored_options: Sequence[str], settings: Mapping[str, str]) -> Sequence[str]:
+    """Add `settings` to the `stored_options` ahead of the other new ones, and return the result.
+
+    A setting that all nodes switch together must also apply to a node that crashes, or that gets its previous options back.
+    """
+    setup = cluster.setup
+    new_options = setup.manifest.options
+    switched_options = _merge_options(stored_options, settings)
+    setup.set_node_options(switched_options)
+    cluster.store_options()
+    setup.set_node_options(new_options)
+    return switched_options
+
+
 def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_options: Sequence[str]) -> Sequence[str]:
     """Store the new value of `appendonly` once all `children` have the file that it loads. Return the stored options.
 
     Raises: AdminError if a node cannot write that file.
     """
     setup = cluster.setup
-    new_options = setup.manifest.options
     has_aof = build_node_config(setup, children[0]).appendonly
     value = "yes" if has_aof else "no"
     with cluster.connect() as remote:
@@ -171,36 +189,44 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
                 turn_aof_on(connection, child)
             elif setup.is_persistent and is_aof_on(connection):
                 save_snapshot(connection, child)
-    switched_options = _merge_options(stored_options, {"appendonly": value})
-    setup.set_node_options(switched_options)
-    cluster.store_options()
-    setup.set_node_options(new_options)
+    switched_options = _store_early(cluster, stored_options, {"appendonly": value})
     display.print_line(f"All nodes are ready to start with appendonly {value}, and that value is stored.")
     return switched_options
 
 
-def _switch_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
-    """Give the running `nodes` the new `_SYNC_SETTINGS`, and wait until those have taken effect.
+def _switch_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> dict[str, str]:
+    """Give the running `nodes` the new `_SYNC_SETTINGS`. Return those, and the highest `min-sync-replicas` in effect.
 
-    `min-sync-replicas` is only lowered here. It rises with each node's restart, when the in-sync sets are complete.
+    That minimum is only lowered here. It rises with each node's restart, when the in-sync sets are complete.
 
-    Raises: AdminError or LaunchError if a node refuses, or the mode does not start or end.
+    Raises: AdminError if a node refuses.
     """
     settings = cluster.setup.settings
-    arguments = [argument for name in _SYNC_SETTINGS for argument in (name, settings.format_value(name))]
+    values = {name: settings.format_value(name) for name in _SYNC_SETTINGS}
+    highest_minimum = 0
     with cluster.connect() as remote:
         primaries = {node for node in nodes if remote.observed.members[node].is_primary}
         for node in [*primaries, *(set(nodes) - primaries)]:
             _, old_minimum = remote.execute(node, "CONFIG", "GET", "min-sync-replicas")
             minimum = min(int(old_minimum), settings.min_sync_replicas)
-            remote.execute(node, "CONFIG", "SET", "min-sync-replicas", minimum, *arguments)
-        if not settings.sync_eligible or not settings.target_sync_replicas:
+            remote.execute(node, "CONFIG", "SET", "min-sync-replicas", minimum, *chain.from_iterable(values.items()))
+            highest_minimum = max(highest_minimum, minimum)
+    return values | {"min-sync-replicas": str(highest_minimum)}
+
+
+def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
+    """Wait until the new `_SYNC_SETTINGS` have taken effect on `nodes`.
+
+    Raises: AdminError or LaunchError if the mode does not start or end.
+    """
+    settings = cluster.setup.settings
+    if not settings.sync_eligible or not settings.target_sync_replicas:
+        with cluster.connect() as remote:
             remote.wait_until(
-                lambda observed: not any(observed.members[node].sync_state for node in primaries),
+                lambda observed: not any(primary.sync_state for primary in observed.primaries if primary.id in nodes),
                 "the end of synchronous mode",
             )
     cluster.launcher.wait_until_ready(display.print_line)
-    display.print_line(f"All nodes run with {' '.join(arguments)}.")
 
 
 def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str]) -> None:

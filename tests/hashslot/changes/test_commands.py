@@ -233,6 +233,23 @@ def test_restart_changes_the_minimum_of_replicas_together_with_the_mode(cluster,
         cluster.assert_complete()
 
 
+@pytest.mark.parametrize(
+    ("mode", "eligible", "minimum"), [((), "yes", 1), (("--sync", "--min-sync-replicas", 1), "no", 0)], ids=["on", "off"]
+)
+def test_switched_mode_stays_if_a_node_does_not_start_with_another_setting(cluster, tmp_path, mode, eligible, minimum):
+    def read_modes():
+        return [cluster.execute(port, "CONFIG GET", "sync-eligible")["sync-eligible"] for port in cluster.ports]
+
+    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data", *mode)
+    settings = ("--sync-eligible", eligible, "--min-sync-replicas", minimum, "--logfile", tmp_path / "missing" / "node.log")
+    assert "runs with its previous settings again" in run("restart", *settings, "--yes", status=1)
+    assert read_modes() == [eligible] * 2
+    run("down")
+    run("up", "--detach", "--dir", cluster.directory)
+    assert read_modes() == [eligible] * 2
+    cluster.assert_complete()
+
+
 def test_restart_enlarges_the_in_sync_set(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
     with cluster.keep_writing():
