@@ -139,7 +139,7 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     from hashslot.simulation.progress import show_stages
     from hashslot.simulation.values import ScenarioError
 
-    check_output_files(flags["files"])
+    check_output_files(flags["files"], flags["figure"])
     if figure := flags["figure"] or scenario.chart.y:
         parse_figure(figure)
     seeds = range(flags["seed"], flags["seed"] + flags["seeds"])

@@ -6,7 +6,7 @@ import io
 import os
 import re
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -182,7 +182,7 @@ def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str
     from hashslot.simulation.scenario import load_scenario
     from hashslot.simulation.sweep import run_sweep
 
-    check_output_files(flags["files"])
+    check_output_files(flags["files"], flags["figure"])
     scenario = load_scenario(name)
     seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
     with _create_progress_bar() as on_progress:
@@ -191,14 +191,19 @@ def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str
     write_report(report, flags["files"], flags["figure"])
 
 
-def check_output_files(files: Iterable[Path]) -> None:
-    """Raise ScenarioError if one of `files` has no known format or cannot be written, so that no run is wasted."""
+def check_output_files(files: Collection[Path], figure: str) -> None:
+    """Check `files` so that no run is wasted, and warn if none of them is a chart for the chosen `figure`.
+
+    Raises: ScenarioError if a file has no known format or cannot be written.
+    """
     from hashslot.simulation.values import ScenarioError
 
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
             raise ScenarioError(f"Cannot write {path}: the name must end in .svg, .csv or .jsonl.")
         check_writable(path)
+    if figure and not any(path.suffix.lower() == ".svg" for path in files):
+        click.echo("Warning: --figure has no effect without a chart. To draw one, add -o FILE.svg.", err=True)
 
 
 def check_writable(path: Path) -> None:

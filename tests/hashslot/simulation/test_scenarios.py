@@ -313,6 +313,13 @@ def test_invalid_arguments_give_a_helpful_error(words: list[str], expected: str)
     assert result.output.splitlines()[-1].startswith("hashslot simulate: ")
 
 
+@pytest.mark.parametrize(("name", "warns"), [("runs.csv", True), ("chart.SVG", False)])
+def test_figure_warns_only_without_a_chart(tmp_path, name, warns):
+    result = invoke_cli("failover", "node-timeout=300ms", "--figure", "write-p99-ms", "-o", str(tmp_path / name))
+    assert result.exit_code == 0, result.output
+    assert ("add -o FILE.svg" in result.stderr) == warns
+
+
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
