@@ -40,6 +40,9 @@ def print_connect_hints(setup: ClusterSetup, control: Address | None, health: st
     shell = "".join(f" --{name} {quote(path)}" for name, path in tls_files.items())
     if tls_files:
         python, shell = f", ssl=True{python}", f" --tls{shell}"
+    if setup.settings.requirepass:
+        python += ", password=PASSWORD"
+        shell += " --askpass"
     ready, client = ("cluster", "RedisCluster") if setup.is_clustered else ("server", "Redis")
     opening = "To connect:" if reason else f"The {ready} is ready."
     if reason:

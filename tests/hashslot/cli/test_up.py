@@ -358,6 +358,7 @@ def test_larger_node_count_grows_the_cluster(directory: Path) -> None:
     port = find_free_port_range(6)
     kept = ("--dir", str(directory))
     with UpProcess(*kept, "--replicas", "1", "--requirepass", "secret", *SHORT, nodes=4, port=port) as cluster:
+        assert f"port={port}, password=PASSWORD)" in cluster.text()
         with RedisCluster(host="127.0.0.1", port=port, password="secret") as client:
             for number in range(200):
                 client.set(f"key {number}", number)
