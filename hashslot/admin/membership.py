@@ -37,9 +37,12 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
         settings |= _fetch_login_settings(cluster, cluster.observed.seed) or {}
         start = f"hashslot node {format_options(settings)}"
         if error.reason == UNEXPECTED_PASSWORD:
-            raise AdminError(f"{node} lacks the cluster's password. Restart it with that password: {start}") from None
-        problem = str(error) if str(error).endswith("?") else f"{error}."
-        raise AdminError(f"{problem} To start an empty node there: {start}") from None
+            problem = f"{node} lacks the cluster's password. Restart it with that password."
+        else:
+            problem = str(error) if str(error).endswith("?") else f"{error}."
+        raise AdminError(
+            f"{problem} With Docker Compose, run `docker compose up --wait`. Otherwise, start an empty node there: {start}"
+        ) from None
     assert member.view is not None
     if member.id in cluster.observed.members:
         raise AdminError(f"{node} already belongs to this cluster ({member.id[:8]})")

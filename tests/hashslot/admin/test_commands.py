@@ -144,6 +144,7 @@ def test_errors_suggest_the_next_step(mixed: NamedPrimaries) -> None:
     port = free_port()
     output = run("add-node", port, mixed.o, "--yes", status=1).output
     assert f"hashslot node --port {port} --cluster-enabled yes" in output
+    assert "docker compose up --wait" in output
     run("call", "--only", "primaries", mixed.o, "DBSIZE")
     assert "go before CLUSTER" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
 
