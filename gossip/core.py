@@ -335,13 +335,21 @@ class GossipCore:
     # Addresses -----------------------------------------------------------------------------------------------------
 
     def change_address(self, member: Member, address: Address, now_ms: int) -> None:
-        """Set the address of `member` and reconnect to it there."""
+        """Set the address of `member` and reconnect to it there, after closing any probe of that address."""
+        claim = self.address_claims.get(member.id)
+        if claim is not None and claim.address.has_same_bus(address):
+            self.drop_address_claim(member)
         member.address = address
         member.flags &= ~NOADDR
         self.drop_link(member.link)
         self.connect(member, now_ms)
         self.outbox.mark_changed()
         self.cluster.on_address_changed(member)
+
+    def drop_address_claim(self, member: Member) -> None:
+        """Stop verifying the new address of `member`, and close the probe connection."""
+        claim = self.address_claims.pop(member.id)
+        self.drop_link(claim.link)
 
     def learn_own_ip(self, link: BusLink, kind: MessageType, sender: Member | None) -> None:
         """Set this node's IP address to the local address of the inbound `link`, if no IP address is configured.

@@ -56,6 +56,10 @@ class Address(Struct, frozen=True):
     secondary_port: int = 0
     """The TLS port if `port` is plain, and the reverse. 0 if there is none."""
 
+    def has_same_bus(self, other: Address) -> bool:
+        """Return whether `other` has the same IP address and bus port, whatever its client ports are."""
+        return self.ip == other.ip and self.bus_port == other.bus_port
+
 
 class ClientAddress(Struct, frozen=True):
     """The address of a node for clients that use a different network than the other nodes (`cluster-announce-client-*`).

@@ -118,7 +118,7 @@ class Gossip(GossipCore):
         address = Address(header.ip or member.address.ip, header.port, header.bus_port, header.secondary_port)
         if address == member.address or not address.bus_port:
             return
-        if (address.ip, address.bus_port) == (member.address.ip, member.address.bus_port):
+        if address.has_same_bus(member.address):
             self.outbox.log(Level.NOTICE, f"Address updated for node {member.display_name}, now {address.ip}:{address.port}")
             member.address = address  # The bus address is unchanged, so the link stays.
             self.outbox.mark_changed()

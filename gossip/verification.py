@@ -19,7 +19,8 @@ connection to a member's bus port does lead to that member. So:
 - Gossip that other members are healthy saves pings, and is also accepted from established links (see below). Whatever
   others report, every member must answer this node directly once per node timeout.
 - Messages that no PONG can confirm (MFSTART and published messages) are accepted only from the member's *established*
-  link: the first inbound link that named it and has not fallen silent.
+  link: the first inbound link that named it and has not fallen silent. So no probe may lead to a member's current bus
+  address: the member could take it for the established link, and discard what is published on the real one.
 
 One risk remains: a process that can listen on a port can join with MEET, or impersonate a dead member. Only a private
 network or TLS with client certificates prevents that.
@@ -227,7 +228,8 @@ def on_unverified_address(gossip: GossipCore, member: Member, address: Address, 
     """Start verifying a report from an untrusted source that `member` has moved to `address`.
 
     The member is pinged at its known address. If it does not answer there, a test connection is opened to `address`,
-    which is adopted if the member answers on that connection.
+    which is adopted if the member answers on that connection. New client ports alone need no test connection, because
+    the next PONG confirms them.
     """
     if member.id in gossip.address_claims or not address.bus_port:
         return
@@ -236,7 +238,7 @@ def on_unverified_address(gossip: GossipCore, member: Member, address: Address, 
         return
     gossip.address_claims[member.id] = claim = AddressClaim(address, now_ms)
     request_verification(gossip, member, now_ms)
-    if silent:
+    if silent and not address.has_same_bus(member.address):
         _probe_address(gossip, member, claim, now_ms)
 
 
@@ -249,7 +251,7 @@ def on_verified_address(gossip: GossipCore, member: Member, address: Address, no
     if claim is not None:
         if claim.self_reported and claim.address == address:
             return
-        _drop_address_claim(gossip, member)
+        gossip.drop_address_claim(member)
     gossip.address_claims[member.id] = claim = AddressClaim(address, now_ms, self_reported=True)
     _probe_address(gossip, member, claim, now_ms)
 
@@ -260,25 +262,19 @@ def _probe_address(gossip: GossipCore, member: Member, claim: AddressClaim, now_
     claim.link.probed_member = member
 
 
-def _drop_address_claim(gossip: GossipCore, member: Member) -> None:
-    """Stop verifying the new address of `member`, and close the probe connection."""
-    claim = gossip.address_claims.pop(member.id)
-    gossip.drop_link(claim.link)
-
-
 def _advance_address_claim(gossip: GossipCore, member: Member | None, claim: AddressClaim, now_ms: int) -> None:
     """Advance the check of `claim`, a report that `member` has a new address. Called on every tick.
 
     Opens a test connection there, and switches to the address once it is confirmed. Drops the report if it times out,
     if `member` is None (removed), or if the member still answers at the old address and did not announce the new one
-    itself.
+    itself. A report of new client ports alone is dropped too, and left to the next PONG.
     """
     if member is None:
         for node in [node for node, other in gossip.address_claims.items() if other is claim]:
             del gossip.address_claims[node]
         gossip.drop_link(claim.link)
     elif member.address == claim.address:
-        _drop_address_claim(gossip, member)
+        gossip.drop_address_claim(member)
     elif member.acked_ping_ms >= claim.since_ms and not claim.self_reported:
         member.rejected_address = claim.address
         address_text = f"{claim.address.ip}:{claim.address.port}"
@@ -288,9 +284,9 @@ def _advance_address_claim(gossip: GossipCore, member: Member | None, claim: Add
             None,
             now_ms,
         )
-        _drop_address_claim(gossip, member)
-    elif now_ms - claim.since_ms > gossip.handshake_timeout_ms:
-        _drop_address_claim(gossip, member)
+        gossip.drop_address_claim(member)
+    elif now_ms - claim.since_ms > gossip.handshake_timeout_ms or claim.address.has_same_bus(member.address):
+        gossip.drop_address_claim(member)
     elif claim.link is None:
         _probe_address(gossip, member, claim, now_ms)
     elif claim.answered:
@@ -306,7 +302,7 @@ def _accept_address_if_confirmed(gossip: GossipCore, member: Member, claim: Addr
     timeout_ms = gossip.timeout_ms
     if not claim.self_reported and silence_ms(member, now_ms, timeout_ms) * MOVE_SILENCE_DIVISOR < timeout_ms:
         return
-    _drop_address_claim(gossip, member)
+    gossip.drop_address_claim(member)
     address_text = f"{claim.address.ip}:{claim.address.port}"
     gossip.outbox.log(Level.NOTICE, f"Address updated for node {member.display_name}, now {address_text}")
     gossip.change_address(member, claim.address, now_ms)
@@ -325,7 +321,7 @@ def on_probe_reply(gossip: GossipCore, link: BusLink, message: Message, now_ms: 
     if claim is None or claim.link is not link:
         gossip.drop_link(link)
     elif isinstance(message, LightPublish) or message.header.sender != member.id:
-        _drop_address_claim(gossip, member)
+        gossip.drop_address_claim(member)
     elif isinstance(message, Ping) and message.type is MessageType.PONG:
         claim.answered = True
         _accept_address_if_confirmed(gossip, member, claim, now_ms)

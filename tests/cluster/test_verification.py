@@ -349,6 +349,35 @@ def test_address_claim_is_dropped_if_another_node_answers_the_probe() -> None:
     assert not cluster.gossip.address_claims
 
 
+def test_member_that_restarts_on_a_new_client_port_gets_only_one_link() -> None:
+    """The member would take a probe for the established link, and discard the messages published on the other."""
+    cluster, peers = connected_machine()
+    peers[C].step(LinkClosed(peers[C].link))
+    moved = replace(header(C, 3), port=7777)
+    mover = InboundPeer(cluster, C)
+    mover.now_ms = NOW + 50
+    effects = [*mover.send(ping(moved)), *cluster.step(Tick(), NOW + 100)]
+    link = cluster.members[C].link
+    assert [connect.link for connect in effects_of_type(effects, Connect)] == [link.id]
+    assert cluster.members[C].address == address(C), "the new port is not verified yet"
+    cluster.step(LinkOpened(link.id, "10.0.0.5"), NOW + 101)
+    cluster.step(MessageReceived(link.id, ping(moved, kind=PONG)), NOW + 102)
+    assert cluster.members[C].address.port == 7777
+
+
+def test_probe_is_closed_before_connecting_if_gossip_supplies_the_same_address() -> None:
+    cluster, peers = connected_machine()
+    peers[C].step(LinkClosed(peers[C].link))
+    mover = InboundPeer(cluster, C, ip="10.9.9.9")
+    mover.now_ms = NOW + 50
+    probe = find_probe(mover.send(ping(header(C, 3))))
+    cluster.gossip.change_address(cluster.members[C], Address("10.9.9.9", 7000, 17000), NOW + 51)
+    effects = cluster.outbox.finish()
+    (connect,) = effects_of_type(effects, Connect)
+    assert CloseLink(probe.link) in effects[: effects.index(connect)]
+    assert not cluster.gossip.address_claims
+
+
 def test_newcomer_cannot_take_slots_from_a_healthy_owner() -> None:
     """The newcomer has joined with MEET, answers pings, and claims all slots in a high epoch."""
     cluster, _ = connected_machine()
