@@ -392,6 +392,8 @@ class ClusterCore:
             extra_flags |= MessageFlag.PAUSED
         if self.recovery.wants_successor or (self.loading and self.myself.is_replica):
             extra_flags |= MessageFlag.RECOVERING
+        if self.recovery.withdrawn_ms:
+            extra_flags |= MessageFlag.WITHDRAWN
         is_standing = self.election.primary is not None or self.manual_failover.deadline_ms > 0
         if self.rejoining and self.myself.is_replica and not is_standing:
             extra_flags |= MessageFlag.NOT_STANDING

@@ -220,6 +220,8 @@ class RestartRecovery(Struct):
     """When the time limit of the stage WAITING began."""
     checked_ms: int = 0
     """When that limit was last checked. A running node does so on every tick."""
+    withdrawn_ms: int = 0
+    """When it withdrew its request for a successor, to serve its older data. 0 if it has not."""
     successor_seen: bool = False
     """Another node has claimed its slots during the wait."""
     lacks_data: bool = False

@@ -31,13 +31,17 @@ The other waits are bounded. After `max_wait_ms` the primary serves what it has 
 which no replica can win does not stay down forever. Replicas with `cluster-replica-no-failover` never refuse a full sync,
 and only a primary that lacks data waits for them. Replicas outside the in-sync set of a synchronous shard are not waited
 for. There, a primary that has lost data is *fenced* (`sync_epochs.py`), and no wait for its successor ends.
+
+**A primary that gives up its wait withdraws its request from the voters before it serves.** An absent replica may still
+stand, and would overwrite the new writes. So the primary sets WITHDRAWN until it restarts or changes its role, and waits
+for a majority to answer. A voter that has already voted does not answer, and the others now vote only if the primary fails.
 """
 
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import lease_lengths
+from hashslot.cluster.failover import lease, lease_lengths
 from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin, RecoveryStage, Succession
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
@@ -144,7 +148,7 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     recovery.checked_ms = now_ms
     if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
         core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
-        stop_waiting(core, now_ms)
+        withdraw_request(core, now_ms)
         return False
     _mute_if_needed(core, ahead, now_ms)
     return True
@@ -223,6 +227,38 @@ def stop_waiting(core: ClusterCore, now_ms: int) -> None:
         core.outbox.mark_changed()
     core.recovery.enter_stage(RecoveryStage.DONE, now_ms)
     core.gossip.unmute(now_ms)
+
+
+def withdraw_request(core: ClusterCore, now_ms: int) -> None:
+    """End this restarted primary's wait although a replica may have more data, and notify the voters.
+
+    A synchronous shard needs no notice, because only a replica with all acknowledged writes can be elected.
+    """
+    stop_waiting(core, now_ms)
+    if sync_queries.get_required_epoch(core, core.myself):
+        return
+    core.recovery.withdrawn_ms = now_ms
+    for voter in lease.other_voters(core):
+        core.gossip.push_state(voter, now_ms)
+    lease.ping_voters_and_replicas(core, now_ms)
+
+
+def is_withdrawal_pending(core: ClusterCore) -> bool:
+    """Return whether this primary has withdrawn its request for a successor, and no majority has answered it since."""
+    withdrawn_ms = core.recovery.withdrawn_ms
+    return withdrawn_ms > 0 and lease.is_needed(core) and lease.majority_acked_ms(core) < withdrawn_ms
+
+
+def has_withdrawn_request(core: ClusterCore, primary: Member) -> bool:
+    """Return whether the asynchronous `primary`, which may be this node, has given up its wait and wants no successor.
+
+    False while it is unreachable or isolated, because `isolated_primary.py` must still be able to replace it.
+    """
+    header = core.build_header() if primary is core.myself else primary.verified_header
+    if header is None or primary.is_down or sync_queries.get_required_epoch(core, primary):
+        return False
+    flags = header.message_flags
+    return header.primary is None and MessageFlag.WITHDRAWN in flags and MessageFlag.NO_MAJORITY not in flags
 
 
 def is_confirmed(core: ClusterCore) -> bool:

@@ -27,7 +27,8 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   winner can announce itself first, which is pointless when the same candidate asks again.
 - A replica that repeats its request in the same epoch is sent the same vote again, as the first may have been lost.
 - A replica that replaces a primary that restarted with less data need not wait for that primary's lease to expire. The
-  vote still stops its renewal, and the winner waits before it serves (`restarts.py`).
+  vote still stops its renewal, and the winner waits before it serves (`restarts.py`). Once that primary has withdrawn
+  its request for a successor, the replica gets no vote while the primary is healthy.
 - A restarted primary that is waiting for its replica to take over (`restarts.py`) votes for that replica, although the
   primary has not failed.
 - A vote is preceded by this node's handover numbers, so that the winner serves no slot that its shard has handed over.
@@ -395,6 +396,8 @@ def _premature_failover_reason(core: ClusterCore, candidate: Member, primary: Me
     awaits_successor = primary is core.myself and core.recovery.stage is RecoveryStage.WAITING
     if not (primary.is_failed or forced or awaits_successor):
         return "its master is up"
+    if not _is_manual_failover(header) and restarts.has_withdrawn_request(core, primary):
+        return "its master is up, and no longer asks to be replaced"
     if not sync_queries.is_in_sync(core, candidate):
         return "it is not in the in-sync set of its shard"
     since_pong_ms = now_ms - primary.last_pong_sent_ms

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.outage_advice import Reason
 from hashslot.cluster.outages import find_outage
 from hashslot.cluster.ownership.setslot import SlotAction
@@ -530,6 +531,84 @@ def test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_reques
     world.revive_nodes([primary])
     world.run(2 * TIMEOUT_MS)
     assert primary.writes == replica.writes == [1, 4, 5, 6]
+
+
+def separate(containers, node, others) -> None:
+    """Replace all partitions by one between `node` and `others`."""
+    containers.world.network.heal()
+    containers.world.network.partition([node.name], [other.name for other in others if other is not node])
+
+
+def isolate_standing_replica(has_only_file=False, has_lost_data=False, shards=3):
+    """Return a cluster whose first primary waits for a replica that was partitioned before it could get a vote."""
+    containers = Containers(shards=shards).found()
+    primary, replica = containers.primary, containers.replica
+    separate(containers, replica, containers.nodes[1:])
+    primary.kill()
+    del primary.writes[1:]
+    if has_only_file:
+        replica.kill()
+        replica.start()
+    primary.start(replace(primary.saved, storage=PARTIAL_STORAGE) if has_lost_data else primary.saved)
+    for _ in range(TIMEOUT_MS):
+        containers.world.run(1)
+        if replica.cluster.challenge.is_open and primary.cluster.recovery.wants_successor:
+            break
+    assert replica.cluster.challenge.is_open
+    separate(containers, replica, containers.nodes)
+    return containers
+
+
+def write_when_serving(containers) -> None:
+    containers.world.run_until(lambda: containers.primary.cluster.served_slots[0], 2 * LONG_MS)
+    assert containers.primary.write(0, 4)
+
+
+@pytest.mark.parametrize("has_only_file", [False, True])
+@pytest.mark.parametrize("is_overridden", [False, True])
+def test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting(has_only_file, is_overridden):
+    containers = isolate_standing_replica(has_only_file, has_lost_data=is_overridden)
+    world, primary, replica = containers.world, containers.primary, containers.replica
+    if is_overridden:
+        containers.fail_over(primary, FailoverMode.TAKEOVER)
+    write_when_serving(containers)
+    separate(containers, replica, [primary])
+    world.run(LONG_MS)
+    assert primary.write(0, 5)
+    world.network.heal()
+    world.run(2 * TIMEOUT_MS)
+    assert primary.writes == replica.writes == [1, 4, 5]
+
+
+def test_primary_that_gives_up_waiting_does_not_serve_before_a_majority_knows():
+    containers = isolate_standing_replica(has_only_file=True)
+    world, primary = containers.world, containers.primary
+    world.run(max_wait_ms(TIMEOUT_MS) - 200)
+    separate(containers, primary, containers.nodes)
+    containers.run(2 * TIMEOUT_MS)
+    assert primary.cluster.recovery.withdrawn_ms
+    world.run_until(lambda: containers.replica.cluster.served_slots[0], LONG_MS)
+    world.network.heal()
+    containers.assert_recovers(primary, containers.replica)
+
+
+@pytest.mark.parametrize("cause", ["failure", "restart", "isolation", "operator"])
+def test_primary_that_has_given_up_waiting_can_be_replaced_for_another_cause(cause):
+    containers = isolate_standing_replica(shards=4)
+    world, primary, replica = containers.world, containers.primary, containers.replica
+    write_when_serving(containers)
+    world.network.heal()
+    world.run_until(lambda: replica.writes == [1, 4] and world.has_converged(), LONG_MS)
+    if cause == "failure":
+        primary.kill()
+    elif cause == "restart":
+        restart_shortened(primary, 1)
+    elif cause == "isolation":
+        separate(containers, primary, containers.nodes[2:4])
+    else:
+        containers.fail_over(replica)
+    world.run_until(lambda: replica.cluster.served_slots[0], 4 * TIMEOUT_MS)
+    assert replica.writes == [1, 4]
 
 
 def test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary():

@@ -344,6 +344,12 @@ DISABLED = {
     "test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_request": [
         returning(restarts, "_has_request_expired", False)
     ],
+    "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
+        returning(restarts, "has_withdrawn_request", False)
+    ],
+    "test_primary_that_gives_up_waiting_does_not_serve_before_a_majority_knows": [
+        returning(restarts, "is_withdrawal_pending", False)
+    ],
     "test_empty_primary_asks_for_no_successor_while_a_replica_is_loading": [
         without(restarts, "_should_wait_for_shard", "len(peers) > 1", "False")
     ],
