@@ -22,7 +22,7 @@ from hashslot.changes.aof_switch import is_aof_on, save_snapshot, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy
 from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_users, read_stored_users
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, order_restarts
-from hashslot.changes.setting_changes import SettingChange, explain_refusal
+from hashslot.changes.setting_changes import SettingChange, explain_refusal, explain_refused_writes
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.gossip.ids import NodeId
@@ -129,6 +129,10 @@ def _check_changes(
             yield f"{change}."
         else:
             yield f"Warning: {change}, because the stored options differ from a running node's. --setting chooses the value."
+    for primary in remote.observed.primaries:
+        replica_count = len(remote.observed.replicas_of(primary.id))
+        if primary.entry.slots and (refusal := explain_refused_writes(setup.settings, replica_count)):
+            raise LaunchError(refusal)
     if any(change.name in ("maxmemory", "maxmemory-policy") for change in changes):
         yield from _check_memory(cluster, remote, children)
     is_becoming_synchronous = any(change.name == "sync-eligible" and change.new == "yes" for change in changes)

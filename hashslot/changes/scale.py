@@ -18,6 +18,7 @@ from hashslot.admin.slot_mover import MoveOptions
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy
 from hashslot.changes.node_settings import copy_runtime_changes
 from hashslot.changes.scale_plan import ScalePlan, plan_even_slots, plan_scale
+from hashslot.changes.setting_changes import find_unmet_minimum
 from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import Address
@@ -137,12 +138,11 @@ def _check_size(settings: Config, shard_count: int, replica_count: int) -> None:
     target = settings.loaded_target
     if target is not None and target.shards not in (None, shard_count):
         raise LaunchError(f"{target.name} fixes the number of shards at {target.shards}. Give only --replicas.")
-    for name in ("min-sync-replicas", "min-replicas-to-write"):
-        if settings.get(name) > replica_count:
-            raise LaunchError(
-                f"With {format_count(replica_count, 'replica')}, every write would be refused, because {name} is "
-                f"{settings.get(name)}. First run `hashslot restart --setting {name}={replica_count}`."
-            )
+    if name := find_unmet_minimum(settings, replica_count):
+        raise LaunchError(
+            f"With {format_count(replica_count, 'replica')}, every write would be refused, because {name} is "
+            f"{settings.get(name)}. First run `hashslot restart --setting {name}={replica_count}`."
+        )
 
 
 def _find_leftovers(cluster: LiveCluster, remote: RemoteCluster) -> Iterator[tuple[ChildNode, bool]]:

@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from hashslot.admin.planning.durability import DURABILITY_SETTINGS
+from hashslot.formats.quantities import format_count
 from hashslot.node.settings.config import BY_NAME, Config
 
 _EMPTY = '""'
@@ -72,5 +73,29 @@ def explain_refusal(change: SettingChange, requested: Collection[str]) -> str:
         return (
             f"In a restart, {change}, because the stored options differ from those of the running nodes. "
             f"That affects which writes survive, so give the value that you want: --setting {change.name}=VALUE."
+        )
+    return ""
+
+
+def find_unmet_minimum(settings: Config, replica_count: int) -> str:
+    """Return the name of a setting for which a shard with `replica_count` replicas would refuse all writes, or ""."""
+    if settings.min_sync_replicas > replica_count:
+        return "min-sync-replicas"
+    if settings.min_replicas_to_write > replica_count and settings.min_replicas_max_lag:  # A lag of 0 turns it off.
+        return "min-replicas-to-write"
+    return ""
+
+
+def explain_refused_writes(settings: Config, replica_count: int) -> str:
+    """Return why a restart with `settings` would stop all writes to a shard with `replica_count` replicas, or ""."""
+    if name := find_unmet_minimum(settings, replica_count):
+        return (
+            f"Writes would be refused: {name} is {settings.get(name)}, but a shard has "
+            f"{format_count(replica_count, 'replica')}. First run `hashslot scale --replicas {settings.get(name)}`."
+        )
+    if 0 < settings.target_sync_replicas < settings.min_sync_replicas:
+        return (
+            f"Writes would be refused: min-sync-replicas is {settings.min_sync_replicas}, but target-sync-replicas is "
+            f"{settings.target_sync_replicas}. Lower the minimum, or raise the target."
         )
     return ""

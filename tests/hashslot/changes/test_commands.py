@@ -250,8 +250,12 @@ def test_switched_mode_stays_if_a_node_does_not_start_with_another_setting(clust
     cluster.assert_complete()
 
 
-def test_restart_enlarges_the_in_sync_set(cluster, tmp_path):
+def test_restart_enlarges_the_in_sync_set_but_refuses_an_unreachable_minimum(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
+    assert "raise the target" in run("restart", "--min-sync-replicas", 2, "--yes", status=1)
+    for minimum in ("--min-sync-replicas", "--min-replicas-to-write"):
+        assert "hashslot scale --replicas 3" in run("restart", minimum, 3, "--yes", status=1)
+    run("restart", "--min-replicas-to-write", 3, "--min-replicas-max-lag", 0, "--dry-run")
     with cluster.keep_writing():
         run("restart", "--setting", "target-sync-replicas=2", "--yes")
         assert sorted(cluster.read_info("sync_state")) == ["active", "in-sync", "in-sync"]
