@@ -73,10 +73,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
         if requested.intersection(_SYNC_SETTINGS):
-            switched = _switch_synchronous_mode(cluster, children.keys())
-            named = {name: value for name, value in switched.items() if name in requested}
-            stored_options = _store_early(cluster, stored_options, named)
-            display.print_line(f"All nodes run with {' '.join(format_arguments(named))}, and that is stored.")
+            stored_options = _switch_synchronous_mode(cluster, children.keys(), stored_options)
             _await_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, stored_options)
     finally:
@@ -92,7 +89,8 @@ def _merge_options(stored: Sequence[str], settings: Mapping[str, str]) -> list[s
 
     Raises: LaunchError if a setting names a file that the nodes cannot all read.
     """
-    added = make_input_paths_absolute(format_arguments(settings))
+    included = {"include": settings["include"]} if "include" in settings else {}  # First, so that named settings prevail.
+    added = make_input_paths_absolute(format_arguments({**included, **settings}))
     refuse_streams(added)
     names = set(settings)
     for setting in (BY_NAME[name] for name in settings if name in BY_NAME):
@@ -198,30 +196,36 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
     return switched_options
 
 
-def _switch_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> dict[str, str]:
-    """Give the running `nodes` the new `_SYNC_SETTINGS`. Return those, and the highest `min-sync-replicas` in effect.
+def _switch_synchronous_mode(
+    cluster: LiveCluster, nodes: Collection[NodeId], stored_options: Sequence[str]
+) -> Sequence[str]:
+    """Give the running `nodes` the new `_SYNC_SETTINGS`, and store those. Return the stored options.
 
-    That minimum is only lowered here. It rises with each node's restart, when the in-sync sets are complete.
+    `min-sync-replicas` is only lowered here. It rises with each node's restart, when the in-sync sets are complete.
 
-    Raises: AdminError if a node refuses.
+    Raises: AdminError if a node refuses; Interrupted on Ctrl-C, once the switch is complete.
     """
     settings = cluster.setup.settings
     values = {name: settings.format_value(name) for name in _SYNC_SETTINGS}
     highest_minimum = 0
-    with cluster.connect() as remote:
+    with cluster.connect() as remote, InterruptHandler(display.print_line) as interrupt:
         primaries = {node for node in nodes if remote.observed.members[node].is_primary}
         for node in [*primaries, *(set(nodes) - primaries)]:
             _, old_minimum = remote.execute(node, "CONFIG", "GET", "min-sync-replicas")
             minimum = min(int(old_minimum), settings.min_sync_replicas)
             remote.execute(node, "CONFIG", "SET", "min-sync-replicas", minimum, *chain.from_iterable(values.items()))
             highest_minimum = max(highest_minimum, minimum)
-    return values | {"min-sync-replicas": str(highest_minimum)}
+        switched_options = _store_early(cluster, stored_options, values | {"min-sync-replicas": str(highest_minimum)})
+    display.print_line(f"All nodes run with {' '.join(format_arguments(values))}, and those values are stored.")
+    if interrupt.stop_requested:
+        raise Interrupted("stopped before the first restart")
+    return switched_options
 
 
 def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
     """Wait until the new `_SYNC_SETTINGS` have taken effect on `nodes`.
 
-    Raises: AdminError or LaunchError if the mode does not start or end.
+    Raises: AdminError if the mode does not start or end.
     """
     settings = cluster.setup.settings
     if not settings.sync_eligible or not settings.target_sync_replicas:
@@ -230,7 +234,10 @@ def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> 
                 lambda observed: not any(primary.sync_state for primary in observed.primaries if primary.id in nodes),
                 "the end of synchronous mode",
             )
-    cluster.launcher.wait_until_ready(display.print_line)
+    try:
+        cluster.launcher.wait_until_ready(display.print_line)
+    except LaunchError as error:
+        raise AdminError(f"the cluster has not become ready in its new mode: {str(error).rstrip('.')}") from None
 
 
 def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str]) -> None:

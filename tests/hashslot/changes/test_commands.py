@@ -250,6 +250,30 @@ def test_switched_mode_stays_if_a_node_does_not_start_with_another_setting(clust
     cluster.assert_complete()
 
 
+def test_ctrl_c_lets_the_switch_of_the_mode_finish_and_an_included_file_does_not_undo_it(cluster, tmp_path, monkeypatch):
+    (included := tmp_path / "sync.conf").write_text("sync-eligible yes\nmin-sync-replicas 1\n")
+    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data", "--include", included)
+    store_early = restart._store_early
+
+    def interrupt_and_store(*arguments):
+        signal.raise_signal(signal.SIGINT)
+        return store_early(*arguments)
+
+    monkeypatch.setattr(restart, "_store_early", interrupt_and_store)
+    run("restart", "--sync-eligible", "no", "--min-sync-replicas", 0, "--include", included, "--yes", status=130)
+    run("restart", "--yes")  # It refuses to run if the stored mode differs from a running node's.
+    assert not any("sync_state" in cluster.execute(port, "INFO") for port in cluster.ports)
+
+
+def test_up_starts_a_missing_replica_after_config_set_has_ended_synchronous_mode(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 1, "--sync", "--dir", tmp_path / "data")
+    run("cluster", "call", cluster.port, "CONFIG", "SET", "sync-eligible", "no")
+    os.kill(pid := cluster.read_info("process_id")[1], signal.SIGKILL)
+    until(lambda: not is_alive(pid), "killed")
+    run("up", "--dir", cluster.directory)
+    assert cluster.execute(cluster.port + 1, "INFO")["master_link_status"] == "up"
+
+
 def test_restart_enlarges_the_in_sync_set_but_refuses_an_unreachable_minimum(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
     assert "raise the target" in run("restart", "--min-sync-replicas", 2, "--yes", status=1)
