@@ -41,7 +41,7 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
         else:
             problem = str(error) if str(error).endswith("?") else f"{error}."
         raise AdminError(
-            f"{problem} With Docker Compose, run `docker compose up --wait`. Otherwise, start an empty node there: {start}"
+            f"{problem} With Docker Compose, run `docker compose up --wait`. Without it, start the node with: {start}"
         ) from None
     assert member.view is not None
     if member.id in cluster.observed.members:
