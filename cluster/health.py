@@ -55,8 +55,13 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     ok = _evaluate_state(core, now_ms)
     if ok == core.ok:
         return
-    if ok and is_primary and (_is_in_rejoin_delay(core, now_ms) or restarts.is_withdrawal_pending(core)):
-        return
+    if ok and is_primary:
+        if _is_in_rejoin_delay(core, now_ms):
+            return
+        if core.recovery.owes_withdrawal:
+            restarts.withdraw_request(core, now_ms)
+        if restarts.is_withdrawal_pending(core):
+            return
     core.ok = ok
     core.outbox.log(Level.NOTICE if ok else Level.WARNING, f"Cluster state changed: {'ok' if ok else 'fail'}")
     core.outbox.put(StateChanged(ok))

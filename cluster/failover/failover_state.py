@@ -220,6 +220,8 @@ class RestartRecovery(Struct):
     """When the time limit of the stage WAITING began."""
     checked_ms: int = 0
     """When that limit was last checked. A running node does so on every tick."""
+    owes_withdrawal: bool = False
+    """That limit has passed, and it must withdraw its request for a successor before it serves."""
     withdrawn_ms: int = 0
     """When it withdrew its request for a successor, to serve its older data. 0 if it has not."""
     successor_seen: bool = False

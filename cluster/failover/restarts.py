@@ -35,6 +35,7 @@ for. There, a primary that has lost data is *fenced* (`sync_epochs.py`), and no 
 **A primary that gives up its wait withdraws its request from the voters before it serves.** An absent replica may still
 stand, and would overwrite the new writes. So the primary sets WITHDRAWN until it restarts or changes its role, and waits
 for a majority to answer. A voter that has already voted does not answer, and the others now vote only if the primary fails.
+After a timeout, it withdraws only when nothing else keeps it from serving. Until then, the replica can still save the data.
 """
 
 from __future__ import annotations
@@ -148,7 +149,8 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     recovery.checked_ms = now_ms
     if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
         core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
-        withdraw_request(core, now_ms)
+        stop_waiting(core, now_ms)
+        recovery.owes_withdrawal = True
         return False
     _mute_if_needed(core, ahead, now_ms)
     return True
@@ -230,11 +232,11 @@ def stop_waiting(core: ClusterCore, now_ms: int) -> None:
 
 
 def withdraw_request(core: ClusterCore, now_ms: int) -> None:
-    """End this restarted primary's wait although a replica may have more data, and notify the voters.
+    """Notify the voters that this restarted primary has ended its wait, although a replica may have more data.
 
     A synchronous shard needs no notice, because only a replica with all acknowledged writes can be elected.
     """
-    stop_waiting(core, now_ms)
+    core.recovery.owes_withdrawal = False
     if sync_queries.get_required_epoch(core, core.myself):
         return
     core.recovery.withdrawn_ms = now_ms

@@ -592,6 +592,20 @@ def test_primary_that_gives_up_waiting_does_not_serve_before_a_majority_knows():
     containers.assert_recovers(primary, containers.replica)
 
 
+def test_replica_still_replaces_a_primary_that_has_given_up_waiting_but_cannot_serve():
+    containers = isolate_standing_replica(shards=4)
+    other_shard = containers.nodes[1::4]
+    for node in other_shard:
+        node.kill()
+    containers.run(LONG_MS)
+    assert not containers.primary.cluster.recovery.wants_successor
+    containers.world.network.heal()
+    containers.run(LONG_MS)
+    for node in other_shard:
+        node.start()
+    containers.assert_recovers(containers.primary, containers.replica)
+
+
 @pytest.mark.parametrize("cause", ["failure", "restart", "isolation", "operator"])
 def test_primary_that_has_given_up_waiting_can_be_replaced_for_another_cause(cause):
     containers = isolate_standing_replica(shards=4)
