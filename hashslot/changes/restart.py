@@ -22,7 +22,7 @@ from hashslot.changes.aof_switch import is_aof_on, save_snapshot, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy
 from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_users, read_stored_users
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, order_restarts
-from hashslot.changes.setting_changes import SettingChange, explain_refusal, explain_refused_writes
+from hashslot.changes.setting_changes import SettingChange, explain_refusal, explain_refused_writes, get_replica_minimums
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.gossip.ids import NodeId
@@ -63,7 +63,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         children = {NodeId(child.id): child for child in setup.children if child.id in remote.observed.members}
         requested = {BY_NAME[name].name for name in settings if name in BY_NAME}
         lines = list(_check_changes(cluster, remote, list(children.values()), requested))
-        needed_replicas = max(setup.settings.min_sync_replicas, setup.settings.min_replicas_to_write)
+        needed_replicas = max(get_replica_minimums(setup.settings).values())
         lines += describe_restarts(remote.observed, children, needed_replicas)
     for line in lines:
         display.print_line(line)
@@ -72,7 +72,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     try:
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
-        if requested.intersection(_SYNC_SETTINGS):
+        if requested.intersection((*_SYNC_SETTINGS, "min-sync-replicas")):
             stored_options = _switch_synchronous_mode(cluster, children.keys(), stored_options)
             _await_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, stored_options)
@@ -166,10 +166,14 @@ def _store_early(cluster: LiveCluster, stored_options: Sequence[str], settings: 
     """Add `settings` to the `stored_options` ahead of the other new ones, and return the result.
 
     A setting that all nodes switch together must also apply to a node that crashes, or that gets its previous options back.
+    Unchanged values are left out, because they would override later edits of an included file.
     """
     setup = cluster.setup
     new_options = setup.manifest.options
-    switched_options = _merge_options(stored_options, settings)
+    setup.set_node_options(stored_options)
+    stored = build_node_config(setup, setup.children[0])
+    changed = {name: value for name, value in settings.items() if stored.format_value(name) != value}
+    switched_options = _merge_options(stored_options, changed)
     setup.set_node_options(switched_options)
     cluster.store_options()
     setup.set_node_options(new_options)
@@ -215,7 +219,8 @@ def _switch_synchronous_mode(
             minimum = min(int(old_minimum), settings.min_sync_replicas)
             remote.execute(node, "CONFIG", "SET", "min-sync-replicas", minimum, *chain.from_iterable(values.items()))
             highest_minimum = max(highest_minimum, minimum)
-        switched_options = _store_early(cluster, stored_options, values | {"min-sync-replicas": str(highest_minimum)})
+        running = values | {"min-sync-replicas": str(highest_minimum)}
+        switched_options = _store_early(cluster, stored_options, running)
     display.print_line(f"All nodes run with {' '.join(format_arguments(values))}, and those values are stored.")
     if interrupt.stop_requested:
         raise Interrupted("stopped before the first restart")

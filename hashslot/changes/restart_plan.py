@@ -48,6 +48,8 @@ def describe_restarts(observed: ObservedCluster, nodes: Collection[NodeId], need
             yield f"Warning: {node.name} has no replica. It saves its keys, and its shard pauses until it has loaded them."
         else:
             yield f"{node.name} hands over to a replica, and restarts."
+    if needed_replicas:
+        yield "After each handover, writes get NOREPLICAS until enough replicas have connected to the new primary."
     for node in owners:
         if 0 < len(observed.replicas_of(node.id)) <= needed_replicas:
             yield f"Warning: the shard of {node.name} needs all its replicas, and refuses writes while one restarts."

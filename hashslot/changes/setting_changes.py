@@ -77,13 +77,17 @@ def explain_refusal(change: SettingChange, requested: Collection[str]) -> str:
     return ""
 
 
+def get_replica_minimums(settings: Config) -> dict[str, int]:
+    """Return the numbers of replicas that a primary with `settings` needs for a write, by the name of the setting."""
+    minimums = {"min-sync-replicas": settings.min_sync_replicas}
+    if settings.min_replicas_max_lag:  # A lag of 0 turns the other minimum off.
+        minimums["min-replicas-to-write"] = settings.min_replicas_to_write
+    return minimums
+
+
 def find_unmet_minimum(settings: Config, replica_count: int) -> str:
     """Return the name of a setting for which a shard with `replica_count` replicas would refuse all writes, or ""."""
-    if settings.min_sync_replicas > replica_count:
-        return "min-sync-replicas"
-    if settings.min_replicas_to_write > replica_count and settings.min_replicas_max_lag:  # A lag of 0 turns it off.
-        return "min-replicas-to-write"
-    return ""
+    return next((name for name, minimum in get_replica_minimums(settings).items() if minimum > replica_count), "")
 
 
 def explain_refused_writes(settings: Config, replica_count: int) -> str:

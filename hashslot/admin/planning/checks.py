@@ -26,7 +26,7 @@ AOF_ERROR = "cannot write its append-only file, so its shard refuses writes or l
 """Follows the name of a node."""
 _WRITE_ERROR_ADVICE = {
     "MISCONF": "it cannot write its files: see its log for the cause, such as a full disk",
-    "NOREPLICAS": "start or add replicas, or lower min-sync-replicas or min-replicas-to-write",
+    "NOREPLICAS": "start or add replicas, or lower min-sync-replicas or min-replicas-to-write with CONFIG SET on each node",
     "OOM": "it is out of memory: delete keys, raise maxmemory, or move slots to other primaries",
 }
 

@@ -174,7 +174,8 @@ def test_node_that_does_not_start_with_a_setting_gets_its_previous_ones_back(clu
     output = run("restart", "--logfile", tmp_path / "missing" / "node.log", "--appendonly", new_aof, "--yes", status=1)
     assert "runs with its previous settings again" in output and "has restarted" not in output
     options = json.loads((cluster.directory / "cluster.json").read_text())["options"]
-    assert "--logfile" not in options and options[-2:] == ["--appendonly", new_aof]
+    assert "--logfile" not in options and options.count("--appendonly") == 1
+    assert options[options.index("--appendonly") + 1] == new_aof
     run("status", cluster.port)
     cluster.assert_complete()
 
@@ -261,6 +262,7 @@ def test_ctrl_c_lets_the_switch_of_the_mode_finish_and_an_included_file_does_not
 
     monkeypatch.setattr(restart, "_store_early", interrupt_and_store)
     run("restart", "--sync-eligible", "no", "--min-sync-replicas", 0, "--include", included, "--yes", status=130)
+    assert "target-sync-replicas" not in (cluster.directory / "cluster.json").read_text()
     run("restart", "--yes")  # It refuses to run if the stored mode differs from a running node's.
     assert not any("sync_state" in cluster.execute(port, "INFO") for port in cluster.ports)
 
@@ -274,12 +276,25 @@ def test_up_starts_a_missing_replica_after_config_set_has_ended_synchronous_mode
     assert cluster.execute(cluster.port + 1, "INFO")["master_link_status"] == "up"
 
 
+def test_restart_lowers_the_minimum_before_it_stops_a_replica(cluster, tmp_path, monkeypatch):
+    cluster.start("--shards", 1, "--replicas", 2, "--sync", "--min-sync-replicas", 2, "--dir", tmp_path / "data")
+    stop_node = restart._stop_node
+
+    def check_and_stop(*arguments):
+        for port in cluster.ports:
+            assert cluster.execute(port, "CONFIG GET", "min-sync-replicas") == {"min-sync-replicas": "1"}
+        stop_node(*arguments)
+
+    monkeypatch.setattr(restart, "_stop_node", check_and_stop)
+    assert "NOREPLICAS" in run("restart", "--min-sync-replicas", 1, "--yes")
+
+
 def test_restart_enlarges_the_in_sync_set_but_refuses_an_unreachable_minimum(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
     assert "raise the target" in run("restart", "--min-sync-replicas", 2, "--yes", status=1)
     for minimum in ("--min-sync-replicas", "--min-replicas-to-write"):
         assert "hashslot scale --replicas 3" in run("restart", minimum, 3, "--yes", status=1)
-    run("restart", "--min-replicas-to-write", 3, "--min-replicas-max-lag", 0, "--dry-run")
+    assert "refuses writes" not in run("restart", "--min-replicas-to-write", 3, "--min-replicas-max-lag", 0, "--dry-run")
     with cluster.keep_writing():
         run("restart", "--setting", "target-sync-replicas=2", "--yes")
         assert sorted(cluster.read_info("sync_state")) == ["active", "in-sync", "in-sync"]
