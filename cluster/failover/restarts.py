@@ -144,7 +144,7 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     if recovery.stage is RecoveryStage.CHECKING:
         reason = f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset})"
         _start_waiting(core, f"{reason}: waiting for it to take over", now_ms)
-    elif _is_election_held_up(core, ahead, now_ms):
+    elif _is_election_held_up(core, now_ms):
         recovery.since_ms = now_ms
     recovery.checked_ms = now_ms
     if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
@@ -156,14 +156,14 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     return True
 
 
-def _is_election_held_up(core: ClusterCore, ahead: Member, now_ms: int) -> bool:
-    """Return whether the replica `ahead` has had no chance to take over, so that the time limit must start again.
+def _is_election_held_up(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether a replica with more data has had no chance to take over, so that the time limit must start again.
 
-    The replicas wait for a sibling that is loading, and may wait for this primary while it is suspended or isolated.
+    The replicas need a majority, wait for a sibling that is loading, and may wait for this primary while it is suspended.
     """
     was_suspended = now_ms - core.recovery.checked_ms > max(core.settings.node_timeout_ms, _SUSPENSION_MIN_MS)
-    is_isolated = ahead.is_down and not core.gossip.muted and not core.reaches_majority()
-    return was_suspended or is_isolated or any(is_loading(replica) for replica in _eligible_replicas(core))
+    lacks_majority = not core.gossip.muted and not core.reaches_majority()
+    return was_suspended or lacks_majority or any(is_loading(replica) for replica in _eligible_replicas(core))
 
 
 def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
@@ -353,6 +353,19 @@ def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
     to fail over, and not have abandoned an earlier attempt.
     """
     return _can_request_failover(core) and core.history.synced_with == primary.id
+
+
+def is_invited(core: ClusterCore) -> bool:
+    """Return whether this replica stands at the request of its primary, which has less data, so that age is no obstacle.
+
+    A replica with only its file never stands otherwise. One that has synced also stands unasked, or after the request.
+    """
+    if not core.challenge.is_open:
+        return False
+    if core.history.synced_with is None:
+        return True
+    primary = core.shard_primary(core.myself)
+    return core.history.synced_with == primary.id and has_recovering_flag(primary) and not primary.is_down
 
 
 def on_data_loaded(core: ClusterCore, shard: str) -> None:

@@ -592,6 +592,41 @@ def test_primary_that_gives_up_waiting_does_not_serve_before_a_majority_knows():
     containers.assert_recovers(primary, containers.replica)
 
 
+def assert_replica_takes_over(containers):
+    shard = (containers.primary, containers.replica)
+    containers.world.run_until(lambda: any(node.cluster.served_slots[0] for node in shard), LONG_MS)
+    assert containers.replica.cluster.served_slots[0]
+    containers.world.run_until(lambda: all(node.writes == WRITES for node in shard), LONG_MS)
+
+
+@pytest.mark.parametrize("has_only_file", [False, True])
+def test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent(has_only_file):
+    containers = Containers().found()
+    primary, replica = containers.primary, containers.replica
+    others = [node for node in containers.nodes if node not in (primary, replica)]
+    for node in (*others, primary):
+        node.kill()
+    del primary.writes[1:]
+    if has_only_file:
+        replica.kill()
+        replica.start()
+    primary.start()
+    containers.run(4 * max_wait_ms(TIMEOUT_MS))
+    for node in others:
+        node.start()
+    assert_replica_takes_over(containers)
+
+
+def test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age():
+    containers = Containers(shards=2).found()  # The other primary is no majority, so there is no failover meanwhile.
+    primary = containers.primary
+    primary.kill()
+    primary.writes.clear()
+    containers.run(4 * max_wait_ms(TIMEOUT_MS))
+    primary.start()
+    assert_replica_takes_over(containers)
+
+
 def test_replica_still_replaces_a_primary_that_has_given_up_waiting_but_cannot_serve():
     containers = isolate_standing_replica(shards=4)
     other_shard = containers.nodes[1::4]

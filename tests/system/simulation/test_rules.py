@@ -344,6 +344,12 @@ DISABLED = {
     "test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_request": [
         returning(restarts, "_has_request_expired", False)
     ],
+    "test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent": [
+        returning(restarts, "_is_election_held_up", False)
+    ],
+    "test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age": [
+        returning(restarts, "is_invited", False)
+    ],
     "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
         returning(restarts, "has_withdrawn_request", False)
     ],
