@@ -87,6 +87,8 @@ def _find_missing_majority(core: ClusterCore) -> Outage | None:
     if not core.voter_count or core.reaches_majority():
         return None
     reason = Reason.STUCK_VOTERS if voter_list.is_stuck(core) else Reason.NO_MAJORITY
+    if restarts.has_reachable_successor(core):
+        reason = Reason.LACKS_DATA  # This primary refuses new slots, so its replica must take over before any repair.
     return Outage(reason, [voter for voter in core.list_voters() if voter.is_down])
 
 

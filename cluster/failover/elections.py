@@ -140,7 +140,7 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
             return None
         is_agreed = core.manual_failover.primary_offset is not None
         return FailoverObstacle.JOINING_SYNC_SET if is_agreed else FailoverObstacle.NOT_IN_SYNC_SET
-    if core.manual_failover.can_start or restarts.is_invited(core):
+    if core.manual_failover.can_start or restarts.is_invited(core, now_ms):
         return None
     settings = core.settings
     last_io_ms = core.replication_link.last_io_ms

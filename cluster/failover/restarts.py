@@ -108,6 +108,14 @@ def _find_replica_ahead(core: ClusterCore) -> Member | None:
     return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
 
 
+def has_reachable_successor(core: ClusterCore) -> bool:
+    """Return whether this restarted primary waits for a reachable replica with more data to take over."""
+    if core.recovery.stage is not RecoveryStage.WAITING:
+        return False
+    ahead = _find_replica_ahead(core)
+    return ahead is not None and not ahead.is_down
+
+
 def has_recovering_flag(member: Member) -> bool:
     """Return whether `member` last reported that it wants a successor or, as a replica, that it is loading."""
     return member.verified_header is not None and bool(member.verified_header.message_flags & MessageFlag.RECOVERING)
@@ -355,7 +363,7 @@ def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
     return _can_request_failover(core) and core.history.synced_with == primary.id
 
 
-def is_invited(core: ClusterCore) -> bool:
+def is_invited(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this replica stands at the request of its primary, which has less data, so that age is no obstacle.
 
     A replica with only its file never stands otherwise. One that has synced also stands unasked, or after the request.
@@ -365,7 +373,20 @@ def is_invited(core: ClusterCore) -> bool:
     if core.history.synced_with is None:
         return True
     primary = core.shard_primary(core.myself)
-    return core.history.synced_with == primary.id and has_recovering_flag(primary) and not primary.is_down
+    is_asked = core.history.synced_with == primary.id and has_recovering_flag(primary) and not primary.is_down
+    return is_asked and not _should_wait_for_sibling(core, primary, now_ms)
+
+
+def _should_wait_for_sibling(core: ClusterCore, primary: Member, now_ms: int) -> bool:
+    """Return whether another replica of `primary` may have more data than this one, and still has time to take over.
+
+    The last `WAIT_EXTRA_MS` of the primary's wait are left for this replica's own election.
+    """
+    asked_ms = core.challenge.since_ms
+    if now_ms - asked_ms > WAIT_TIMEOUTS * core.settings.node_timeout_ms:
+        return False
+    siblings = [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
+    return any(node.acked_ping_ms < asked_ms or is_loading(node) or node.offset > core.offset for node in siblings)
 
 
 def on_data_loaded(core: ClusterCore, shard: str) -> None:

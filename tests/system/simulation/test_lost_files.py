@@ -627,6 +627,42 @@ def test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_
     assert_replica_takes_over(containers)
 
 
+@pytest.mark.parametrize("does_sibling_return", [False, True])
+def test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first(does_sibling_return):
+    containers = Containers(shards=1, replicas=2).found()
+    world = containers.world
+    primary, outdated, sibling = containers.nodes
+    world.network.partition([outdated.name], [primary.name, sibling.name])
+    world.run(4 * max_wait_ms(TIMEOUT_MS))
+    assert primary.write(0, 4)
+    world.run(500)
+    primary.kill()
+    primary.writes.clear()
+    world.network.heal()
+    world.network.partition([sibling.name], [primary.name, outdated.name])
+    primary.start()
+    world.run(2 * TIMEOUT_MS)
+    if does_sibling_return:
+        world.network.heal()
+    world.run(LONG_MS)
+    assert primary.writes == outdated.writes == ([*WRITES, 4] if does_sibling_return else WRITES)
+
+
+def test_older_primary_without_a_majority_reports_that_it_needs_a_successor():
+    containers = Containers(shards=2).found()
+    primary, voter, replica, _ = containers.nodes
+    voter.kill()
+    primary.kill()
+    primary.writes.clear()
+    primary.start()
+    containers.run(LONG_MS)
+    assert describe_outage(primary) == (Reason.LACKS_DATA, [voter.id])
+    containers.fail_over(replica, FailoverMode.TAKEOVER)
+    containers.run(LONG_MS)
+    assert describe_outage(replica) == (Reason.NO_MAJORITY, [voter.id])
+    assert primary.writes == WRITES
+
+
 def test_replica_still_replaces_a_primary_that_has_given_up_waiting_but_cannot_serve():
     containers = isolate_standing_replica(shards=4)
     other_shard = containers.nodes[1::4]

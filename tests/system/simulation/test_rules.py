@@ -350,6 +350,9 @@ DISABLED = {
     "test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age": [
         returning(restarts, "is_invited", False)
     ],
+    "test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first": [
+        returning(restarts, "_should_wait_for_sibling", False)
+    ],
     "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
         returning(restarts, "has_withdrawn_request", False)
     ],
