@@ -131,16 +131,17 @@ def reset_election(core: ClusterCore) -> None:
 def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
     """Return why this replica's data rules out a failover, or None if it does not.
 
-    In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator or its primary asks for
-    the failover, it must hold its shard's data, have been up to date at some time since it started, and have heard from
-    its primary recently. `cluster-replica-validity-factor` defines "recently", and 0 waives the last two conditions.
+    In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator asks for the failover,
+    it must hold its shard's data, have been up to date at some time since it started, and have heard from its primary
+    recently. `cluster-replica-validity-factor` defines "recently". A factor of 0 waives the last two conditions, and so
+    does a restarted primary's request for a successor.
     """
     if sync_queries.get_required_epoch(core, core.myself):
         if sync_queries.is_in_sync(core, core.myself):
             return None
         is_agreed = core.manual_failover.primary_offset is not None
         return FailoverObstacle.JOINING_SYNC_SET if is_agreed else FailoverObstacle.NOT_IN_SYNC_SET
-    if core.manual_failover.can_start or restarts.is_invited(core, now_ms):
+    if core.manual_failover.can_start or (core.challenge.is_open and core.history.synced_with is None):
         return None
     settings = core.settings
     last_io_ms = core.replication_link.last_io_ms
@@ -156,7 +157,8 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
     longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
-    return FailoverObstacle.DATA_AGE if age_ms > longest_ms else None
+    is_too_old = age_ms > longest_ms and not restarts.is_invited(core, now_ms)
+    return FailoverObstacle.DATA_AGE if is_too_old else None
 
 
 # Scheduling -----------------------------------------------------------------------------------------------------------

@@ -366,12 +366,10 @@ def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
 def is_invited(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this replica stands at the request of its primary, which has less data, so that age is no obstacle.
 
-    A replica with only its file never stands otherwise. One that has synced also stands unasked, or after the request.
+    An open challenge alone does not show that: a replica that has synced also stands unasked, or after the request.
     """
     if not core.challenge.is_open:
         return False
-    if core.history.synced_with is None:
-        return True
     primary = core.shard_primary(core.myself)
     is_asked = core.history.synced_with == primary.id and has_recovering_flag(primary) and not primary.is_down
     return is_asked and not _should_wait_for_sibling(core, primary, now_ms)
