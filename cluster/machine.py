@@ -683,7 +683,7 @@ class ClusterMachine(ClusterCore):
     def on_address_changed(self, member: Member) -> None:
         """Reconnect replication if `member`, whose address has changed, is this replica's primary."""
         if self.myself.primary is member and not self.is_inquiring:
-            self.start_replicating(member)
+            roles.follow_to_new_address(self, member)
 
     def on_member_removed(self, member: Member) -> None:
         """Unassign the slots of a member that is being removed, and drop open slots and votes that refer to it."""

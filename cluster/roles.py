@@ -217,6 +217,13 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     core.outbox.mark_changed()
 
 
+def follow_to_new_address(core: ClusterCore, primary: Member) -> None:
+    """Reconnect this replica to its `primary`. The age of its data is kept, because the new link counts only from now."""
+    times = (core.history.current_until_ms, core.replication_link.last_io_ms)
+    core.history.current_until_ms = min((time_ms for time_ms in times if time_ms is not None), default=None)
+    core.start_replicating(primary)
+
+
 def _find_current_until_ms(core: ClusterCore, primary: Member) -> int | None:
     """Return when this node, which is about to follow `primary`, last had its shard's latest data. None if unknown.
 

@@ -98,7 +98,7 @@ class DataHistory(Struct):
     shared_end: int | None = None
     """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
     current_until_ms: int | None = None
-    """On a node that has not synced with its new primary: when its data was last known to be up to date."""
+    """Until this node has synced with a new primary, or at a new address: when its data was last known to be up to date."""
     is_partial: bool = False
     """This node's files had lost data when it started, and it has neither synced nor led its shard since."""
 

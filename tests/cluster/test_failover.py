@@ -667,6 +667,21 @@ def test_replica_with_stale_data_does_not_start_an_election() -> None:
     assert vote_requests(advance_election(cluster, NOW + 100))
 
 
+@pytest.mark.parametrize(("age_ms", "is_eligible"), [(T, True), (100 * T, False)])
+def test_data_keeps_its_age_when_the_primary_changes_its_address(age_ms, is_eligible):
+    cluster = make_candidate()
+    primary = cluster.members[B]
+    cluster.set_offset(cluster.offset, NOW, ReplicationLinkState(False, NOW - age_ms))
+    for port in (7777, 7778):
+        cluster.gossip.change_address(primary, replace(primary.address, port=port), NOW)
+        cluster.set_offset(cluster.offset, NOW, ReplicationLinkState(False, NOW))
+        assert (elections.find_data_obstacle(cluster, NOW) is None) == is_eligible
+    cluster.set_offset(cluster.offset, NOW, ReplicationLinkState(True, NOW))
+    mark_failed(cluster, B)
+    mark_failed(cluster, D)
+    assert vote_requests(advance_election(cluster, NOW))
+
+
 def test_replica_with_another_shards_data_does_not_start_an_election() -> None:
     """This holds even before the replication layer has reported the change of primary."""
     cluster = make_candidate()
