@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +14,11 @@ from redis.cluster import RedisCluster
 from tests.support.processes.up import COMMAND, UpProcess
 
 
-def create_printed_client(cluster: UpProcess, **more: str) -> Any:
-    """Evaluate the `RedisCluster(...)` line that `hashslot up` printed, adding the keyword arguments in `more`."""
+def create_printed_client(cluster: UpProcess, password: str = "") -> Any:
+    """Evaluate the `RedisCluster(...)` line that `hashslot up` printed, with `password` for its placeholder."""
     found = re.search(r"RedisCluster\(.*\)", cluster.text())
     assert found is not None
-    return eval(found[0], {"RedisCluster": partial(RedisCluster, **more)})
+    return eval(found[0], {"RedisCluster": RedisCluster, "PASSWORD": password})
 
 
 def test_printed_client_commands_work() -> None:
