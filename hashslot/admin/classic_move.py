@@ -227,18 +227,27 @@ class _BatchWorker:
 def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: CommandArg) -> None:
     """Run `CLUSTER SETSLOT <slot> <args>` for each of `slots` in one pipeline.
 
-    A node that is checking whether it still owns its slots, as after a jump of the clock, is asked again for a while.
+    A node whose refusal is temporary is asked again for a while.
 
     Raises: ErrorReply if the node refuses one.
     """
     for attempts_left in reversed(range(_SETSLOT_ATTEMPTS)):
         replies = connection.execute_many(_build_setslot_commands(slots, *args))
         refused = {slot: reply for slot, reply in zip(slots, replies, strict=True) if isinstance(reply, ErrorReply)}
-        if not refused or not attempts_left or not all("may be in progress" in reply.text for reply in refused.values()):
+        if not refused or not attempts_left or not all(_is_temporary(reply) for reply in refused.values()):
             raise_first_error(refused.values())
             return
         slots = list(refused)
         time.sleep(_SETSLOT_RETRY_S)
+
+
+def _is_temporary(refusal: ErrorReply) -> bool:
+    """Return whether a node may accept the same SETSLOT soon after this `refusal`.
+
+    It may be checking whether it still owns its slots, as after a jump of the clock. Or a replica has not confirmed the
+    command in time, for which Valkey allows 2 s.
+    """
+    return "may be in progress" in refusal.text or refusal.text.startswith("NOREPLICAS")
 
 
 def close_empty_imports(target: AdminConnection, slots: Sequence[int], source: NodeId) -> list[int]:

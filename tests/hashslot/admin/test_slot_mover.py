@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from hashslot.admin import slot_mover
-from hashslot.admin.connection import AdminError
+from hashslot.admin import classic_move, slot_mover
+from hashslot.admin.connection import AdminError, ErrorReply
 
 MOVE = Mock(source="source", target="target", ranges=[(1, 2)])
 
@@ -70,3 +70,13 @@ def test_atomic_move_reports_the_keys_of_its_slots(monkeypatch):
     mover = slot_mover.SlotMover(cluster, slot_mover.MoveOptions(), progress, Mock(stop_requested=False), counts)
     mover.run([Mock(source="source", target="target", ranges=[(1, 2)], slots=[1, 2])])
     progress.advance.assert_called_once_with(2, 12)
+
+
+def test_setslot_is_repeated_for_a_while_if_a_replica_has_not_confirmed_it(monkeypatch):
+    monkeypatch.setattr(classic_move, "_SETSLOT_RETRY_S", 0)
+    refusal = ErrorReply("target", (), "NOREPLICAS Not enough good replicas to write.")
+    connection = Mock(execute_many=Mock(side_effect=[[b"OK", refusal], [b"OK"]]))
+    classic_move.send_setslot(connection, [1, 2], "NODE", "target")
+    connection.execute_many.assert_called_with([("CLUSTER", "SETSLOT", 2, "NODE", "target")])
+    with pytest.raises(ErrorReply, match="NOREPLICAS"):
+        classic_move.send_setslot(Mock(execute_many=Mock(return_value=[refusal])), [1], "STABLE")
