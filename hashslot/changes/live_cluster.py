@@ -148,13 +148,16 @@ class LiveCluster:
         return chosen
 
     def _list_candidate_addresses(self, first: Address, count: int) -> Iterator[Address]:
-        """Yield the addresses that follow `first` or, after `up --port 0`, enough that the system chooses for `count`."""
+        """Yield the addresses that follow `first` or, after `up --port 0`, preferably `count` that the system chooses."""
         if self.setup.manifest.port:
             for port in range(first.port + 1, 65_536 - BUS_PORT_OFFSET):
                 yield Address(first.ip, port, port + BUS_PORT_OFFSET)
         else:
-            for _ in range(count * _PORT_ATTEMPTS):
+            for _ in range(count + _PORT_ATTEMPTS):
                 yield from self.setup.allocate_addresses(0, 1)
+            # `first` may be at the top of the system's range. Linux gives out none of the highest ports by default.
+            for port in range(65_534, first.port, -2):
+                yield Address(first.ip, port, port + 1)
 
     def start_new_node(self, address: Address, zone: str) -> HostPort:
         """Start an empty node at `address` in the availability `zone`, and list it in cluster.json. It has yet to join.

@@ -16,6 +16,8 @@ from hashslot.admin import membership
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.changes import restart
 from hashslot.cli.main import main
+from hashslot.gossip.ids import Address
+from hashslot.local.ports import PortReservation
 from tests.support.processes.polling import until
 from tests.support.processes.ports import find_free_port_range
 from tests.support.processes.server_run import client_of
@@ -142,6 +144,15 @@ def test_new_nodes_get_runtime_changes_and_the_first_address_stays_without_repli
     assert "Warning: maxclients changes from 55" in plan and "will be gone: app" in plan
     assert "becomes a primary" in run("scale", "--replicas", 0, "--yes")
     assert cluster.ports == [first]
+    cluster.assert_complete()
+
+
+def test_cluster_on_free_ports_grows_if_the_system_offers_no_higher_port(cluster, monkeypatch):
+    cluster.start("--nodes", 1, port=0)
+    lower = Address("127.0.0.1", cluster.port - 2, cluster.port - 1)
+    monkeypatch.setattr(PortReservation, "reserve", lambda self, count: [lower])
+    run("scale", "--shards", 3, "--yes")
+    assert len(cluster.ports) == 3 and cluster.ports[0] == cluster.port
     cluster.assert_complete()
 
 
