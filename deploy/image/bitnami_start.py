@@ -121,12 +121,12 @@ def _check_membership(node: BitnamiNode, entry: str, arguments: Sequence[str]) -
     origin = NodeOrigin.UNKNOWN
     while origin is NodeOrigin.UNKNOWN:
         time.sleep(_SURVEY_INTERVAL_S)
-        others = [_fetch_report(address, login) for name, address in node.members.items() if name != entry]
-        own = _fetch_report(node.members[entry], login)
-        if own is MemberReport.LACKS_NODE:
+        others = [_fetch_cluster_info(address, login) for name, address in node.members.items() if name != entry]
+        own = _fetch_cluster_info(node.members[entry], login)
+        if _classify_member(own) is MemberReport.LACKS_NODE:
             return  # It has joined.
-        if own is MemberReport.BLANK:
-            origin = judge_origin(others)
+        if own and not _is_joining(own):
+            origin = judge_origin([_classify_member(fields) for fields in others])
     if origin is NodeOrigin.OUTSIDER:
         write_target(healthcheck.read_recorded_target() | {"check": "usable"})
         warn(
@@ -135,18 +135,29 @@ def _check_membership(node: BitnamiNode, entry: str, arguments: Sequence[str]) -
         )
 
 
-def _fetch_report(address: tuple[str, int], login: ConnectOptions) -> MemberReport:
-    """Return whether the node at `address` belongs to a complete cluster, which then cannot list a node with a new ID."""
+def _is_joining(fields: Mapping[str, str]) -> bool:
+    """Return whether a new node with these CLUSTER INFO `fields` is being added. The others may know all slots before it."""
+    return fields["cluster_known_nodes"] != "1"
+
+
+def _classify_member(fields: Mapping[str, str]) -> MemberReport:
+    """Return whether these CLUSTER INFO `fields` show a complete cluster, which then cannot list a node with a new ID."""
+    if not fields:
+        return MemberReport.SILENT
+    return MemberReport.LACKS_NODE if fields["cluster_slots_assigned"] == str(SLOT_COUNT) else MemberReport.BLANK
+
+
+def _fetch_cluster_info(address: tuple[str, int], login: ConnectOptions) -> Mapping[str, str]:
+    """Return the CLUSTER INFO fields of the node at `address`, or none if it does not answer."""
     from hashslot.admin.connection import AdminConnection, AdminError
     from hashslot.client.replies import parse_info_fields
     from hashslot.formats.host_port import HostPort
 
     try:
         with closing(AdminConnection(HostPort(*address), login)) as connection:
-            fields = parse_info_fields(connection.execute("CLUSTER", "INFO"))
+            return parse_info_fields(connection.execute("CLUSTER", "INFO"))
     except AdminError:
-        return MemberReport.SILENT
-    return MemberReport.LACKS_NODE if fields["cluster_slots_assigned"] == str(SLOT_COUNT) else MemberReport.BLANK
+        return {}
 
 
 def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], pending: Path) -> None:
