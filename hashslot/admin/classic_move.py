@@ -234,7 +234,8 @@ def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: Comma
     for attempts_left in reversed(range(_SETSLOT_ATTEMPTS)):
         replies = connection.execute_many(_build_setslot_commands(slots, *args))
         refused = {slot: reply for slot, reply in zip(slots, replies, strict=True) if isinstance(reply, ErrorReply)}
-        if not refused or not attempts_left or not all(_is_temporary(reply) for reply in refused.values()):
+        raise_first_error(reply for reply in refused.values() if not _is_temporary(reply))
+        if not refused or not attempts_left:
             raise_first_error(refused.values())
             return
         slots = list(refused)

@@ -80,3 +80,9 @@ def test_setslot_is_repeated_for_a_while_if_a_replica_has_not_confirmed_it(monke
     connection.execute_many.assert_called_with([("CLUSTER", "SETSLOT", 2, "NODE", "target")])
     with pytest.raises(ErrorReply, match="NOREPLICAS"):
         classic_move.send_setslot(Mock(execute_many=Mock(return_value=[refusal])), [1], "STABLE")
+
+
+def test_final_refusal_of_setslot_is_reported_ahead_of_a_temporary_one():
+    refusals = [ErrorReply("source", (), text) for text in ("NOREPLICAS", "Please use SETSLOT only with masters.")]
+    with pytest.raises(ErrorReply, match="only with masters"):
+        classic_move.send_setslot(Mock(execute_many=Mock(return_value=refusals)), [1, 2], "NODE", "target")
