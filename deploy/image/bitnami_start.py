@@ -26,6 +26,8 @@ _PENDING_FILE = "cluster-creation.pending"
 """Exists from the creator's first start until the cluster does, so that an interrupted creation is resumed."""
 _RETRY_INTERVAL_S = 0.25
 _SURVEY_INTERVAL_S = 1.0
+_JOIN_SURVEYS = 10
+"""For how many surveys a node that has met another may lag behind a complete cluster."""
 _REPORT_INTERVAL_S = 10.0
 
 
@@ -119,14 +121,18 @@ def _check_membership(node: BitnamiNode, entry: str, arguments: Sequence[str]) -
     except ConfigFileError:
         return  # The node reports it.
     origin = NodeOrigin.UNKNOWN
+    surveys_left = _JOIN_SURVEYS
     while origin is NodeOrigin.UNKNOWN:
         time.sleep(_SURVEY_INTERVAL_S)
         others = [_fetch_cluster_info(address, login) for name, address in node.members.items() if name != entry]
         own = _fetch_cluster_info(node.members[entry], login)
         if _classify_member(own) is MemberReport.LACKS_NODE:
             return  # It has joined.
-        if own and not _is_joining(own):
+        if own:
             origin = judge_origin([_classify_member(fields) for fields in others])
+        if origin is NodeOrigin.OUTSIDER and _is_joining(own) and surveys_left:
+            surveys_left -= 1
+            origin = NodeOrigin.UNKNOWN
     if origin is NodeOrigin.OUTSIDER:
         write_target(healthcheck.read_recorded_target() | {"check": "usable"})
         warn(

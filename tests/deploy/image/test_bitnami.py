@@ -117,11 +117,11 @@ def test_only_the_creator_takes_its_password_from_the_variable_of_redis_cli(read
         read(REDIS_PASSWORD="", REDISCLI_AUTH="pw")
 
 
-@pytest.mark.parametrize(("known_nodes", "is_outsider"), [("1", True), ("2", False)])
-def test_node_that_is_the_last_to_learn_all_slots_is_no_outsider(known_nodes, is_outsider, monkeypatch):
+@pytest.mark.parametrize(("known_nodes", "surveys", "is_outsider"), [("1", 1, True), ("2", 3, False), ("2", 50, True)])
+def test_node_that_is_the_last_to_learn_all_slots_is_no_outsider(known_nodes, surveys, is_outsider, monkeypatch):
     complete = {"cluster_slots_assigned": "16384", "cluster_known_nodes": "2"}
     behind = {"cluster_slots_assigned": "0", "cluster_known_nodes": known_nodes}
-    answers = {"own": [{}, behind, complete], "other": [complete] * 3}
+    answers = {"own": [{}, *[behind] * surveys, complete], "other": [complete] * (surveys + 2)}
     monkeypatch.setattr(bitnami_start, "_fetch_cluster_info", lambda address, login: answers[address].pop(0))
     monkeypatch.setattr(bitnami_start, "_SURVEY_INTERVAL_S", 0)
     monkeypatch.setattr(bitnami_start.healthcheck, "read_recorded_target", dict)
