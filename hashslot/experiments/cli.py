@@ -143,7 +143,8 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     if figure := flags["figure"] or scenario.chart.y:
         parse_figure(figure)
     seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
-    recordings = name_recordings(flags["record"], len(plans) * len(seeds))
+    run_count = len(plans) * len(seeds)
+    recordings = name_recordings(flags["record"], run_count)
     if set(map(os.path.realpath, recordings)) & set(map(os.path.realpath, flags["files"])):
         raise ScenarioError("--record and --out name the same file. Give each its own.")
     report = ExperimentReport(scenario, [])
@@ -155,6 +156,8 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     finally:
         if report.runs:
             click.echo(str(report))
+            if len(report.runs) < run_count:
+                click.echo(f"Warning: these results have only {len(report.runs)} of {run_count} runs.", err=True)
             write_report(report, flags["files"], flags["figure"])
     for path in recordings:
         click.echo(f"Wrote {path}")

@@ -23,7 +23,7 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
     "lag": (0, "delay of replication, ms (hashslot only)"),
     "latency": (0, "added one-way latency between nodes, ms (hashslot only)"),
     "method": ("auto", "how slots move: atomic, classic or auto"),
-    "pipeline": (100, "keys per MIGRATE with method=classic"),
+    "pipeline": (100, "most keys of one slot per MIGRATE with method=classic"),
     "rate": (2000, "requests per second"),
     "fanout": (1, "requests that the client waits for together"),
     "keys": (10_000, "number of keys, or a file with keys"),

@@ -160,6 +160,17 @@ def test_files_have_the_finished_runs_before_the_next_one_begins(tmp_path, monke
     assert saved_counts == [1, 2]
 
 
+def test_report_of_an_incomplete_sweep_says_how_many_runs_it_has(monkeypatch):
+    def perform_sweep(*_):
+        yield summarize(make_load())
+        raise experiment.ScenarioError("A step has failed.")
+
+    monkeypatch.setattr(sweep, "perform_sweep", perform_sweep)
+    result = CliRunner().invoke(cli.experiment, ["steady", "--seeds", "3"])
+    assert result.exit_code == 2
+    assert "only 1 of 3 runs" in result.output
+
+
 @pytest.mark.parametrize("error", [experiment.ScenarioError, KeyboardInterrupt])
 def test_exception_carries_the_finished_runs(monkeypatch, error):
     def perform_sweep(*_):
