@@ -135,3 +135,12 @@ def test_gate_finds_the_double_write_of_a_cluster_client(tmp_path):
     (tmp_path / "visits.py").write_text(client + CLUSTER_APP)
     (tmp_path / "test_visits.py").write_text(CLUSTER_TEST)
     assert_gate_finds(tmp_path, DOUBLE_WRITE)
+
+
+def test_gate_passes_with_the_fix_of_the_double_write(tmp_path):
+    ini, application, test = list_examples("Point your application at the test server")
+    (fix,) = list_examples("Fix a double write")
+    (tmp_path / "pytest.ini").write_text(ini)
+    (tmp_path / "visits.py").write_text(application + fix)
+    (tmp_path / "test_visits.py").write_text(test)
+    assert "(100 %)" in run_python(tmp_path, "-m", "pytest", "--hashslot-gate")
