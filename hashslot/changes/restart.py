@@ -39,6 +39,8 @@ _REDIRECT_S = 1.0
 """How long a replaced primary keeps redirecting its clients before it stops."""
 _SYNC_SETTINGS = ("sync-eligible", "target-sync-replicas")
 """The settings on which the nodes of a shard must agree before they can exchange their roles."""
+_MINIMUMS = ("min-sync-replicas", "min-replicas-to-write")
+"""These fall before the first restart, so that no old value refuses writes. They rise only with each node's own restart."""
 _POLL_S = 0.02
 _REPORT_AFTER_S = 5.0
 
@@ -72,8 +74,8 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     try:
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
-        if requested.intersection((*_SYNC_SETTINGS, "min-sync-replicas")):
-            stored_options = _switch_synchronous_mode(cluster, children.keys(), stored_options)
+        if requested.intersection(_SYNC_SETTINGS + _MINIMUMS):
+            stored_options = _switch_replication_settings(cluster, children.keys(), requested, stored_options)
             _await_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, stored_options)
     finally:
@@ -200,28 +202,32 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
     return switched_options
 
 
-def _switch_synchronous_mode(
-    cluster: LiveCluster, nodes: Collection[NodeId], stored_options: Sequence[str]
+def _switch_replication_settings(
+    cluster: LiveCluster, nodes: Collection[NodeId], requested: Collection[str], stored_options: Sequence[str]
 ) -> Sequence[str]:
-    """Give the running `nodes` the new `_SYNC_SETTINGS`, and store those. Return the stored options.
+    """Give the running `nodes` the `requested` ones of `_SYNC_SETTINGS`, and of `_MINIMUMS` if lower, and store those.
 
-    `min-sync-replicas` is only lowered here. It rises with each node's restart, when the in-sync sets are complete.
+    Return the stored options.
 
     Raises: AdminError if a node refuses; Interrupted on Ctrl-C, once the switch is complete.
     """
     settings = cluster.setup.settings
-    values = {name: settings.format_value(name) for name in _SYNC_SETTINGS}
-    highest_minimum = 0
+    mode = {name: settings.format_value(name) for name in _SYNC_SETTINGS if name in requested}
+    highest = {name: 0 for name in _MINIMUMS if name in requested}
     with cluster.connect() as remote, InterruptHandler(display.print_line) as interrupt:
         primaries = {node for node in nodes if remote.observed.members[node].is_primary}
         for node in [*primaries, *(set(nodes) - primaries)]:
-            _, old_minimum = remote.execute(node, "CONFIG", "GET", "min-sync-replicas")
-            minimum = min(int(old_minimum), settings.min_sync_replicas)
-            remote.execute(node, "CONFIG", "SET", "min-sync-replicas", minimum, *chain.from_iterable(values.items()))
-            highest_minimum = max(highest_minimum, minimum)
-        running = values | {"min-sync-replicas": str(highest_minimum)}
+            values = dict(mode)
+            for name in highest:
+                _, old_minimum = remote.execute(node, "CONFIG", "GET", name)
+                minimum = min(int(old_minimum), settings.get(name))
+                values[name] = str(minimum)
+                highest[name] = max(highest[name], minimum)
+            remote.execute(node, "CONFIG", "SET", *chain.from_iterable(values.items()))
+        running = mode | {name: str(minimum) for name, minimum in highest.items()}
         switched_options = _store_early(cluster, stored_options, running)
-    display.print_line(f"All nodes run with {' '.join(format_arguments(values))}, and those values are stored.")
+    if mode:
+        display.print_line(f"All nodes run with {' '.join(format_arguments(mode))}, and those values are stored.")
     if interrupt.stop_requested:
         raise Interrupted("stopped before the first restart")
     return switched_options

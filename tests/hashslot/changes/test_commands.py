@@ -300,6 +300,12 @@ def test_restart_lowers_the_minimum_before_it_stops_a_replica(cluster, tmp_path,
     assert "NOREPLICAS" in run("restart", "--min-sync-replicas", 1, "--yes")
 
 
+def test_no_write_is_refused_while_a_restart_lowers_min_replicas_to_write(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 1, "--min-replicas-to-write", 1, "--dir", tmp_path / "data")
+    with cluster.keep_writing():
+        run("restart", "--min-replicas-to-write", 0, "--yes")
+
+
 def test_restart_enlarges_the_in_sync_set_but_refuses_an_unreachable_minimum(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--target-sync-replicas", 1, "--dir", tmp_path / "data")
     assert "raise the target" in run("restart", "--min-sync-replicas", 2, "--yes", status=1)
