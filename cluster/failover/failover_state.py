@@ -273,6 +273,8 @@ class Challenge(Struct):
     stage: ChallengeStage = ChallengeStage.WATCHING
     since_ms: int = 0
     """When the stage began."""
+    held_up_ms: int = 0
+    """When the primary last lacked a majority, or a sibling was last loading. A sibling's turn starts again from then."""
 
     @property
     def is_open(self) -> bool:

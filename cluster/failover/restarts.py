@@ -381,10 +381,18 @@ def _should_wait_for_sibling(core: ClusterCore, primary: Member, now_ms: int) ->
     The last `WAIT_EXTRA_MS` of the primary's wait are left for this replica's own election.
     """
     asked_ms = core.challenge.since_ms
-    if now_ms - asked_ms > WAIT_TIMEOUTS * core.settings.node_timeout_ms:
+    if now_ms - max(asked_ms, core.challenge.held_up_ms) > WAIT_TIMEOUTS * core.settings.node_timeout_ms:
         return False
     siblings = [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
     return any(node.acked_ping_ms < asked_ms or is_loading(node) or node.offset > core.offset for node in siblings)
+
+
+def _is_primary_held_up(core: ClusterCore, primary: Member) -> bool:
+    """Return whether this replica's `primary` lacks a majority or has a loading replica, so that it waits longer."""
+    header = primary.verified_header
+    lacks_majority = header is not None and MessageFlag.NO_MAJORITY in header.message_flags
+    siblings = [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
+    return lacks_majority or any(is_loading(node) for node in siblings)
 
 
 def on_data_loaded(core: ClusterCore, shard: str) -> None:
@@ -475,6 +483,8 @@ def tick(core: ClusterCore, now_ms: int) -> None:
         if not sync_queries.is_in_sync(core, core.myself):
             core.challenge.enter_stage(ChallengeStage.WATCHING)
         return
+    if primary is not None and _is_primary_held_up(core, primary):
+        core.challenge.held_up_ms = now_ms
     for job, grant in core.slotmap.imports.items() if primary is not None and not primary.slot_count else ():
         if state.table.get_number(grant.ranges[0][0]) < grant.number:
             core.challenge.since_ms = now_ms  # This replica can stand only when its shard receives the slots that it holds.

@@ -648,6 +648,35 @@ def test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first(do
     assert primary.writes == outdated.writes == ([*WRITES, 4] if does_sibling_return else WRITES)
 
 
+@pytest.mark.parametrize("delay", ["loading", "no majority"])
+def test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_chance_to_take_over(delay):
+    containers = Containers(shards=2, replicas=2).found()
+    world, voter = containers.world, containers.nodes[1]
+    primary, outdated, sibling = containers.nodes[::2]
+    separate(containers, outdated, containers.nodes)
+    world.run(3 * max_wait_ms(TIMEOUT_MS))
+    assert primary.write(0, 4)
+    world.run(500)
+    primary.kill()
+    primary.writes.clear()
+    world.network.heal()
+    if delay == "loading":
+        sibling.kill()
+        sibling.load_ms = LONG_MS
+        world.revive_nodes([primary, sibling])
+        world.run(LONG_MS)
+    else:
+        voter.kill()
+        primary.start()
+        world.run(LONG_MS)
+        sibling.pause()
+        voter.start()
+        world.run(2 * TIMEOUT_MS)
+        sibling.resume()
+    world.run(LONG_MS)
+    assert primary.writes == outdated.writes == sibling.writes == [*WRITES, 4]
+
+
 def test_older_primary_without_a_majority_reports_that_it_needs_a_successor():
     containers = Containers(shards=2).found()
     primary, voter, replica, _ = containers.nodes

@@ -353,6 +353,9 @@ DISABLED = {
     "test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first": [
         returning(restarts, "_should_wait_for_sibling", False)
     ],
+    "test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_chance_to_take_over": [
+        returning(restarts, "_is_primary_held_up", False)
+    ],
     "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
         returning(restarts, "has_withdrawn_request", False)
     ],
