@@ -168,10 +168,10 @@ def _is_election_held_up(core: ClusterCore, now_ms: int) -> bool:
     """Return whether a replica with more data has had no chance to take over, so that the time limit must start again.
 
     The replicas need a majority, wait for a sibling that is loading, and may wait for this primary while it is suspended.
+    A new start also ends this primary's silence (`_mute_if_needed`), so that it notices when the majority returns.
     """
     was_suspended = now_ms - core.recovery.checked_ms > max(core.settings.node_timeout_ms, _SUSPENSION_MIN_MS)
-    lacks_majority = not core.gossip.muted and not core.reaches_majority()
-    return was_suspended or lacks_majority or any(is_loading(replica) for replica in _eligible_replicas(core))
+    return was_suspended or not core.reaches_majority() or any(is_loading(replica) for replica in _eligible_replicas(core))
 
 
 def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
@@ -383,7 +383,7 @@ def _should_wait_for_sibling(core: ClusterCore, primary: Member, now_ms: int) ->
     asked_ms = core.challenge.since_ms
     if now_ms - max(asked_ms, core.challenge.held_up_ms) > WAIT_TIMEOUTS * core.settings.node_timeout_ms:
         return False
-    siblings = [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
+    siblings = _list_eligible_siblings(core, primary)
     return any(node.acked_ping_ms < asked_ms or is_loading(node) or node.offset > core.offset for node in siblings)
 
 
@@ -391,8 +391,12 @@ def _is_primary_held_up(core: ClusterCore, primary: Member) -> bool:
     """Return whether this replica's `primary` lacks a majority or has a loading replica, so that it waits longer."""
     header = primary.verified_header
     lacks_majority = header is not None and MessageFlag.NO_MAJORITY in header.message_flags
-    siblings = [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
-    return lacks_majority or any(is_loading(node) for node in siblings)
+    return lacks_majority or any(is_loading(node) for node in _list_eligible_siblings(core, primary))
+
+
+def _list_eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
+    """Return the other replicas of this replica's `primary`, without those that have `cluster-replica-no-failover`."""
+    return [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
 
 
 def on_data_loaded(core: ClusterCore, shard: str) -> None:

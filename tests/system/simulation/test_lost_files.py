@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.failover.restarts import max_wait_ms
+from hashslot.cluster.failover.restarts import MUTE_AFTER_MS, max_wait_ms
 from hashslot.cluster.outage_advice import Reason
 from hashslot.cluster.outages import find_outage
 from hashslot.cluster.ownership.setslot import SlotAction
@@ -615,6 +615,28 @@ def test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent(
     for node in others:
         node.start()
     assert_replica_takes_over(containers)
+
+
+@pytest.mark.parametrize("can_win", [True, False])
+@pytest.mark.parametrize("voters_stop_after_ms", [0, 2 * MUTE_AFTER_MS])
+def test_time_without_a_majority_does_not_count_against_a_redis_replica(voters_stop_after_ms, can_win):
+    containers = Containers(timeout_ms=2 * TIMEOUT_MS).found()
+    world, primary, replica = containers.world, containers.primary, containers.replica
+    others = [node for node in containers.nodes if node not in (primary, replica)]
+    limit_ms = max_wait_ms(2 * TIMEOUT_MS)
+    replica.behaves_like_redis = True
+    replica.reports_stale_data = not can_win
+    primary.kill()
+    del primary.writes[1:]
+    primary.start()
+    world.run(voters_stop_after_ms)
+    for node in others:
+        node.kill()
+    world.run(2 * limit_ms)
+    world.revive_nodes(others)
+    winner = replica if can_win else primary
+    world.run_until(lambda: winner.cluster.served_slots[0] == 1, limit_ms + 2 * TIMEOUT_MS)
+    assert winner.writes == (WRITES if can_win else WRITES[:1])
 
 
 def test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age():
