@@ -37,7 +37,7 @@ Runs = Generator[RunPlan, RunResult, None]
 
 _NO_RETRIES = (
     "A client never retries, as is the default with from_url(). So the writes that a retrying client would repeat "
-    "were not tested. To test them, add --hashslot-explore-retry, or pass retry=True to explore()."
+    "were not tested. To test them, {remedy}."
 )
 _NO_FORCED_RETRIES = (
     "The option `retry` has no effect on a client in another program, or of a library other than redis-py and valkey-py. "
@@ -429,7 +429,8 @@ class BlockExplorer:
         has_passed = counts and _count_outcome(self._findings, result, trial.place, is_poll=is_poll or trial.follows_poll)
         never_retries = not options.retry and request.call and request.call.retries == 0
         if trial.fault in REPLY_FAULTS and request.has_effect and never_retries:
-            self.add_note(_NO_RETRIES)
+            remedy = "add --hashslot-explore-retry" if options.counts_errors else "pass retry=True to explore()"
+            self.add_note(_NO_RETRIES.format(remedy=remedy))
         if options.retry and trial.fault is Fault.CLOSED and request.call is None and result.has_raised_injected_error:
             self.add_note(_NO_FORCED_RETRIES)
         if result.has_raised_injected_error and result.recording.ended_tasks:

@@ -114,6 +114,7 @@ class Recording:
         client_errors: The errors that clients have raised after one of `FAILED_CALL_FAULTS`.
         handler: The location at which the application has caught the last of them and gone on, or "".
         missed_handler: The location of a handler that was meant for that error and has not caught it, or "".
+        allowed_error: The class name of the exception that has ended the block and that `allow` has suppressed, or "".
     """
 
     options: ExploreOptions
@@ -131,6 +132,7 @@ class Recording:
     client_errors: list[ClientError] = field(default_factory=list)
     handler: str = ""
     missed_handler: str = ""
+    allowed_error: str = ""
 
     def has_response_between(self, request: Request, other: Request) -> bool:
         """Return whether a response has ended the operation of one request before the other has arrived."""

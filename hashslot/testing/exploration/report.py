@@ -263,6 +263,8 @@ def _choose_remedy(run: RunResult) -> str:
     )
     if is_repeated and fired.fault not in LASTING_FAULTS:
         return _REPEAT_REMEDY
+    if name := run.recording.allowed_error:
+        return f"The block has raised {name}. Handle it in your code, or let the assertions expect an unfinished block."
     remedy = _ERROR_REMEDY
     if fired.fault is Fault.FAILED_REPLY:
         remedy = "Let the error reach the caller, or allow for a write that has taken effect in spite of its error."

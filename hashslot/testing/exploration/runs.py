@@ -128,6 +128,7 @@ def explore_block(target: ExplorationTarget, options: ExploreOptions, allow: All
     except BaseException as error:
         if isinstance(error, ExplorationError) or not block.recording.fired or not _is_allowed(error, allow):
             raise
+        block.recording.allowed_error = type(error).__name__
     if not block.recording.requests and not run.result.plan.injections:
         raise ExplorationError(NO_REQUESTS)
 

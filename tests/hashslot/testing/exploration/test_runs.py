@@ -311,7 +311,7 @@ def test_injected_error_is_counted_and_a_client_without_retries_is_named(server,
 
     summary, note = explore(server, use_url).splitlines()
     assert summary == "11 runs with faults at 2 requests: 0 passed, and 11 ended with the injected error."
-    assert "never retries" in note
+    assert "never retries" in note and note.endswith("add --hashslot-explore-retry.")
 
 
 def test_error_that_the_fault_does_not_explain_fails_although_errors_are_counted(server, explore, count_errors):
@@ -399,6 +399,16 @@ def test_double_write_is_a_warning_that_strict_turns_into_a_failure(server, bloc
     assert report.count("A write took effect twice") == 1 and f"test_runs.py:{block.__code__.co_firstlineno}\n" in report
     with pytest.raises(AssertionError, match="1 warning, and `strict` is set"):
         explore_block(strict=True)
+
+
+def test_remedy_names_the_error_that_allow_has_suppressed(server):
+    with pytest.raises(AssertionError, match="Remedy:  The block has raised ConnectionError"):
+        for run in server.explore_runs():
+            with run, server.get_client() as client:
+                count = None
+                with server.explore(faults="downtime", allow=redis.RedisError):
+                    count = client.exists("n")
+                assert count == 0
 
 
 def test_double_write_is_found_on_the_replica_that_takes_over(cluster, explore):
