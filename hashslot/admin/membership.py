@@ -16,6 +16,7 @@ from hashslot.admin.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query
 from hashslot.admin.results import require_working
 from hashslot.admin.synchronous import fetch_needed_settings
 from hashslot.formats.host_port import HostPort
+from hashslot.formats.sentences import end_sentence
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.node.net.sockets import is_loopback
 
@@ -39,7 +40,7 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
         if error.reason == UNEXPECTED_PASSWORD:
             problem = f"{node} lacks the cluster's password. Restart it with that password."
         else:
-            problem = str(error) if str(error).endswith("?") else f"{error}."
+            problem = end_sentence(str(error))
         raise AdminError(
             f"{problem} With Docker Compose, run `docker compose up --wait`. Without it, start the node with: {start}"
         ) from None

@@ -16,6 +16,7 @@ import click
 from hashslot.admin.options import INTERRUPTED_STATUS, METHOD_OPTION, PLAN_OPTIONS
 from hashslot.cli.running import SELECTION, explain_several, select_servers
 from hashslot.formats.option_types import SETTING
+from hashslot.formats.sentences import end_sentence
 from hashslot.local.cluster_options import CommandWithSettings
 from hashslot.local.run_directory import LocalServerError
 
@@ -105,7 +106,8 @@ def _change_cluster(command: str, selection: dict[str, Any]) -> Iterator[LiveClu
     except LaunchError as error:
         _fail(command, str(error), 1)
     except (AdminError, MoveError) as error:
-        _fail(command, f"{error}. {_RESUME}" if cluster and cluster.is_changing else f"{error}.", 1)
+        problem = end_sentence(str(error))
+        _fail(command, f"{problem} {_RESUME}" if cluster and cluster.is_changing else problem, 1)
     except OSError as error:
         _fail(command, f"Cannot use {error.filename or 'the directory of the cluster'}: {error.strerror}. {_RESUME}", 1)
     except (Interrupted, KeyboardInterrupt):

@@ -14,6 +14,7 @@ import click
 
 from hashslot.admin.options import PLAN_OPTIONS, admin_command, confirm_plan
 from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES
+from hashslot.formats.sentences import end_sentence
 
 if TYPE_CHECKING:
     from hashslot.admin.backup.restore import ExistingKeys
@@ -97,8 +98,7 @@ def _explain_failure(consequence: str) -> Iterator[None]:
     try:
         yield
     except AdminError as error:
-        text = str(error)
-        raise AdminError(f"{text}{'' if text.endswith(('.', '?')) else '.'} {consequence}.") from None
+        raise AdminError(f"{end_sentence(str(error))} {consequence}.") from None
     except MemoryError:
         raise AdminError(f"this machine lacks the memory for the largest value. {consequence}.") from None
     except KeyboardInterrupt:
