@@ -381,17 +381,22 @@ def _should_wait_for_sibling(core: ClusterCore, primary: Member, now_ms: int) ->
     The last `WAIT_EXTRA_MS` of the primary's wait are left for this replica's own election.
     """
     asked_ms = core.challenge.since_ms
-    if now_ms - max(asked_ms, core.challenge.held_up_ms) > WAIT_TIMEOUTS * core.settings.node_timeout_ms:
-        return False
+    timeout_ms = core.settings.node_timeout_ms
     siblings = _list_eligible_siblings(core, primary)
+    held_up_ms = core.challenge.held_up_ms
+    if any(primary.id in node.failure_reports and not node.is_down for node in siblings):
+        held_up_ms -= timeout_ms  # The primary lost contact that long before its report, and its limit may run since then.
+    if now_ms - max(asked_ms, held_up_ms) > WAIT_TIMEOUTS * timeout_ms:
+        return False
     return any(node.acked_ping_ms < asked_ms or is_loading(node) or node.offset > core.offset for node in siblings)
 
 
 def _is_primary_held_up(core: ClusterCore, primary: Member) -> bool:
-    """Return whether this replica's `primary` lacks a majority or has a loading replica, so that it waits longer."""
+    """Return whether this replica's `primary` lacks a majority or reaches a loading replica, so that it waits longer."""
     header = primary.verified_header
     lacks_majority = header is not None and MessageFlag.NO_MAJORITY in header.message_flags
-    return lacks_majority or any(is_loading(node) for node in _list_eligible_siblings(core, primary))
+    siblings = _list_eligible_siblings(core, primary)
+    return lacks_majority or any(is_loading(node) and primary.id not in node.failure_reports for node in siblings)
 
 
 def _list_eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:

@@ -699,6 +699,25 @@ def test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_ch
     assert primary.writes == outdated.writes == sibling.writes == [*WRITES, 4]
 
 
+@pytest.mark.parametrize(("timeout_ms", "partition_after_ms"), [(TIMEOUT_MS, TIMEOUT_MS), (3 * TIMEOUT_MS, 0)])
+def test_outdated_replica_takes_over_if_its_primary_cannot_reach_a_loading_sibling(timeout_ms, partition_after_ms):
+    containers = Containers(shards=2, replicas=2, timeout_ms=timeout_ms).found()
+    world, limit_ms = containers.world, max_wait_ms(timeout_ms)
+    primary, outdated, sibling = containers.nodes[::2]
+    separate(containers, outdated, containers.nodes)
+    world.run(3 * limit_ms)
+    primary.kill()
+    primary.writes.clear()
+    sibling.kill()
+    sibling.load_ms = 4 * limit_ms
+    world.network.heal()
+    world.revive_nodes([primary, sibling])
+    world.run(partition_after_ms)
+    separate(containers, sibling, [primary])
+    world.run(limit_ms + 2 * timeout_ms)
+    assert outdated.cluster.served_slots[0] and outdated.writes == WRITES
+
+
 def test_older_primary_without_a_majority_reports_that_it_needs_a_successor():
     containers = Containers(shards=2).found()
     primary, voter, replica, _ = containers.nodes
