@@ -110,6 +110,8 @@ class ClusterCore:
         """The dataset is still being loaded from disk."""
         self.offset_is_comparable = True
         """Whether `offset` reflects how much data this node has."""
+        self.data_history = 0
+        """The number of the history that the data belongs to (`copies.py`), or 0. The driver keeps it up to date."""
         self.history = DataHistory()
         self.capabilities = int(MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT | MessageFlag.NUMBERED)
         """The flags that every message carries."""
@@ -176,6 +178,11 @@ class ClusterCore:
         return history.shard or "" if self.myself.is_replica and has_moved else self.shard_name
 
     @property
+    def has_outdated_files(self) -> bool:
+        """Whether this primary stopped before its files held its last full sync, so that they do not count as a copy."""
+        return self.recovery.lacks_data and not self.history.is_partial
+
+    @property
     def advertised_offset(self) -> int:
         """The replication offset that this node sends to other nodes, which use it to rank the replicas in a failover.
 
@@ -185,7 +192,7 @@ class ClusterCore:
         they diverged.
         """
         if self.myself.is_primary:
-            return 0 if self.recovery.lacks_data and not self.history.is_partial else self.offset
+            return 0 if self.has_outdated_files else self.offset
         if not self.has_shard_data:
             return 0
         return self.offset if self.history.shared_end is None else min(self.offset, self.history.shared_end)

@@ -24,6 +24,9 @@ class HostState(Protocol):
     def get_offset(self) -> int:
         """Return the replication offset."""
 
+    def get_history(self) -> int:
+        """Return the number of the history that the data belongs to, or 0 if it has none."""
+
     def get_stored_offset(self) -> int:
         """Return the offset up to which the node's files are as durable as its settings require. It may exceed the end."""
 
@@ -61,9 +64,10 @@ class ClusterDriver:
         return transition(now_ms)
 
     def _pass_offset(self) -> None:
-        """Give the state machine the current replication offset."""
+        """Give the state machine the current replication offset, and its history."""
         machine = self._machine
         machine.stream_end = self._host.get_offset()
+        machine.data_history = self._host.get_history()
         if machine.offset:  # The change from no data to some data has effects, so it waits for `report_state`.
             machine.offset = machine.stream_end
         if machine.sync.is_in_use:

@@ -13,6 +13,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover import (
+    copies,
     elections,
     isolated_primary,
     lease,
@@ -25,7 +26,7 @@ from hashslot.cluster.failover import (
     voting,
     write_confirmation,
 )
-from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
+from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.ownership import claims, handovers, pacing, setslot
 from hashslot.cluster.ownership.numbers import Handovers
@@ -37,6 +38,7 @@ from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip import hostnames, verification
+from hashslot.gossip.copy_status import CopyStatus
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.handover_status import HandoverStatus
@@ -244,8 +246,8 @@ class ClusterMachine(ClusterCore):
             primary_link.after_event(self, now_ms)
             manual_failover.allow_start_if_caught_up(self)
             elections.advance_election(self, now_ms)
-        elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.owns_slots:
-            self.history.set_origin(DataOrigin.LIVE)
+        elif self.ok and not self.history.own_number and self.myself.owns_slots:
+            copies.begin_history(self, now_ms)
         self.refresh_slot_tables()
         self.step_count += 1
         if self.outbox.needs_fsync:
@@ -566,6 +568,10 @@ class ClusterMachine(ClusterCore):
         stalled = isolated_primary.find_stalled_primary(receiver)
         with_voters = voter_list.may_lack_list(self, receiver)
         return sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
+
+    def build_copy_status(self) -> CopyStatus | None:
+        """Return the description of this node's copy for a ping. None if it imitates a server without history numbers."""
+        return None if self.myself.lacks_numbers else copies.build_status(self)
 
     def get_handover_digest(self) -> int:
         """Return a checksum with which two nodes can check that they know of the same slot handovers."""

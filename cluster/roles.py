@@ -207,6 +207,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     # A former primary's stream diverges beyond the offset that its successor had. If that offset is unknown, only the
     # first byte counts as shared, which is enough to keep a successor that restarts empty from overwriting this node.
     core.history.synced_with = None
+    core.history.own_number = 0
     core.history.shared_end = max(primary.offset, 1)
     core.gossip.members.set_primary(myself, primary)
     if primary.shard_id is not None:

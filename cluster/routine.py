@@ -89,10 +89,10 @@ class Routine:
         self._expected: dict[LinkId, tuple[Ping, BusLink, Member]] = {}
         """For each link, a heartbeat that has passed through all the rules without consequence."""
 
-    def _get_data_state(self) -> tuple[bool, ...]:
-        """Return the loading and replication flags that must not change while the heartbeat fast path is in use."""
+    def _get_data_state(self) -> tuple[int, ...]:
+        """Return the state of loading and replication that must not change while the heartbeat fast path is in use."""
         core = self._core
-        return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0
+        return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0, core.data_history
 
     def is_current(self) -> bool:
         """Return whether this fast path for heartbeats may still be used, because nothing has changed since it began.
@@ -116,7 +116,7 @@ class Routine:
             return True
         if extensions.forgotten or extensions.sync is not None or extensions.shard_id != sender.shard_id:
             return True
-        return has_changed_extensions(sender, extensions)
+        return extensions.copy != sender.copy or has_changed_extensions(sender, extensions)
 
     def expect(self, link: BusLink, ping: Ping, effects: list[Effect]) -> None:
         """Remember `ping`, which changed nothing, so that `receive` can handle its repeats on `link` on the fast path.

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from hashslot.gossip.detector import should_mark_failed
 from hashslot.gossip.events import Connect, Level, LinkId
-from hashslot.gossip.handover_status import NO_HANDOVERS
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.inquiry_status import InquiryStatus
 from hashslot.gossip.interfaces import ClusterLayer
@@ -227,8 +226,7 @@ class GossipCore:
             # The receiver trusts only a link that it has opened, so no records are sent on the others.
             known_digest = link.peer_digest if link.is_inbound else None
             handovers = self.cluster.build_handover_status(receiver, known_digest, is_notice=is_notice)
-            if handovers is not NO_HANDOVERS:
-                extensions = replace(extensions, handovers=handovers)
+            extensions = replace(extensions, handovers=handovers, copy=self.cluster.build_copy_status())
         return extensions
 
     def ping_now(

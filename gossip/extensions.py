@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from struct import Struct
 
+from hashslot.gossip.copy_status import CopyStatus, decode_copy_status, encode_copy_status
 from hashslot.gossip.fields import (
     CodecError,
     decode_id,
@@ -62,6 +63,7 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     sync: SyncStatus | None = None
     handovers = NO_HANDOVERS
     inquiry: InquiryStatus | None = None
+    copy: CopyStatus | None = None
     ipv4: str | None = None
     ipv6: str | None = None
     ports = {int(ExtensionType.CLIENT_PORT): 0, int(ExtensionType.CLIENT_TLS_PORT): 0}
@@ -88,11 +90,13 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
             handovers = decode_handover_status(data)
         elif kind == ExtensionType.INQUIRY_STATUS:
             inquiry = decode_inquiry_status(data)
+        elif kind == ExtensionType.COPY_STATUS:
+            copy = decode_copy_status(data)
         else:
             unknown.append((kind, data))
     client_address = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
     return Extensions(
-        hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync, handovers, inquiry
+        hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync, handovers, inquiry, copy
     )
 
 
@@ -186,6 +190,8 @@ def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
         parts.append(_encode_extension(ExtensionType.HANDOVER_STATUS, encode_handover_status(extensions.handovers)))
     if extensions.inquiry is not None:
         parts.append(_encode_extension(ExtensionType.INQUIRY_STATUS, pack_extension(extensions.inquiry)))
+    if extensions.copy is not None:
+        parts.append(_encode_extension(ExtensionType.COPY_STATUS, encode_copy_status(extensions.copy)))
     if len(parts) > MAX_EXTENSIONS:
         raise CodecError(f"{len(parts)} extensions in one message")
     return b"".join(parts), len(parts)

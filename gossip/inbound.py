@@ -92,6 +92,7 @@ def _reports_change(gossip: GossipCore, sender: Member, message: Ping) -> bool:
         verification.has_unverified_changes(sender, message.header)
         or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
         or (extensions.sync is not None and extensions.sync.differs_from(sender.sync))
+        or (extensions.copy is not None and extensions.copy != sender.copy)
         or (sender.handovers is not None and extensions.handovers != sender.handovers)
         or (bool(gossip.suspects) and _has_new_failure_report(gossip, sender, message))
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from hashslot.gossip.copy_status import CopyStatus
 from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.inquiry_status import InquiryStatus
@@ -17,6 +18,9 @@ class ClusterLayer(Protocol):
 
     def build_header(self, extra_flags: MessageFlag = MessageFlag.NONE) -> BusHeader:
         """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots."""
+
+    def build_copy_status(self) -> CopyStatus | None:
+        """Return the description of this node's copy of its shard's data, or None if its pings have none."""
 
     def build_sync_status(self, receiver: Member) -> SyncStatus | None:
         """Return this node's synchronous replication status for a ping to `receiver`, or None if the ping needs none."""

@@ -340,6 +340,7 @@ class Gossip(GossipCore):
         if sender is None:
             return
         sender.flags = sender.flags & ~SELF_REPORTED_FLAGS | int(header.flags) & SELF_REPORTED_FLAGS
+        sender.copy = message.extensions.copy
         if kind is MessageType.PONG:
             self._on_pong(sender, link, now_ms)
         if header.primary is None and message.extensions.shard_id is not None:

@@ -16,6 +16,7 @@ from enum import IntEnum
 
 from msgspec import Struct, field
 
+from hashslot.gossip.copy_status import CopyStatus
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId
@@ -169,6 +170,8 @@ class Member(Struct, eq=False):
     """The last sync status in its verified pings. None if it has sent none."""
     handovers: HandoverStatus | None = None
     """The last handover status in its verified pings, without the records. None if it has sent none."""
+    copy: CopyStatus | None = None
+    """The copy status in its last verified ping. None if it has not answered, or is Redis, Valkey or hashslot 0.6."""
     lacks_numbers: bool = False
     """It is known to have no handover numbers: it is a Redis or Valkey node, or hashslot 0.3 or earlier."""
     has_joined_empty: bool = False

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hashslot.gossip.copy_status import CopyStatus
 from hashslot.gossip.handover_status import NO_HANDOVERS, HandoverStatus
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
 from hashslot.gossip.inquiry_status import InquiryStatus
@@ -113,6 +114,7 @@ class ExtensionType(IntEnum):
     SYNC_STATUS = 0x4853
     HANDOVER_STATUS = 0x4854
     INQUIRY_STATUS = 0x4855
+    COPY_STATUS = 0x4856
 
 
 class BusHeader(Struct, frozen=True):
@@ -176,6 +178,7 @@ class Extensions(Struct, frozen=True):
     sync: SyncStatus | None = None
     handovers: HandoverStatus = NO_HANDOVERS
     inquiry: InquiryStatus | None = None
+    copy: CopyStatus | None = None
 
 
 NO_EXTENSIONS = Extensions()

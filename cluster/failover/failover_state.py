@@ -3,6 +3,7 @@
 - `elections.py`: the replica's side of an election.
 - `voting.py`: the voters' side.
 - `manual_failover.py`: CLUSTER FAILOVER.
+- `copies.py`: which of two nodes has the better data.
 - `restarts.py`: a primary that restarts with less data than its replicas.
 - `file_candidates.py`: the order of its replicas, if they have restarted too.
 - `isolated_primary.py`: a primary that is running, but reaches no majority.
@@ -101,6 +102,10 @@ class DataHistory(Struct):
     """Until this node has synced with a new primary, or at a new address: when its data was last known to be up to date."""
     is_partial: bool = False
     """This node's files had lost data when it started, and it has neither synced nor led its shard since."""
+    is_fit: bool = False
+    """See `CopyStatus.is_fit`. Updated on each tick."""
+    own_number: int = 0
+    """The number of the history that this primary writes (`copies.py`). 0 until it serves slots in this role."""
 
     def set_origin(self, origin: DataOrigin) -> None:
         """Record where this node's data now comes from, after checking that the change to `origin` is allowed."""

@@ -42,7 +42,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import lease, lease_lengths
+from hashslot.cluster.failover import copies, lease, lease_lengths
 from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin, RecoveryStage, Succession
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
@@ -87,7 +87,7 @@ def on_data_lost(core: ClusterCore) -> None:
 
 def list_awaited_nodes(core: ClusterCore) -> list[Member]:
     """Return the nodes of its shard for which this primary waits, because they have more data or have not answered."""
-    return [node for node in _eligible_replicas(core) if not node.has_answered or node.offset > core.advertised_offset]
+    return [node for node in _eligible_replicas(core) if not node.has_answered or copies.is_ahead(core, node, core.myself)]
 
 
 def _eligible_replicas(core: ClusterCore) -> list[Member]:
@@ -104,7 +104,7 @@ def _find_replica_ahead(core: ClusterCore) -> Member | None:
 
     A reachable one is preferred.
     """
-    ahead = [replica for replica in _eligible_replicas(core) if replica.offset > core.advertised_offset]
+    ahead = [replica for replica in _eligible_replicas(core) if copies.is_ahead(core, replica, core.myself)]
     return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
 
 
@@ -407,10 +407,9 @@ def _list_eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
 def on_data_loaded(core: ClusterCore, shard: str) -> None:
     """Record whether the data file being loaded, which was saved in `shard`, is from this node's own shard.
 
-    A replica may use the data in a failover only if it is. A file names the shard after its primary if the replica synced
-    before it had received the shard ID (`get_shard_name`).
+    A replica may use the data in a failover only if it is.
     """
-    is_own_shard = shard in (core.shard_name, core.shard_primary(core.myself).id)
+    is_own_shard = copies.is_own_shard(core, shard)
     if core.myself.is_replica and not is_own_shard:
         core.history.set_origin(DataOrigin.FOREIGN)
     core.history.shard = core.shard_primary(core.myself).shard_id if is_own_shard else None

@@ -30,6 +30,7 @@ from hashslot.cluster.synchronous.sync_state import MAX_OFFSET
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import LightPublish, Message, MessageFlag, Ping
+from hashslot.simulation import numbered_writes
 from hashslot.simulation.network import ConnectionEnd, SimConnection
 
 if TYPE_CHECKING:
@@ -50,6 +51,10 @@ class _SimHostState:
     def get_offset(self) -> int:
         """Return the replication offset, which is the number of writes."""
         return len(self._node.writes)
+
+    def get_history(self) -> int:
+        """Return the history number of the last write, or 0 if it has none."""
+        return numbered_writes.get_history(self._node.writes)
 
     def get_stored_offset(self) -> int:
         """Return the highest possible offset, because a simulated node stores each write at once."""
@@ -240,7 +245,14 @@ class SimNode:
         if self.cluster.handovers.pending and self.cluster.handovers.pending_bits >> slot & 1:
             return False
         self.writes.append(value)
+        self._mark_history()
         return True
+
+    def _mark_history(self) -> None:
+        """Make the data of this serving primary belong to its own history, as the marker in a real stream does."""
+        if self.cluster.history.own_number:
+            number = 0 if self.cluster.myself.lacks_numbers else self.cluster.history.own_number
+            numbered_writes.set_history(self.writes, number)
 
     def notify_writes(self) -> None:
         """Notify the state machine that writes have been executed and their replies are about to be sent."""
@@ -412,6 +424,7 @@ class SimNode:
         cluster = self.cluster
         if self.behaves_like_redis:
             self._disable_protections()
+        self._mark_history()
         if cluster.sync.is_in_use and not self._host_state.is_loading():
             self._report_storage()
         is_connected = self.running and self.following[0] is not None and self.replicate()

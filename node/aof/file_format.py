@@ -73,15 +73,20 @@ def find_first_position(start: bytes) -> tuple[ReplicationPosition, int] | None:
     return None
 
 
+def read_base_fields(start: bytes) -> dict[bytes, bytes]:
+    """Return the aux fields in `start`, the first bytes of an AOF file. There are none unless it begins with RDB data."""
+    try:
+        return {record.name: record.value for record in RdbReader().feed(start) if type(record) is AuxField}
+    except RdbError:
+        return {}
+
+
 def read_base_position(start: bytes) -> ReplicationPosition | None:
     """Return the replication ID, offset and shard from the RDB header of an AOF base file, or None if they are missing.
 
     `start` is the first bytes of the file.
     """
-    try:
-        fields = {record.name: record.value for record in RdbReader().feed(start) if type(record) is AuxField}
-    except RdbError:
-        return None
+    fields = read_base_fields(start)
     values = (fields.get(name, b"") for name in (b"repl-id", b"repl-offset", SHARD_AUX_FIELD))
     return parse_position(POSITION_PREFIX + b":".join(values))
 

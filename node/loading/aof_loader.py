@@ -30,6 +30,7 @@ from hashslot.node.aof.file_format import (
     has_later_requests,
     has_only_zeros_left,
     parse_position,
+    read_base_fields,
     read_base_position,
 )
 from hashslot.node.aof.manifest import ManifestError
@@ -41,6 +42,7 @@ from hashslot.node.loading.rdb_loader import CHUNK_BYTES, LoadProgressLogger, lo
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, ProtocolError
+from hashslot.node.replication.history import find_highest_marker, parse_marker, read_aux_history
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.state import Replication
 from hashslot.node.replication.stream_parser import StreamParser
@@ -67,6 +69,16 @@ class _UnknownCommandError(CorruptAofError):
 
 class _ArityError(CorruptAofError):
     """The file has a request with too few or too many arguments for its command."""
+
+
+def _estimate_history(path: Path) -> int:
+    """Return the highest history number in the AOF file `path`, or more, without loading it. Raises: OSError."""
+    with path.open("rb") as file:
+        start = file.read(_HEADER_BYTES)
+        if start.startswith(_RDB_MAGIC):
+            return read_aux_history(read_base_fields(start))
+        file.seek(0)
+        return find_highest_marker(iter(partial(file.read, _READ_BYTES), b""))
 
 
 class AofLoader:
@@ -111,6 +123,8 @@ class AofLoader:
         """The position after the RDB data and the files that are fully read. None if it is unknown."""
         self._end_database = 0
         """The database that the stream has selected at `_end_position`."""
+        self._history = 0
+        """The number in the last history marker so far, or 0."""
         self._is_foreign = True
         """Whether the current file has had no `#AT` annotation so far, which means that Redis or Valkey has written it."""
         self._is_replay = False
@@ -182,7 +196,7 @@ class AofLoader:
     # Replication position ---------------------------------------------------------------------------------------------
 
     def _estimate_offset(self) -> None:
-        """Set the node's replication offset to an estimate of where the AOF ends, before it is loaded.
+        """Set the node's replication offset and history to an estimate of where the AOF ends, before it is loaded.
 
         The estimate is the offset in the `#AT` comment line at the start of the newest file that has one, plus the
         bytes after it, or else the base's offset. `_restore_replication_state` sets the exact value after loading.
@@ -197,6 +211,8 @@ class AofLoader:
                 self._replication.restore_offset(offset)
                 if self._core.cluster is not None:
                     self._core.cluster.on_data_loaded(position.shard, offset)
+                    if self._core.cluster.myself.is_replica:  # A primary compares its copy only when it has loaded it.
+                        self._replication.restore_history(max(map(_estimate_history, self._paths)), position.shard)
                 return
 
     def _update_end_position(self) -> None:
@@ -221,12 +237,14 @@ class AofLoader:
         self._replication.set_offset_meaningful(position is not None or not any(map(len, core.databases)))
         if position is None:
             self._replication.restore_offset(0)
+            self._replication.restore_history(0, "")
             return
         offset = position.offset
         is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
         written_ms = int(self._paths[-1].stat().st_mtime * 1000)
         age_ms = max(0, core.now_ms - written_ms)
         self._replication.restore_position(position.replid, offset, self._end_database, age_ms, as_replica=is_replica)
+        self._replication.restore_history(self._history or read_aux_history(self.aux_fields), position.shard)
         if core.cluster is not None:
             core.cluster.on_data_loaded(position.shard, offset)
 
@@ -351,6 +369,7 @@ class AofLoader:
             return True
         if raw[:1] != b"*" or not args:
             raise _MalformedAofError("expected the start of a request")
+        self._history = parse_marker(args) or self._history
         self._execute(client, args)
         self._count_applied_bytes(len(raw))
         return True

@@ -28,6 +28,7 @@ from hashslot.node.persistence.records import (
     SlotImport,
     SlotInfo,
 )
+from hashslot.node.replication.history import read_aux_history
 from hashslot.node.replication.state import Replication
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.scheduler import BUDGET_NS
@@ -269,6 +270,7 @@ class RdbLoader:
         self._records.install_libraries()
         replid = self.aux_fields.get(b"repl-id", b"")
         offset = self.aux_fields.get(b"repl-offset", b"")
+        shard = self.aux_fields.get(SHARD_AUX_FIELD, b"")
         core = self._core
         replication = self._replication
         if len(replid) == 40 and replid.isalnum() and is_replication_offset(offset) and self._records.has_stream_database:
@@ -277,9 +279,10 @@ class RdbLoader:
             age_ms = max(0, core.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0
             replication.restore_position(replid.decode(), int(offset), db_index, age_ms, as_replica=self._is_replica)
             if core.cluster is not None and SHARD_AUX_FIELD in self.aux_fields:
-                core.cluster.on_data_loaded(self.aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
+                core.cluster.on_data_loaded(shard.decode("latin-1"), int(offset))
         elif is_replication_offset(offset):
             replication.restore_offset(int(offset))
+        replication.restore_history(read_aux_history(self.aux_fields), shard.decode("latin-1"))
         self.saved_offset = replication.offset
 
     def _complete_load(self) -> None:

@@ -24,6 +24,10 @@ class NodeHostState:
         """Return the replication offset."""
         return self._replication.offset
 
+    def get_history(self) -> int:
+        """Return the number of the history that the data belongs to, or 0 if it has none."""
+        return self._replication.history
+
     def get_stored_offset(self) -> int:
         """Return the offset up to which the AOF is as durable as `appendfsync` requires."""
         return self._replication.held_replies.tracker.limits[ReplyPolicy.ON_DISK]

@@ -13,6 +13,7 @@ from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import RdbRecord
+from hashslot.node.replication.history import read_aux_history
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
@@ -60,7 +61,7 @@ class MemoryLoad:
         except RdbError as error:
             return error.reason
         self.set_clients_blocked(False)
-        replication.adopt_history(replid, offset)
+        replication.adopt_history(replid, offset, read_aux_history(records.aux_fields))
         for database, temp_database in zip(core.databases, records.databases, strict=True):
             database.swap(temp_database)
             replication.dataset.memory.drop_database(temp_database)

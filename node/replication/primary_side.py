@@ -331,7 +331,9 @@ class PrimarySide(PrimarySideFields):
         offset = replication.offset
         options = self._build_save_options(replicas, level)
         aux = build_aux_fields(REDIS_VERSION, core.now_ms // 1000, 0, False, replication.position())
-        snapshot = replication.dataset.create_snapshot(options, aux + replication.hooks.describe_slots(True), keys=keys)
+        snapshot = replication.dataset.create_snapshot(
+            options, aux + replication.describe_data(is_full_sync=True), keys=keys
+        )
         for replica in replicas:
             core.stats.sync_full += 1
             replica.phase = ReplicaPhase.SENDING

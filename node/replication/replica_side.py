@@ -28,6 +28,7 @@ from hashslot.node.protocol.errors import MissingDatabaseError, ProtocolError
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad, SyncProgress
+from hashslot.node.replication.history import read_aux_history
 from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link
 from hashslot.node.replication.memory_load import MemoryLoad
 from hashslot.node.replication.stream_applier import StreamApplier
@@ -495,7 +496,7 @@ class ReplicaSide(ReplicaSideFields):
             self._has_history = False
             self._disconnect(f"the payload cannot be loaded: {error}")
             return
-        self._replication.adopt_history(sync.replid, sync.offset)
+        self._replication.adopt_history(sync.replid, sync.offset, read_aux_history(records.aux_fields))
         self._finish_full_sync(records)
 
     def _finish_full_sync(self, records: RecordLoader) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.failover import copies
 from hashslot.gossip.ids import random_id
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
@@ -32,6 +33,7 @@ from hashslot.node.replication.compatibility import (
 )
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.failover import StandaloneFailover
+from hashslot.node.replication.history import HISTORY_AUX_FIELD, build_marker
 from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.replica_side import ReplicaSide
@@ -78,6 +80,8 @@ class Replication(ReplicationFields):
         """The previous replication ID (master_replid2). It is valid for offsets up to `second_offset`."""
         self.second_offset = -1
         self.offset = 0
+        self.history = 0
+        """The number of the history that the data belongs to (`history.py`), or 0 if it has none."""
         self.is_feeding = False
         """Whether writes are appended to the stream: on a primary, once it has a backlog."""
         self.backlog: Backlog | None = None
@@ -360,11 +364,34 @@ class Replication(ReplicationFields):
         self.flush()
         position = self.position() if resumable else None
         aux = build_aux_fields(REDIS_VERSION, core.now_ms // 1000, self.dataset.memory.used, is_aof_base, position)
-        if position is None and self.offset and self.offset_is_meaningful:
-            aux.append((b"repl-offset", self.offset))  # No history, but the offset continues from here.
-        if core.cluster is not None and self.offset:
+        has_stream = self.offset or self.history
+        if position is None and has_stream and self.offset_is_meaningful:
+            aux.append((b"repl-offset", self.offset))  # No partial resync is possible, but the offset continues from here.
+        if core.cluster is not None and has_stream:
             aux.append((SHARD_AUX_FIELD, core.cluster.data_shard_name.encode()))
-        return aux + self.hooks.describe_slots(False)
+        return aux + self.describe_data(is_full_sync=False)
+
+    def describe_data(self, *, is_full_sync: bool) -> AuxFields:
+        """Return the aux fields that files and full syncs have in common: the history number, and the state of the slots."""
+        aux: AuxFields = [(HISTORY_AUX_FIELD, b"%d" % self.history)] if self.history else []
+        return aux + self.hooks.describe_slots(is_full_sync)
+
+    def begin_history(self, number: int) -> None:
+        """Make the writes that follow on this primary belong to the history `number`."""
+        self.history = number
+        self.offset_is_meaningful = True
+        if self.is_feeding:
+            self.feed(0, build_marker(number))
+            self.flush()
+
+    def on_history_marker(self, number: int) -> None:
+        """Record that this replica has reached the beginning of the history `number` in its primary's stream."""
+        self.history = number
+
+    def restore_history(self, number: int, shard: str) -> None:
+        """Restore the history `number` of a file that was saved in `shard`. Another shard's numbers mean nothing here."""
+        cluster = self._core.cluster
+        self.history = number if cluster is not None and copies.is_own_shard(cluster, shard) else 0
 
     def restore_position(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None:
         """Restore the replication ID, offset and selected `database` that were saved in a file `age_ms` ago.
@@ -539,14 +566,15 @@ class Replication(ReplicationFields):
         core.config.load("replicaof", ["no", "one"])
         log.log(NOTICE, "MASTER MODE enabled")
 
-    def adopt_history(self, replid: str, offset: int) -> None:
-        """Take the primary's `replid` and `offset` after a full sync. This node's own replicas must sync again."""
+    def adopt_history(self, replid: str, offset: int, history: int) -> None:
+        """Take the primary's `replid`, `offset` and `history` after a full sync. This node's replicas must sync again."""
         self.flush()
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
         self.held_replies.drop_all()
         is_rewound = replid != self.id and self.offset > 0 and offset <= self.offset
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
+        self.history = history
         self.rdb_saver.allow_saving(True)
         if is_rewound and self._core.cluster is not None and not self._core.config.appendonly:
             # After a restart, the old file's offset would make this node seem to be ahead of those that have the data.

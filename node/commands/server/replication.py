@@ -23,6 +23,7 @@ from hashslot.node.replication.compatibility import (
     SHARD_CAPABILITY_PREFIX,
 )
 from hashslot.node.replication.connected_replica import ReplicaCapabilities, ReplicaPhase, supports_replicated_setslot
+from hashslot.node.replication.history import parse_marker
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
@@ -183,7 +184,7 @@ def replconf(ctx: Context, args: Args) -> Reply:
     """Handle REPLCONF: record the handshake options that a replica sends before PSYNC, and reply OK.
 
     Two options get no reply. ACK records the offset that the calling replica has reached. GETACK makes this replica
-    send an ACK to its primary, and may bring news of the shard's slots.
+    send an ACK to its primary, and may bring news of the shard.
     """
     if len(args) % 2 == 0:
         raise CommandError(SYNTAX)
@@ -205,19 +206,22 @@ def replconf(ctx: Context, args: Args) -> Reply:
                 if value == b"FSYNC" and ctx.client is replica_side.client:
                     replica_side.fsync_for_primary()
                 if ctx.client is replica_side.client:
-                    _apply_slot_news(ctx, args[index + 2 :])
+                    _apply_news(ctx, args)
                 replica_side.send_ack()
             return NO_REPLY
         _apply_replconf_option(ctx, option, value)
     return OK
 
 
-def _apply_slot_news(ctx: Context, args: Args) -> None:
-    """Handle the extra `args` of REPLCONF GETACK, by which this node's primary announces a handover or a gain of slots."""
+def _apply_news(ctx: Context, request: Args) -> None:
+    """Handle the extra arguments of `request`, a REPLCONF GETACK that announces a handover, new slots or a new history."""
+    args = request[3:]
     if args[:1] == [HANDOVER_OPTION]:
         ctx.node.migrations.cleaner.on_handover_announced(args[1:])
     elif args[:1] == [CLAIM_OPTION]:
         ctx.node.migrations.claims.apply_claim(args[1:])
+    elif number := parse_marker(request):
+        ctx.node.replication.on_history_marker(number)
 
 
 def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:

@@ -110,12 +110,12 @@ class StreamModel:
             own += [self.byte_at(replication.id, at) for at in range(position, position + len(data))]
             append(data)
 
-        def noted_adopt(replid: str, offset: int) -> None:
+        def noted_adopt(replid: str, offset: int, history: int) -> None:
             following = replication.replica_side
             assert following is not None
             base = self.bases[following.port]
             self.streams[port], self.bases[port] = self.streams[following.port][: offset - base], base
-            adopt(replid, offset)
+            adopt(replid, offset, history)
 
         def noted_turn(turn: Callable[..., None]) -> Callable[..., None]:
             def turned(*args: str) -> None:

@@ -1,0 +1,83 @@
+"""Rank the copies of a shard's data: by history, and then by replication offset.
+
+A *history* is the part of a shard's replication stream that one primary writes between its start or promotion and its end.
+Redis compares only offsets. But a failover or a restart from an older file abandons some writes, and the next history reuses
+their offsets, so an abandoned copy can be longer than one with later writes.
+
+So each history has a number, which is higher than those of the shard's earlier ones: the primary's config epoch, followed by
+the time. A promotion raises the epoch, and a restart the time. The primary puts the number into its stream before it serves,
+and every copy keeps it in memory and in its files (`node/replication/history.py`).
+
+Redis, Valkey and hashslot 0.6 have no such numbers. If one of two copies has none, only the offsets are compared.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.gossip.copy_status import CopyStatus
+from hashslot.gossip.members import Member
+
+_TIME_BITS = 48
+
+
+class Copy(Struct, frozen=True):
+    """How far one node's data reaches."""
+
+    history: int
+    offset: int
+    advertised_offset: int
+    """The part of `offset` that is known to belong to the stream of the shard's current primary."""
+
+    def is_better_than(self, other: Copy) -> bool:
+        """Return whether this copy has later writes than `other`."""
+        if self.history and other.history:
+            return (self.history, self.offset) > (other.history, other.offset)
+        return self.advertised_offset > other.advertised_offset
+
+
+def get_copy(core: ClusterCore, member: Member) -> Copy:
+    """Return the copy of `member`, which may be this node, as far as this node knows it."""
+    if member is core.myself:
+        return Copy(_get_own_history(core), core.offset, core.advertised_offset)
+    if member.copy is None or member.foreign_offset is not None:
+        return Copy(0, member.offset, member.offset)
+    return Copy(member.copy.history, member.copy.full_offset or member.offset, member.offset)
+
+
+def is_ahead(core: ClusterCore, member: Member, other: Member) -> bool:
+    """Return whether `member` has a better copy than `other`. Either may be this node."""
+    return get_copy(core, member).is_better_than(get_copy(core, other))
+
+
+def _get_own_history(core: ClusterCore) -> int:
+    """Return the history number of this node's data. It is 0 if the data does not count, or may be from a later history."""
+    primary = core.myself.primary
+    if primary is None:
+        return 0 if core.has_outdated_files else core.data_history
+    follows_unnumbered_stream = primary.copy is None and core.history.synced_with == primary.id
+    return core.data_history if core.has_shard_data and not follows_unnumbered_stream else 0
+
+
+def build_status(core: ClusterCore) -> CopyStatus:
+    """Return the description of this node's copy for a ping."""
+    copy = get_copy(core, core.myself)
+    has_diverged = copy.history > 0 and copy.offset != copy.advertised_offset
+    return CopyStatus(copy.history, copy.offset if has_diverged else 0, core.history.is_fit)
+
+
+def begin_history(core: ClusterCore, now_ms: int) -> None:
+    """Choose the number of the history that this primary is about to write."""
+    number = (core.myself.config_epoch << _TIME_BITS) + max(core.to_wall_clock_ms(now_ms), 0)
+    core.history.own_number = max(number, core.data_history + 1)  # The clock may have been set back.
+    core.history.set_origin(DataOrigin.LIVE)
+
+
+def is_own_shard(core: ClusterCore, shard: str) -> bool:
+    """Return whether a data file that was saved in `shard` is from this node's shard.
+
+    A file names the shard after its primary if the replica synced before it had received the shard ID (`get_shard_name`).
+    """
+    return shard in (core.shard_name, core.shard_primary(core.myself).id)

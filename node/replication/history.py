@@ -1,0 +1,49 @@
+"""The formats of a history number (`cluster/failover/copies.py`) in the replication stream and in RDB data. No I/O.
+
+A primary begins its history with the *marker* `REPLCONF GETACK * HISTORY number`, which the AOF records like any command.
+Other servers and older versions see a plain GETACK. RDB files, AOF bases and full syncs have the number in an aux field.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+from hashslot.node.protocol.registry import Args
+
+HISTORY_AUX_FIELD = b"hashslot-history"
+_MARKER = [b"REPLCONF", b"GETACK", b"*", b"HISTORY"]
+_NUMBER = re.compile(rb"\d{1,38}")
+"""Any such number fits the ping extension."""
+_ENCODED_MARKER = re.compile(rb"GETACK\r\n\$1\r\n\*\r\n\$7\r\nHISTORY\r\n\$\d\d?\r\n(\d{1,38})\r\n")
+_MAX_MARKER_BYTES = 128
+
+
+def build_marker(number: int) -> Args:
+    """Return the command that begins the history `number`."""
+    return [*_MARKER, b"%d" % number]
+
+
+def parse_marker(args: Args) -> int:
+    """Return the number of the history that the command `args` begins, or 0 if it is no marker."""
+    return _parse_number(args[-1]) if args[:-1] == _MARKER else 0
+
+
+def find_highest_marker(chunks: Iterable[bytes]) -> int:
+    """Return the highest history number in the `chunks` of a stream, or 0. A value that looks like a marker counts too."""
+    highest = 0
+    window = b""
+    for chunk in chunks:
+        window = window[-_MAX_MARKER_BYTES:] + chunk
+        highest = max([highest, *map(int, _ENCODED_MARKER.findall(window))])
+    return highest
+
+
+def read_aux_history(aux_fields: Mapping[bytes, bytes]) -> int:
+    """Return the history number in the `aux_fields` of RDB data, or 0 if they have none."""
+    return _parse_number(aux_fields.get(HISTORY_AUX_FIELD, b""))
+
+
+def _parse_number(text: bytes) -> int:
+    """Return the history number in `text`, or 0 if it is malformed."""
+    return int(text) if _NUMBER.fullmatch(text) else 0
