@@ -390,6 +390,11 @@ class ClusterCore:
         myself.client_address = settings.client_address
         myself.flags = myself.flags & ~NOFAILOVER | LIGHT_HEADER | (NOFAILOVER if settings.replica_no_failover else 0)
 
+    def get_successor(self) -> NodeId | None:
+        """Return the hashslot node that this restarted primary asks to take over, or None."""
+        successor = None if self.recovery.successor is None else self.members.get(self.recovery.successor)
+        return successor.id if successor is not None and successor.is_hashslot else None
+
     def build_header(self, extra_flags: MessageFlag = MessageFlag.NONE) -> BusHeader:
         """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots.
 
@@ -397,10 +402,8 @@ class ClusterCore:
         """
         if self.manual_failover.paused:
             extra_flags |= MessageFlag.PAUSED
-        if self.recovery.wants_successor or (self.loading and self.myself.is_replica):
+        if self.loading and self.myself.is_replica:
             extra_flags |= MessageFlag.RECOVERING
-        if self.recovery.withdrawn_ms:
-            extra_flags |= MessageFlag.WITHDRAWN
         is_standing = self.election.primary is not None or self.manual_failover.deadline_ms > 0
         if self.rejoining and self.myself.is_replica and not is_standing:
             extra_flags |= MessageFlag.NOT_STANDING

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
-from hashslot.cluster.failover import lease, rejoining, restarts
+from hashslot.cluster.failover import lease, rejoining, restarts, succession
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
@@ -49,19 +49,18 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     a delay.
     """
     is_primary = core.myself.is_primary
-    may_wait = is_primary and not core.ok
-    if may_wait and (restarts.should_wait_for_replica(core, now_ms) or rejoining.is_in_boot_delay(core, now_ms)):
-        return
+    if is_primary and not core.ok:
+        is_waiting = restarts.should_wait_for_replica(core, now_ms, has_coverage=has_required_coverage(core))
+        if is_waiting or rejoining.is_in_boot_delay(core, now_ms):
+            return
+        restarts.decide_if_unopposed(core, now_ms)
     ok = _evaluate_state(core, now_ms)
     if ok == core.ok:
         return
     if ok and is_primary:
         if _is_in_rejoin_delay(core, now_ms):
             return
-        if core.recovery.owes_withdrawal:
-            restarts.withdraw_request(core, now_ms)
-        if restarts.is_withdrawal_pending(core):
-            return
+        restarts.decide_to_serve(core, now_ms)
     core.ok = ok
     core.outbox.log(Level.NOTICE if ok else Level.WARNING, f"Cluster state changed: {'ok' if ok else 'fail'}")
     core.outbox.put(StateChanged(ok))
@@ -80,7 +79,7 @@ def _evaluate_state(core: ClusterCore, now_ms: int) -> bool:
         # A primary that is still waiting for its first lease has not been in a minority.
         if core.ok or core.last_minority_ms is not None:
             core.last_minority_ms = now_ms
-    if is_primary and restarts.is_waiting_for_former_primary(core, now_ms):
+    if is_primary and succession.is_waiting_for_former_primary(core, now_ms):
         ok = False
     return ok and core.sync.stage not in NON_SERVING_STAGES
 

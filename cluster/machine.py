@@ -13,6 +13,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover import (
+    challenges,
     copies,
     elections,
     isolated_primary,
@@ -23,6 +24,7 @@ from hashslot.cluster.failover import (
     rejoining,
     replica_migration,
     restarts,
+    succession,
     voting,
     write_confirmation,
 )
@@ -197,8 +199,8 @@ class ClusterMachine(ClusterCore):
     def _tick(self, now_ms: int) -> None:
         """Run the periodic checks: failover and vote timeouts, lease renewal, write confirmation and migrations."""
         manual_failover.tick(self, now_ms)
-        restarts.tick(self, now_ms)
-        restarts.ping_awaited_node(self, now_ms)
+        challenges.tick(self, now_ms)
+        succession.ping_awaited_node(self, now_ms)
         voting.tick(self, now_ms)
         lease.check_and_renew(self, now_ms)
         isolated_primary.announce_isolation(self, now_ms)
@@ -213,6 +215,7 @@ class ClusterMachine(ClusterCore):
             sync_waits.tick(self)
             in_sync_set.tick(self)
         if self.myself.is_replica:
+            self.history.is_fit = elections.is_fit(self, now_ms)
             replica_migration.migrate_if_needed(self, now_ms)
         if not self.ok:
             self.outbox.needs_state_update = True
@@ -520,13 +523,13 @@ class ClusterMachine(ClusterCore):
         False if `offset` is below the replica's own offset and the replica is able to fail over. The primary has then
         lost data, and the replica should replace it instead.
         """
-        return restarts.can_accept_full_sync(self, offset)
+        return challenges.can_accept_full_sync(self, offset)
 
     def on_full_sync_refused(self, now_ms: int) -> list[Effect]:
         """Start a failover because this replica has refused a full sync from a primary with less data.
         Return the effects.
         """
-        restarts.on_full_sync_refused(self, now_ms)
+        challenges.on_full_sync_refused(self, now_ms)
         return self._finish_step(now_ms)
 
     def publish(self, messages: list[ChannelMessage], sharded: bool) -> list[Effect]:
@@ -596,7 +599,7 @@ class ClusterMachine(ClusterCore):
         sync_epochs.on_status(self, sender, status, header.primary is None, now_ms)
         if sender is self.myself.primary and header.cluster_ok and status.stage is SyncStage.ACTIVE:
             self.sync.served_epoch = status.won
-        restarts.check_primary_offset(self, sender, header, now_ms)
+        challenges.check_primary_offset(self, sender, header, now_ms)
 
     def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId) -> None:
         """Choose which node to replicate if `primary` is this replica's primary and has moved to the shard `shard_id`.
@@ -615,7 +618,7 @@ class ClusterMachine(ClusterCore):
         """
         epochs.update_epoch_and_offset(self, sender, header, now_ms)
         manual_failover.record_paused_offset(self, sender, header)
-        restarts.check_primary_offset(self, sender, header, now_ms)
+        challenges.check_primary_offset(self, sender, header, now_ms)
 
     def on_verified_ping(self, sender: Member, header: BusHeader, status: HandoverStatus, now_ms: int) -> None:
         """Update the config epoch, role and slots of `sender` from a PING, PONG or MEET on a link that this node opened.
@@ -639,6 +642,8 @@ class ClusterMachine(ClusterCore):
         if self.votes:
             voting.resolve_votes(self, sender, now_ms)
         rejoining.on_verified_ping(self, now_ms)
+        if restarts.is_undecided(self) and self.get_shard_name(sender) == self.shard_name:
+            self.outbox.needs_state_update = True
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
         """Send UPDATEs on `link` if the `header` of a PING or MEET claims slots that have a newer owner.

@@ -13,7 +13,7 @@ from msgspec import Struct
 from hashslot.cluster import health, inquiry
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import elections, file_candidates, lease, restarts
+from hashslot.cluster.failover import elections, lease, restarts
 from hashslot.cluster.outage_advice import Reason, explain_outage
 from hashslot.cluster.synchronous import sync_queries, sync_waits
 from hashslot.cluster.voters import voter_list
@@ -66,13 +66,17 @@ def _find_missing_data(core: ClusterCore, now_ms: int) -> Outage | None:
         return Outage(Reason.LACKS_DATA, sync_waits.list_awaited_nodes(core))
     if core.recovery.lacks_data and core.myself.owns_slots:
         return Outage(Reason.LACKS_DATA, restarts.list_awaited_nodes(core))
+    if now_ms - core.started_ms > core.settings.node_timeout_ms and (awaited := restarts.list_awaited_nodes(core)):
+        # This primary refuses new slots, so its wait must end before any repair.
+        missing_voters = [] if core.reaches_majority() else [voter for voter in core.list_voters() if voter.is_down]
+        return Outage(Reason.LACKS_DATA, awaited + missing_voters)
     if primary is not None and primary.primary is core.myself:
         return Outage(Reason.LACKS_DATA)  # One of the two was forced to take an outdated role, so neither leads the shard.
     if primary is None or not primary.is_failed or not primary.owns_slots:
         return None
     if not sync_queries.is_in_sync(core, core.myself):
         return Outage(Reason.LACKS_DATA, sync_waits.list_awaited_nodes(core))
-    if elections.find_data_obstacle(core, now_ms) or file_candidates.is_delay_suspended(core, primary):
+    if elections.find_data_obstacle(core, now_ms):
         return Outage(Reason.LACKS_DATA, [primary])
     return None
 
@@ -87,8 +91,6 @@ def _find_missing_majority(core: ClusterCore) -> Outage | None:
     if not core.voter_count or core.reaches_majority():
         return None
     reason = Reason.STUCK_VOTERS if voter_list.is_stuck(core) else Reason.NO_MAJORITY
-    if restarts.has_reachable_successor(core):
-        reason = Reason.LACKS_DATA  # This primary refuses new slots, so its replica must take over before any repair.
     return Outage(reason, [voter for voter in core.list_voters() if voter.is_down])
 
 

@@ -53,6 +53,7 @@ def restore_state(core: ClusterCore, saved: SavedState, own: SavedNode, now_ms: 
     core.rejoining = core.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
     if core.rejoining:
         core.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
+        core.recovery.is_pending = core.myself.is_primary
     restore_sync(core, saved, now_ms)
     core.is_confirmed = restarts.is_confirmed(core)
     core.must_announce_role = core.myself.is_replica
@@ -72,7 +73,8 @@ def restore_sync(core: ClusterCore, saved: SavedState, now_ms: int) -> None:
     """
     sync = core.sync
     sync.storage = saved.storage
-    core.recovery.lacks_data = saved.storage == INCOMPLETE_STORAGE and core.myself.owns_slots
+    if saved.storage == INCOMPLETE_STORAGE and core.myself.owns_slots:
+        restarts.on_files_incomplete(core)
     if saved.storage == PARTIAL_STORAGE:
         restarts.on_data_lost(core)
     if saved.storage == UNKNOWN_STORAGE:

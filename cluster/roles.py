@@ -11,7 +11,6 @@ from hashslot.cluster.failover.failover_state import (
     DataHistory,
     DataOrigin,
     Election,
-    RecoveryStage,
     RestartRecovery,
     Succession,
 )
@@ -277,7 +276,7 @@ def leave_shard(core: ClusterCore) -> None:
 def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
     """Reset this node's recovery, slot handover and synchronous replication state after its role or primary changed."""
     assert core.myself.is_primary or not core.myself.slot_count, "a replica owns no slots"
-    core.recovery = RestartRecovery(RecoveryStage.DONE)
+    core.recovery = RestartRecovery()
     core.challenge = Challenge()
     core.succession = Succession()
     core.is_confirmed = True

@@ -53,7 +53,7 @@ def _is_settled(core: ClusterCore, member: Member) -> bool:
     header = member.verified_header
     if header is None or not member.is_hashslot or not header.cluster_ok:
         return False
-    if int(header.message_flags) & ~int(MessageFlag.NOT_STANDING | MessageFlag.WITHDRAWN) != core.capabilities:
+    if int(header.message_flags) & ~int(MessageFlag.NOT_STANDING) != core.capabilities:
         return False
     if member.meet_sent_ms or member.verify_sent_ms or member.verify_again or member.unverified_messages:
         return False

@@ -27,7 +27,17 @@ from hashslot.gossip.members import (
     Member,
     MemberTable,
 )
-from hashslot.gossip.messages import NO_EXTENSIONS, Extensions, Fail, GossipEntry, Message, MessageFlag, MessageType, Ping
+from hashslot.gossip.messages import (
+    NO_EXTENSIONS,
+    BusHeader,
+    Extensions,
+    Fail,
+    GossipEntry,
+    Message,
+    MessageFlag,
+    MessageType,
+    Ping,
+)
 from hashslot.gossip.outbox import Outbox
 from hashslot.gossip.pings import build_gossip_section, build_own_extensions
 
@@ -202,8 +212,16 @@ class GossipCore:
         gossip: tuple[GossipEntry, ...] = ()
         if with_gossip:
             gossip = build_gossip_section(self.members, receiver, self.random, self.suspects.values(), self.wall_ahead_ms)
-        header = self.cluster.build_header(MessageFlag.NO_LEASE) if self._is_stranger(link) else self.cluster.build_header()
-        self.outbox.send(link.id, Ping(kind, header, gossip, extensions))
+        self.outbox.send(link.id, Ping(kind, self._build_header_for(link), gossip, extensions))
+
+    def _build_header_for(self, link: BusLink) -> BusHeader:
+        """Return the header of a ping on `link`, with the flags that concern only the node at its other end."""
+        if self._is_stranger(link):
+            return self.cluster.build_header(MessageFlag.NO_LEASE)
+        successor = self.cluster.get_successor()
+        if successor is not None and successor == (link.named_sender if link.member is None else link.member.id):
+            return self.cluster.build_header(MessageFlag.RECOVERING)
+        return self.cluster.build_header()
 
     def _is_stranger(self, link: BusLink) -> bool:
         """Return whether `link` comes from a node that is not a member, so that an answer must not renew its lease.

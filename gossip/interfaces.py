@@ -19,6 +19,9 @@ class ClusterLayer(Protocol):
     def build_header(self, extra_flags: MessageFlag = MessageFlag.NONE) -> BusHeader:
         """Return the bus message header that advertises this node's ID, address, role, epochs, offset and slots."""
 
+    def get_successor(self) -> NodeId | None:
+        """Return the hashslot node that this restarted primary asks to take over, or None."""
+
     def build_copy_status(self) -> CopyStatus | None:
         """Return the description of this node's copy of its shard's data, or None if its pings have none."""
 

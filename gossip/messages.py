@@ -74,15 +74,14 @@ class MessageFlag(IntFlag):
     In `cluster/failover/`, `restarts.py` explains RECOVERING, `hidden_majority.py` NO_LEASE, and
     `isolated_primary.py` NO_MAJORITY.
 
-    All eight bits are taken, so one has three meanings: FORCE_VOTE in a vote request, NOT_STANDING in a replica's ping
-    (`voting.record_lost_election`), and WITHDRAWN in a primary's ping (`restarts.py`). Other servers ignore it in a ping.
+    All eight bits are taken, so one has two meanings: FORCE_VOTE in a vote request, and NOT_STANDING in a replica's ping
+    (`voting.record_lost_election`). Other servers ignore it in a ping.
     """
 
     NONE = 0
     PAUSED = 1
     FORCE_VOTE = 2
     NOT_STANDING = 2  # mypyc cannot compile an alias by name.
-    WITHDRAWN = 2
     EXTENSIONS = 4
     NUMBERED = 8
     NO_MAJORITY = 16

@@ -13,13 +13,13 @@ free:
   machine. A new epoch is used only if another node competes for this one or its votes have expired. Redis waits four
   node timeouts before it retries.
 
-Offsets are comparable only between replicas of the same replication stream. A replica that comes from another shard
+`copies.py` says which of two replicas has more data. A replica that comes from another shard
 advertises offset 0 (`ClusterCore.advertised_offset`) and does not run until it has this shard's data.
 
 A node that has only loaded a file since it started does not run either. If it won, the failed primary would return as its
 replica and discard every write since that file. The shard waits for the primary or for an operator instead. The exception is
-a primary that is running and asks to be replaced, because it has less data still (`restarts.py`). In a synchronous shard,
-membership of the in-sync set replaces these conditions.
+a primary that is running and has named it as its successor, because it has less data still (`restarts.py`). In a
+synchronous shard, membership of the in-sync set replaces these conditions.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import file_candidates, isolated_primary, lease, lease_lengths, restarts, voting
+from hashslot.cluster.failover import copies, isolated_primary, lease, lease_lengths, restarts, succession, voting
 from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list
@@ -65,12 +65,13 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     if primary is None or not core.myself.is_replica or not _is_replaceable(primary, is_manual):
         reset_election(core)
         return
-    overrides_lease = isolated_primary.should_replace(core, primary, now_ms) or core.challenge.is_open
+    is_named = restarts.is_named(core, now_ms)
+    overrides_lease = isolated_primary.should_replace(core, primary, now_ms) or core.challenge.is_open or is_named
     if not (primary.is_failed or is_manual or overrides_lease):
         reset_election(core)
         return
-    if core.election.primary != primary.id:
-        core.election = Election(primary.id)
+    if core.election.primary != primary.id or core.election.is_named != is_named:
+        core.election = Election(primary.id, is_named=is_named)
     election = core.election
     # Votes that were requested in this way may still arrive, so it lasts until the end of the attempt.
     election.overrides_lease = overrides_lease or (election.overrides_lease and bool(election.epoch))
@@ -94,19 +95,10 @@ def _stand_for_election(core: ClusterCore, primary: Member, is_manual: bool, now
         _schedule_election(core, primary, is_manual, now_ms)
     if election.epoch:
         _check_vote_timeouts(core, now_ms)
-    elif not is_manual and _should_defer_to_sibling(core, primary):
+    elif not is_manual and not primary.is_failed and _would_obstruct_sibling(core, primary):
         election.due_ms = max(election.due_ms, now_ms + DELAY_MS + election.rank * RANK_DELAY_MS)  # The delay starts later.
-    elif is_manual or file_candidates.have_rivals_had_their_turn(core, primary):
-        _request_votes_when_due(core, primary, is_manual, now_ms)
     else:
-        file_candidates.ping_primary_when_due(core, primary, now_ms)
-
-
-def _should_defer_to_sibling(core: ClusterCore, primary: Member) -> bool:
-    """Return whether this replica must not request votes yet, so that another replica of `primary` can."""
-    if file_candidates.is_delay_suspended(core, primary):
-        return True
-    return not primary.is_failed and _would_obstruct_sibling(core, primary)
+        _request_votes_when_due(core, primary, is_manual, now_ms)
 
 
 def _would_obstruct_sibling(core: ClusterCore, primary: Member) -> bool:
@@ -134,15 +126,27 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator asks for the failover,
     it must hold its shard's data, have been up to date at some time since it started, and have heard from its primary
     recently. `cluster-replica-validity-factor` defines "recently". A factor of 0 waives the last two conditions, and so
-    does a restarted primary's request for a successor.
+    does being named as a restarted primary's successor.
     """
     if sync_queries.get_required_epoch(core, core.myself):
         if sync_queries.is_in_sync(core, core.myself):
             return None
         is_agreed = core.manual_failover.primary_offset is not None
         return FailoverObstacle.JOINING_SYNC_SET if is_agreed else FailoverObstacle.NOT_IN_SYNC_SET
-    if core.manual_failover.can_start or (core.challenge.is_open and core.history.synced_with is None):
+    is_named = restarts.is_named(core, now_ms)
+    if core.manual_failover.can_start or (is_named and core.history.synced_with is None):
         return None
+    obstacle = _find_staleness(core, now_ms)
+    return None if is_named and obstacle is FailoverObstacle.DATA_AGE else obstacle
+
+
+def is_fit(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this replica has synced since it started, and recently enough for an ordinary failover."""
+    return core.history.origin is DataOrigin.LIVE and _find_staleness(core, now_ms) is None
+
+
+def _find_staleness(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
+    """Return why this asynchronous replica's data is too old for an ordinary failover, or None if it is not."""
     settings = core.settings
     last_io_ms = core.replication_link.last_io_ms
     if last_io_ms is None or not core.has_shard_data:
@@ -157,8 +161,7 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
     longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
-    is_too_old = age_ms > longest_ms and not restarts.is_invited(core, now_ms)
-    return FailoverObstacle.DATA_AGE if is_too_old else None
+    return FailoverObstacle.DATA_AGE if age_ms > longest_ms else None
 
 
 # Scheduling -----------------------------------------------------------------------------------------------------------
@@ -166,22 +169,17 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
 
 def _eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
     """Return the other replicas of `primary` that could be elected: in sync, and not FAIL or `nofailover`."""
-    return [sibling for sibling in _list_possible_successors(core, primary) if not sibling.is_failed]
-
-
-def _list_possible_successors(core: ClusterCore, primary: Member) -> list[Member]:
-    """Return the other replicas of `primary` that are in sync and not `nofailover`, whether or not they are reachable."""
-    excluded = NOFAILOVER | HANDSHAKE
+    excluded = FAIL | NOFAILOVER | HANDSHAKE
     others = [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
     return [replica for replica in others if sync_queries.is_in_sync(core, replica)]
 
 
 def _replica_rank(core: ClusterCore, primary: Member) -> int:
-    """Return how many other electable replicas of `primary` have a higher replication offset than this one.
+    """Return how many other electable replicas of `primary` have a better copy than this one.
 
     This is the replica's election rank: 0 goes first.
     """
-    return sum(sibling.offset > core.advertised_offset for sibling in _eligible_siblings(core, primary))
+    return sum(copies.is_ahead(core, sibling, core.myself) for sibling in _eligible_siblings(core, primary))
 
 
 def _failed_shard_rank(core: ClusterCore, primary: Member) -> int:
@@ -226,24 +224,20 @@ def _schedule_election(core: ClusterCore, primary: Member, is_manual: bool, now_
 def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) -> bool:
     """Return whether this replica knows that it has the most data among the replicas of `primary`.
 
-    If so, it may skip the election delay. Every other reachable, electable replica must have reported a lower offset
+    If so, it may skip the election delay. Every other reachable, electable replica must have reported a worse copy
     (on a tie, have a higher ID) since the election was scheduled. If other primaries with lower IDs have failed too,
     the result is false for a short time, so that their replicas request votes first.
 
     Unless `primary` has failed, an unreachable sibling counts too, because the voters protect it only once it has stood.
-    If this replica has only its file, so does a FAIL one. It may have just returned: a primary that lacks data asks for a
-    successor as soon as its last replica has answered.
+    A primary that has named this replica has already compared the copies.
     """
     election = core.election
     myself = core.myself
-    has_synced = core.history.synced_with == primary.id
-    for sibling in _list_possible_successors(core, primary):
-        if (sibling.is_down and primary.is_failed) or (sibling.is_failed and has_synced):
+    for sibling in () if election.is_named else _eligible_siblings(core, primary):
+        if sibling.is_down and primary.is_failed:
             continue
-        if sibling.offset_updated_ms < election.planned_ms or (-sibling.offset, sibling.id) < (
-            -core.advertised_offset,
-            myself.id,
-        ):
+        wins_tie = sibling.id < myself.id and not copies.is_ahead(core, myself, sibling)
+        if sibling.offset_updated_ms < election.planned_ms or copies.is_ahead(core, sibling, myself) or wins_tie:
             return False
     return now_ms - election.planned_ms >= _failed_shard_rank(core, primary) * SHARD_STAGGER_MS
 
@@ -429,6 +423,8 @@ def _are_votes_in_time(core: ClusterCore, now_ms: int) -> bool:
         return False
     if election.is_manual and now_ms > manual.deadline_ms:
         return False
+    if election.is_named and not restarts.is_named(core, now_ms):
+        return False
     return now_ms - election.due_ms <= _get_vote_validity_ms(core)
 
 
@@ -462,7 +458,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     lease_lengths.honour(core, lease_lengths.find_longest_ms(core), now_ms)
     voting.inherit_votes(core, now_ms)
     if former_may_serve:
-        restarts.on_election_won(core, primary, now_ms)
+        succession.on_election_won(core, primary, now_ms)
     core.succession.promoted_ms = now_ms
     core.succession.predecessor = None if primary.lacks_numbers else primary.id
     if is_takeover or sync_queries.is_foreign(primary):

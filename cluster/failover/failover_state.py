@@ -4,8 +4,9 @@
 - `voting.py`: the voters' side.
 - `manual_failover.py`: CLUSTER FAILOVER.
 - `copies.py`: which of two nodes has the better data.
-- `restarts.py`: a primary that restarts with less data than its replicas.
-- `file_candidates.py`: the order of its replicas, if they have restarted too.
+- `restarts.py`: a restarted primary's decision which copy its shard keeps.
+- `challenges.py`: a replica whose primary has lost data, and makes no such decision.
+- `succession.py`: a winner's wait for a predecessor that may still serve.
 - `isolated_primary.py`: a primary that is running, but reaches no majority.
 - `roles.py`: changes of role, and what they mean for the data.
 - `replica_migration.py`: a replica that moves to a primary without replicas.
@@ -160,6 +161,8 @@ class Election(Struct):
     """This is a manual failover, so voters do not require the primary to have failed."""
     overrides_lease: bool = False
     """The primary needs to be replaced although it is running, so voters do not wait for its lease to end."""
+    is_named: bool = False
+    """The restarted primary has named this replica as its successor. The election ends when that lapses."""
     obstacle: FailoverObstacle | None = None
     """The last obstacle that was logged, at `obstacle_logged_ms`."""
     obstacle_logged_ms: int = 0
@@ -200,61 +203,35 @@ class ManualFailover(Struct):
     """On the primary: until when it waits for the replica to report the outcome. 0 before `deadline_ms` has passed."""
 
 
-class RecoveryStage(Enum):
-    """Whether a restarted primary may serve the data that it has loaded. See `restarts.py`."""
-
-    CHECKING = "checking"
-    """It has not seen a replica with more data."""
-    WAITING = "waiting"
-    """It waits for a replica with more data to take over."""
-    DONE = "done"
-
-
-_RECOVERY_TRANSITIONS = {
-    RecoveryStage.CHECKING: (RecoveryStage.WAITING, RecoveryStage.DONE),
-    RecoveryStage.WAITING: (RecoveryStage.DONE,),
-    RecoveryStage.DONE: (),
-}
-
-
 class RestartRecovery(Struct):
-    """The state of a primary that may have restarted with less data than its replicas. A change of role ends it."""
+    """A restarted primary's decision whether to keep its copy. See `restarts.py`. A change of role ends it."""
 
-    stage: RecoveryStage = RecoveryStage.CHECKING
+    is_pending: bool = False
+    """It has yet to decide."""
+    lacks_data: bool = False
+    """Its files have lost data, or never held it. Invariant: false unless `is_pending`."""
     since_ms: int = 0
-    """When the time limit of the stage WAITING began."""
+    """When its clock last started."""
     checked_ms: int = 0
-    """When that limit was last checked. A running node does so on every tick."""
-    owes_withdrawal: bool = False
-    """That limit has passed, and it must withdraw its request for a successor before it serves."""
-    withdrawn_ms: int = 0
-    """When it withdrew its request for a successor, to serve its older data. 0 if it has not."""
+    """When it last read that clock. A running node does so on every tick."""
+    successor: NodeId | None = None
+    """The node that it asks to take over."""
+    turn_since_ms: int = 0
+    """Since when that node has had the chance to."""
+    passed_over: set[NodeId] = field(default_factory=set)
+    """The nodes that have not won in their turn."""
+    named_until_ms: int = 0
+    """Until when a node that it has named may still win."""
     successor_seen: bool = False
     """Another node has claimed its slots during the wait."""
-    lacks_data: bool = False
-    """Its files have lost data, or never held it. Invariant: false once it is DONE."""
-
-    lacks_answers: bool = False
-    """It has lost data, and a node of its shard has yet to say how much it has, or to load it."""
     round_started_ms: int = 0
     """When the second round of pings after the restart began (`rejoining.py`), or 0."""
     replica_offsets: dict[NodeId, int] = field(default_factory=dict)
     """The offsets that its replicas had advertised by then."""
 
-    @property
-    def wants_successor(self) -> bool:
-        """Whether it asks its replicas to take over, which lets even one stand that has only an old file."""
-        return self.stage is RecoveryStage.WAITING and not self.lacks_answers
-
-    def enter_stage(self, stage: RecoveryStage, now_ms: int) -> None:
-        """Move this restarted primary's recovery to `stage`, starting at `now_ms`. The transition must be legal."""
-        self.stage = checked_transition(_RECOVERY_TRANSITIONS, self.stage, stage)
-        self.since_ms = now_ms
-        self.lacks_data = self.lacks_data and stage is not RecoveryStage.DONE
-
 
 class ChallengeStage(Enum):
-    """Whether a replica is trying to replace a primary that is running, but has lost data. See `restarts.py`."""
+    """Whether a replica is trying to replace a primary that is running, but has lost data. See `challenges.py`."""
 
     WATCHING = "watching"
     SUSPECTING = "suspecting"
@@ -278,8 +255,6 @@ class Challenge(Struct):
     stage: ChallengeStage = ChallengeStage.WATCHING
     since_ms: int = 0
     """When the stage began."""
-    held_up_ms: int = 0
-    """When the primary last lacked a majority, or a sibling was last loading. A sibling's turn starts again from then."""
 
     @property
     def is_open(self) -> bool:

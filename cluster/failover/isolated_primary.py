@@ -5,7 +5,7 @@ reach exactly one other primary, or the others may reach it although it cannot c
 stops the shard too.
 
 So the primary sets NO_MAJORITY in its messages. A replica that reaches both the primary and a majority of the other
-voters then requests votes as if the primary had restarted with less data (`restarts.py`). The primary may regain its lease
+voters then requests votes as if the primary had lost data (`succession.py`). The primary may regain its lease
 at any moment, so the winner serves only once the primary has stepped down or that lease has ended.
 
 The partition may also separate the primary from its replica. The primary then cannot ask to be replaced, for this reason or

@@ -89,9 +89,12 @@ def _override_wait(core: ClusterCore, now_ms: int) -> bool:
     """End the first wait that keeps this primary from serving, in the order of `outages.py`. False if there is none."""
     if core.sync.stage is SyncStage.FENCED or core.recovery.lacks_data:
         core.outbox.log(Level.WARNING, "Serving this node's data, which may lack acknowledged writes (user request).")
-        restarts.stop_waiting(core, now_ms)
-        restarts.withdraw_request(core, now_ms)
+        restarts.decide_to_serve(core, now_ms)
         sync_epochs.force(core)
+        return True
+    if restarts.list_awaited_nodes(core):
+        core.outbox.log(Level.WARNING, "Ending the wait for the other nodes of this shard (user request).")
+        restarts.decide_to_serve(core, now_ms)
         return True
     if voter_list.force(core, now_ms):
         return True

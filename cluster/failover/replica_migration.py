@@ -32,9 +32,9 @@ def _is_needed_in_sync(core: ClusterCore, primary: Member) -> bool:
 
 
 def _may_have_newest_data(core: ClusterCore) -> bool:
-    """Return whether this replica has more data than its restarted primary, or a file that it has yet to compare."""
+    """Return whether this replica may have more data than its restarted primary, or has a file to compare."""
     has_only_file = core.history.origin is DataOrigin.FILE and (core.loading or core.offset > 0)
-    return has_only_file or core.challenge.is_open
+    return has_only_file or core.challenge.is_open or _refuses_requests(core.shard_primary(core.myself))
 
 
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:

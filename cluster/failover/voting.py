@@ -27,10 +27,8 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   winner can announce itself first, which is pointless when the same candidate asks again.
 - A replica that repeats its request in the same epoch is sent the same vote again, as the first may have been lost.
 - A replica that replaces a primary that restarted with less data need not wait for that primary's lease to expire. The
-  vote still stops its renewal, and the winner waits before it serves (`restarts.py`). Once that primary has withdrawn
-  its request for a successor, the replica gets no vote while the primary is healthy.
-- A restarted primary that is waiting for its replica to take over (`restarts.py`) votes for that replica, although the
-  primary has not failed.
+  vote still stops its renewal, and the winner waits before it serves (`succession.py`).
+- A restarted primary votes for the successor that it has named (`restarts.py`), although it has not failed.
 - A vote is preceded by this node's handover numbers, so that the winner serves no slot that its shard has handed over.
 - In a synchronous shard, only a member of the in-sync set gets a vote. Any other would fail the fence (`sync_epochs.py`).
 """
@@ -41,8 +39,8 @@ from msgspec.structs import replace
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import hidden_majority, lease, lease_lengths, restarts
-from hashslot.cluster.failover.failover_state import RecoveryStage, Vote
+from hashslot.cluster.failover import copies, hidden_majority, lease, lease_lengths, restarts
+from hashslot.cluster.failover.failover_state import Vote
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import bits_to_slots
@@ -393,11 +391,8 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
 def _premature_failover_reason(core: ClusterCore, candidate: Member, primary: Member, header: BusHeader, now_ms: int) -> str:
     """Return why `candidate` may not replace `primary` yet, or "". A valid lease is a reason, and is no longer renewed."""
     forced = bool(header.message_flags & MessageFlag.FORCE_VOTE)
-    awaits_successor = primary is core.myself and core.recovery.stage is RecoveryStage.WAITING
-    if not (primary.is_failed or forced or awaits_successor):
+    if not (primary.is_failed or forced or core.recovery.successor == candidate.id):
         return "its master is up"
-    if not _is_manual_failover(header) and restarts.has_withdrawn_request(core, primary):
-        return "its master is up, and no longer asks to be replaced"
     if not sync_queries.is_in_sync(core, candidate):
         return "it is not in the in-sync set of its shard"
     since_pong_ms = now_ms - primary.last_pong_sent_ms
@@ -450,13 +445,13 @@ def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Memb
     The better replica may never win, so it counts only for `grace_period_ms` after `primary` has failed. If `primary` has
     not failed but restarted with less data, it counts for that long after its own last request for votes.
     """
-    offset = candidate.offset  # From its last header, or 0 if that offset belongs to another shard.
     timeout_ms = core.settings.node_timeout_ms
     for sibling in primary.replicas:
         since_ms = primary.fail_since_ms if primary.is_failed else sibling.vote_requested_ms
         if not since_ms or now_ms - since_ms >= grace_period_ms(timeout_ms):
             continue
         is_live = not sibling.flags & (FAIL | PFAIL | NOFAILOVER) and now_ms - sibling.data_received_ms <= timeout_ms
-        if sibling is not candidate and is_live and sibling.offset > offset and sync_queries.is_in_sync(core, sibling):
-            return f"replica {sibling.display_name} has more data (offset {sibling.offset} > {offset})"
+        if is_live and copies.is_ahead(core, sibling, candidate) and sync_queries.is_in_sync(core, sibling):
+            evidence = f"offset {sibling.offset} > {candidate.offset}" if sibling.offset > candidate.offset else "by history"
+            return f"replica {sibling.display_name} has more data ({evidence})"
     return ""

@@ -26,7 +26,7 @@ from collections.abc import Collection
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths, restarts
-from hashslot.cluster.failover.failover_state import RecoveryStage
+from hashslot.cluster.failover.succession import find_earlier_primary
 from hashslot.cluster.synchronous import in_sync_set, shard_answers, sync_queries, sync_state
 from hashslot.cluster.synchronous.sync_state import RoundPhase, get_epoch_number, is_synchronous_epoch
 from hashslot.cluster.voters import voter_list
@@ -337,7 +337,7 @@ def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
     It may not while it is loading, rejoining, fenced or waiting to retry, or while a replica may be about to take over.
     """
     sync = core.sync
-    is_undecided = core.rejoining or core.loading or not sync.is_loaded or core.recovery.stage is RecoveryStage.WAITING
+    is_undecided = core.rejoining or core.loading or not sync.is_loaded or restarts.is_undecided(core)
     is_yielding = core.manual_failover.paused or core.myself.lease_blocked_until_ms
     has_voters = core.slotmap.owner_count > 0
     return has_voters and now_ms >= sync.retry_ms and not (is_undecided or is_yielding or sync.stage is SyncStage.FENCED)
@@ -507,7 +507,7 @@ def _wait_for_former_primary(core: ClusterCore, now_ms: int) -> None:
     succession = core.succession
     if succession.former_primary is None and core.voters.taken_ms:
         succession.may_inherit_wait = True
-        succession.former_primary = restarts.find_earlier_primary(core)
+        succession.former_primary = find_earlier_primary(core)
     if succession.former_primary is not None:
         succession.lease_end_ms = max(succession.lease_end_ms, now_ms + lease_lengths.find_longest_ms(core))
 

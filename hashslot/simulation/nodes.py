@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from hashslot.cluster import events, roles
 from hashslot.cluster.driver import ClusterDriver, Transition
 from hashslot.cluster.failover import restarts
-from hashslot.cluster.failover.failover_state import ChallengeStage, RecoveryStage, ReplicationLinkState
+from hashslot.cluster.failover.failover_state import ChallengeStage, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedState
@@ -172,6 +172,8 @@ class SimNode:
         if not self.has_numbers:
             self.cluster.capabilities &= ~int(MessageFlag.NUMBERED)
             self.cluster.myself.lacks_numbers = True
+        if self.behaves_like_redis:
+            self._disable_protections()
         self.running = True
         self.following = (None, "")
         self.loaded_ms = now_ms
@@ -334,7 +336,7 @@ class SimNode:
                 return False
             self.writes = primary_writes[: max(len(self.writes), len(primary_writes) - self.lag)]
             return True
-        if restarts.refuses_replica(primary.cluster, len(self.writes)):
+        if restarts.refuses_replica(primary.cluster):
             return False
         if not self.behaves_like_redis and restarts.refuses_to_overwrite(primary.cluster, self.id):
             return False
@@ -444,7 +446,7 @@ class SimNode:
         cluster = self.cluster
         cluster.capabilities = int(MessageFlag.EXTENSIONS)
         cluster.myself.lacks_numbers = True
-        cluster.recovery.stage = RecoveryStage.DONE
+        cluster.recovery.is_pending = False
         cluster.challenge.stage = ChallengeStage.ABANDONED
 
     def _report_storage(self) -> None:

@@ -21,9 +21,9 @@ from hashslot.cluster.events import (
     SendMessage,
     Tick,
 )
-from hashslot.cluster.failover import elections, lease, manual_failover, restarts, voting
+from hashslot.cluster.failover import elections, lease, manual_failover, restarts, succession, voting
 from hashslot.cluster.failover.elections import DELAY_MS, JITTER_MS, RANK_DELAY_MS
-from hashslot.cluster.failover.failover_state import DataOrigin, ElectionStage, RecoveryStage, ReplicationLinkState, Vote
+from hashslot.cluster.failover.failover_state import DataOrigin, ElectionStage, ReplicationLinkState, Vote
 from hashslot.cluster.failover.manual_failover import OUTCOME_WAIT_MS, FailoverMode
 from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.machine import ClusterMachine
@@ -351,15 +351,14 @@ def test_vote_is_denied_for_a_stale_epoch_or_claim(fields: dict[str, object], wh
 def test_a_primary_that_waits_for_its_replica_votes_for_it() -> None:
     """The replica had missed the RECOVERING flag, and was one vote short for the whole wait. Found by a fault run."""
     cluster = three_shard_machine()
-    cluster.rejoining = True
-    member = cluster.members[D]
-    member.offset, member.has_answered = 100, True
+    cluster.rejoining = cluster.recovery.is_pending = True
     slots = cluster.slotmap.bitmap(ME)
     header_fields = {"primary": ME, "config_epoch": 1, "slots": slots}
     finish(cluster)
     assert request_vote(cluster, D, **header_fields) == (False, f"Failover auth denied to {D} (): its master is up")
     cluster.step(Tick(), NOW)
-    assert cluster.recovery.stage is RecoveryStage.WAITING and cluster.build_header().message_flags & MessageFlag.RECOVERING
+    OutboundPeer(cluster, D).send(ping(header(D, 1, offset=100, primary=ME, slots=slots), kind=MessageType.PONG))
+    assert cluster.recovery.successor == D
     assert request_vote(cluster, D, **header_fields)[0]
 
 
@@ -397,17 +396,16 @@ def test_replica_loaded_from_file_requests_failover_only_while_its_primary_waits
     peer = OutboundPeer(cluster, B)
     waiting = header(B, 2, offset=10, cluster_ok=False, message_flags=MessageFlag.RECOVERING)
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
-    assert not cluster.challenge.is_open, "without the flag, its data may be a newer history"
+    cluster.members[B].acked_ping_ms, cluster.members[B].lease_ms = NOW, T
+    cluster.members[D].has_answered = True
+    assert not restarts.is_named(cluster, NOW), "without the flag, its data may be a newer history"
     peer.send(ping(replace(waiting, offset=100), kind=MessageType.PONG))
-    assert not cluster.challenge.is_open, "equal offsets need no failover"
+    assert not restarts.is_named(cluster, NOW), "equal offsets need no failover"
     peer.send(ping(waiting, kind=MessageType.PONG))
-    assert cluster.challenge.is_open and cluster.election.stage is not ElectionStage.IDLE
+    assert cluster.election.is_named and cluster.election.stage is not ElectionStage.IDLE
+    assert restarts.is_named(cluster, NOW + T - 1) and not restarts.is_named(cluster, NOW + T)
     peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE), kind=MessageType.PONG))
-    assert cluster.challenge.is_open
-    peer.send(ping(replace(waiting, message_flags=MessageFlag.NONE, cluster_ok=True), kind=MessageType.PONG))
-    assert not cluster.challenge.is_open, "the primary has accepted new writes"
-    peer.send(ping(waiting, kind=MessageType.PONG))
-    assert not cluster.challenge.is_open
+    assert cluster.election.stage is ElectionStage.IDLE, "the primary may be about to accept new writes"
 
 
 def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
@@ -891,9 +889,8 @@ def test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_
             ping(header(B, 2, primary=ME, slots=cluster.slotmap.bitmap(ME)), kind=MessageType.PONG)
         )
     else:
-        assert restarts.is_waiting_for_former_primary(cluster, NOW + 10 + T) and not restarts.is_waiting_for_former_primary(
-            cluster, NOW + 11 + T
-        )
+        assert succession.is_waiting_for_former_primary(cluster, NOW + 10 + T)
+        assert not succession.is_waiting_for_former_primary(cluster, NOW + 11 + T)
         cluster.outbox.needs_state_update = True
         cluster.set_offset(100, NOW + 100)
     assert cluster.ok

@@ -18,7 +18,7 @@ OFFSET = 100
 def restart_and_answer(replica_offsets: list[int]) -> bool:
     """Restart a primary, answer one round of its pings for each of `replica_offsets`, and return whether it serves."""
     cluster = ClusterMachine.from_saved(three_shard_machine().saved_state(), SETTINGS, Random(1), now_ms=NOW)
-    cluster.rejoining = True
+    cluster.rejoining = cluster.recovery.is_pending = True
     cluster.set_offset(OFFSET, NOW)
     cluster.step(Tick(), NOW)
     peers = {node: OutboundPeer(cluster, node) for node in (B, C, D)}

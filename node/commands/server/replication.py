@@ -117,8 +117,6 @@ def psync(ctx: Context, args: Args) -> Reply:
     _check_sync_allowed(ctx)
     first_missing = parse_integer(args[2])
     cluster = ctx.node.cluster
-    if cluster is not None and args[1] != b"?" and restarts.refuses_replica(cluster, first_missing - 1):
-        raise CommandError("NOMASTERLINK Can't SYNC while a replica that may have more data can take over")
     replication = ctx.node.replication
     has_other_data = args[1] != b"?" and not replication.shares_history(args[1])
     node_id = replication.primary_side.get_capabilities(ctx.client).node_id

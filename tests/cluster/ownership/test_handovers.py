@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.events import ClusterError, Persist, SendMessage, SlotsLost
 from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.failover.rejoining import BOOT_DELAY_MS
 from hashslot.cluster.ownership.handovers import NO_SHARD, REPLICA_WAIT_MS
 from hashslot.cluster.resharding.migration import ExportJob, Stage
 from hashslot.cluster.slotmap import SlotGrant, name_migration
@@ -258,7 +259,7 @@ def test_restarted_source_commits_its_pending_handover_once_it_is_confirmed():
     fake.run(500)
     begin(fake)
     fake.restart()
-    fake.run(REPLICA_WAIT_MS + 500, silent=[D])
+    fake.run(BOOT_DELAY_MS, silent=[D])
     assert fake.owner(MINE) == ME and not fake.cluster.is_confirmed
     fake[D].pending = (GIVEN,)
     assert SlotsLost((MINE,)) in fake[D].answer()

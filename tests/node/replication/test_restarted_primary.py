@@ -11,7 +11,7 @@ def await_replica(cluster):
     replica = Member(OTHER, flags=int(NodeFlag.REPLICA))
     cluster.gossip.members.add(replica)
     cluster.gossip.members.set_primary(replica, cluster.myself)
-    cluster.ok, cluster.rejoining = False, True
+    cluster.ok, cluster.recovery.is_pending = False, True
     cluster.is_confirmed = restarts.is_confirmed(cluster)
 
 
@@ -24,7 +24,7 @@ def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead(tmp_pat
     node.drop_slots([primary.run("CLUSTER", "KEYSLOT", "k")])
     assert node.replication.offset == 0 and primary.run("KEYS", "*") == []
     node.cluster.members[OTHER].acked_ping_ms = primary.io.monotonic_ms()  # The replica answers, and is not ahead.
-    node.cluster.rejoining, node.cluster.is_confirmed = False, True
+    node.cluster.recovery.is_pending, node.cluster.is_confirmed = False, True
     while node.migrations.cleaner:
         (primary.io.pending_callbacks or primary.io.timers).pop(0)()
     assert node.replication.offset > 0
@@ -50,6 +50,6 @@ def test_nothing_is_expired_evicted_or_written_while_a_replica_may_be_ahead(tmp_
     new.run("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", 1)
     node.memory.evict_if_needed()
     assert new.run("DBSIZE") == 1
-    cluster.rejoining, cluster.is_confirmed = False, True
+    cluster.recovery.is_pending, cluster.is_confirmed = False, True
     node.on_slots_changed()
     assert node.expiry.expire_keys(100_000) == 1

@@ -30,8 +30,9 @@ COMPILED = {
     "pings sync_status verification",
     "hashslot/cluster": "core driver epochs events health idle machine roles saved_state saving settings slotmap "
     "inquiry_state outages transitions",
-    "hashslot/cluster/failover": "copies elections failover_state file_candidates hidden_majority isolated_primary lease "
-    "lease_lengths lease_state manual_failover primary_link rejoining replica_migration restarts voting write_confirmation",
+    "hashslot/cluster/failover": "challenges copies elections failover_state hidden_majority isolated_primary lease "
+    "lease_lengths lease_state manual_failover primary_link rejoining replica_migration restarts succession voting "
+    "write_confirmation",
     "hashslot/cluster/ownership": "claims handovers numbers pacing transfers",
     "hashslot/cluster/synchronous": "in_sync_set shard_answers sync_epochs sync_queries sync_state sync_waits",
     "hashslot/cluster/voters": "voter_list voter_rounds voter_state",

@@ -378,6 +378,7 @@ def test_primary_that_restarts_empty_does_not_wipe_its_replica(away_ms: int, pla
     slot = own_slot(primary)
     replica = replicas_of(nodes, primary)[0]
     primary.behaves_like_redis, replica.behaves_like_redis = plain == "primary", plain == "replica"
+    world.run(T)  # The others learn what kind of server it is.
     primary.kill()
     world.run(away_ms)
     primary.start()

@@ -419,13 +419,25 @@ def restart_shard_with_unequal_files(load_ms: int):
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-@pytest.mark.parametrize("load_ms", [700, LONG_MS])
-def test_loading_replica_takes_over_if_its_restarted_primary_fails_again(load_ms, fault):
-    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(load_ms)
+def test_named_replica_takes_over_if_it_has_loaded_before_the_name_lapses(fault):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(700)
     containers.world.run(500)
     getattr(primary, fault)()
-    containers.world.run(load_ms + 2 * TIMEOUT_MS)
+    containers.world.run(700 + 2 * TIMEOUT_MS)
     containers.assert_recovers(outdated, sibling)
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_loading_replica_waits_for_its_restarted_primary_if_that_fails_again(fault):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(LONG_MS)
+    containers.world.run(500)
+    getattr(primary, fault)()
+    containers.world.run(LONG_MS + 2 * TIMEOUT_MS)
+    assert describe_outage(outdated) == describe_outage(sibling) == (Reason.LACKS_DATA, [primary.id])
+    primary.resume()
+    containers.world.revive_nodes([primary])
+    containers.world.run(TIMEOUT_MS)
+    containers.assert_recovers(primary, outdated, sibling)
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
@@ -452,21 +464,21 @@ def test_outdated_replica_replaces_an_older_primary_if_the_better_one_stays_down
     containers.world.run(500)
     sibling.kill()
     containers.world.run(4 * TIMEOUT_MS)
+    assert describe_outage(primary) == (Reason.LACKS_DATA, [outdated.id, sibling.id])
+    containers.world.run(max_wait_ms(TIMEOUT_MS) - 3 * TIMEOUT_MS)
     assert outdated.cluster.served_slots[0] and primary.writes == WRITES[:2]
 
 
-@pytest.mark.parametrize("downtime_ms", [300, 600])
-def test_newest_file_wins_without_waiting_for_a_routine_ping_if_a_third_replica_stays_down(downtime_ms):
-    containers = Containers(replicas=3, timeout_ms=15_000).found()
+def test_newest_file_wins_after_a_limited_wait_if_a_third_replica_stays_down():
+    containers = Containers(replicas=3).found()
     primary, outdated, sibling, absent = containers.nodes[::3]
     for node in (primary, outdated, sibling, absent):
         node.kill()
     del primary.writes[1:]
     outdated.writes.pop()
-    containers.world.run(downtime_ms)
     for node in (primary, outdated, sibling):
         node.start()
-    containers.world.run(2000)
+    containers.world.run(max_wait_ms(TIMEOUT_MS) + TIMEOUT_MS)
     assert sibling.cluster.served_slots[0] and sibling.writes == WRITES
 
 
@@ -482,14 +494,16 @@ def test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_l
     containers.world.run(TIMEOUT_MS)
     primary.kill()
     containers.world.run(LONG_MS + 2 * TIMEOUT_MS)
-    containers.assert_recovers(outdated, sibling)
+    primary.start()
+    containers.world.run(TIMEOUT_MS)
+    containers.assert_recovers(primary, outdated, sibling)
 
 
 @pytest.mark.parametrize("fault", ["pause", "partition"])
 def test_older_primary_still_waits_for_its_successor_after_a_long_absence(fault):
     containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(TIMEOUT_MS)
     world = containers.world
-    outdated.kill()  # Its sibling cannot know whose file is newer, and waits for the primary.
+    outdated.kill()  # Its file may be the newest, so the primary names no successor at first.
     world.run(500)
     if fault == "pause":
         primary.pause()
@@ -499,8 +513,8 @@ def test_older_primary_still_waits_for_its_successor_after_a_long_absence(fault)
     primary.resume()
     world.network.heal()
     world.run(200)
-    assert primary.cluster.recovery.wants_successor
-    world.run(2 * TIMEOUT_MS)
+    assert not primary.cluster.is_confirmed
+    world.run(max_wait_ms(TIMEOUT_MS) + TIMEOUT_MS)
     containers.assert_recovers(primary, sibling)
 
 
@@ -552,9 +566,9 @@ def isolate_standing_replica(has_only_file=False, has_lost_data=False, shards=3)
     primary.start(replace(primary.saved, storage=PARTIAL_STORAGE) if has_lost_data else primary.saved)
     for _ in range(TIMEOUT_MS):
         containers.world.run(1)
-        if replica.cluster.challenge.is_open and primary.cluster.recovery.wants_successor:
+        if replica.cluster.election.is_named:
             break
-    assert replica.cluster.challenge.is_open
+    assert replica.cluster.election.is_named
     separate(containers, replica, containers.nodes)
     return containers
 
@@ -580,14 +594,13 @@ def test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting(h
     assert primary.writes == replica.writes == [1, 4, 5]
 
 
-def test_primary_that_gives_up_waiting_does_not_serve_before_a_majority_knows():
+def test_primary_that_loses_its_majority_just_before_its_limit_does_not_give_up():
     containers = isolate_standing_replica(has_only_file=True)
     world, primary = containers.world, containers.primary
     world.run(max_wait_ms(TIMEOUT_MS) - 200)
     separate(containers, primary, containers.nodes)
     containers.run(2 * TIMEOUT_MS)
-    assert primary.cluster.recovery.withdrawn_ms
-    world.run_until(lambda: containers.replica.cluster.served_slots[0], LONG_MS)
+    assert not primary.cluster.is_confirmed
     world.network.heal()
     containers.assert_recovers(primary, containers.replica)
 
@@ -726,7 +739,7 @@ def test_older_primary_without_a_majority_reports_that_it_needs_a_successor():
     primary.writes.clear()
     primary.start()
     containers.run(LONG_MS)
-    assert describe_outage(primary) == (Reason.LACKS_DATA, [voter.id])
+    assert describe_outage(primary) == (Reason.LACKS_DATA, [replica.id, voter.id])
     containers.fail_over(replica, FailoverMode.TAKEOVER)
     containers.run(LONG_MS)
     assert describe_outage(replica) == (Reason.NO_MAJORITY, [voter.id])
@@ -739,7 +752,7 @@ def test_replica_still_replaces_a_primary_that_has_given_up_waiting_but_cannot_s
     for node in other_shard:
         node.kill()
     containers.run(LONG_MS)
-    assert not containers.primary.cluster.recovery.wants_successor
+    assert containers.primary.cluster.recovery.successor is None
     containers.world.network.heal()
     containers.run(LONG_MS)
     for node in other_shard:

@@ -130,7 +130,7 @@ def test_replicas_that_have_lost_contact_compare_offsets_before_they_replace_a_r
     shard.world.run(2 * TIMEOUT_MS)
     shard.world.network.heal()
     separate(shard, ahead, shard.primary, behind)  # So that the other replica learns of the restart first.
-    shard.world.run_until(lambda: behind.cluster.challenge.is_open or behind.cluster.myself.is_voter, TIMEOUT_MS)
+    shard.world.run_until(lambda: behind.cluster.election.is_named or behind.cluster.myself.is_voter, TIMEOUT_MS)
     shard.world.network.heal()
     shard.world.run_until(lambda: ahead.cluster.myself.is_voter, TIMEOUT_MS)
     assert shard.has_all_acknowledged(ahead)
@@ -163,7 +163,7 @@ def test_replica_that_loses_its_restarted_primary_no_longer_counts_on_its_vote(h
     shard.world.network.heal()
     separate(shard, ahead, shard.replica, shard.voters[0])
     shard.primary.start()
-    shard.world.run_until(lambda: ahead.cluster.challenge.is_open, TIMEOUT_MS)
+    shard.world.run_until(lambda: ahead.cluster.election.is_named, TIMEOUT_MS)
     separate(shard, ahead, shard.primary)
     shard.world.run_until(lambda: shard.replica.cluster.myself.is_voter, 5 * TIMEOUT_MS)
     assert shard.replica.writes

@@ -13,14 +13,16 @@ import pytest
 
 from hashslot.cluster import epochs, inquiry, restoring, roles
 from hashslot.cluster.failover import (
+    challenges,
+    copies,
     elections,
-    file_candidates,
     lease,
     lease_lengths,
     manual_failover,
     rejoining,
     replica_migration,
     restarts,
+    succession,
     voting,
     write_confirmation,
 )
@@ -137,19 +139,18 @@ DISABLED = {
     "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
     "test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart": [returning(elections, "find_data_obstacle", None)],
     "test_shard_waits_for_its_owner_instead_of_electing_a_node_with_an_outdated_file": [
-        without(elections, "find_data_obstacle", "core.history.origin is DataOrigin.FILE", "False")
+        without(elections, "_find_staleness", "core.history.origin is DataOrigin.FILE", "False")
     ],
     "test_best_replica_replaces_a_primary_that_restarts_empty": [
         returning(restarts, "should_wait_for_replica", False),
-        returning(restarts, "_can_request_failover", False),
         returning(restarts, "refuses_replica", False),
     ],
     "test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_limited_time": [
-        returning(restarts, "can_accept_full_sync", True)
+        returning(challenges, "can_accept_full_sync", True)
     ],
-    "test_primary_with_incomplete_files_waits_for_its_shard": [returning(restarts, "_should_wait_for_shard", False)],
+    "test_primary_with_incomplete_files_waits_for_its_shard": [returning(restarts, "on_files_incomplete", None)],
     "test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_expires": [
-        returning(restarts, "on_election_won", None)
+        returning(succession, "on_election_won", None)
     ],
     "test_restarted_primary_keeps_its_slots_and_its_epoch_and_is_not_copied_until_it_is_confirmed": [
         returning(restarts, "is_confirmed", True)
@@ -242,7 +243,9 @@ DISABLED = {
     "test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up": [
         returning(replica_migration, "_is_needed_in_sync", False)
     ],
-    "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
+    "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [
+        returning(succession, "on_election_won", None)
+    ],
     "test_replica_does_not_take_a_handover_to_its_former_sibling_for_a_failover": [
         returning(claims, "_may_have_left_shard", False)
     ],
@@ -294,14 +297,14 @@ DISABLED = {
         without(manual_failover, "on_mfstart", "if core.succession.former_primary is not None:", "if False:")
     ],
     "test_winner_waits_for_the_lease_that_its_predecessor_was_waiting_for": [
-        returning(restarts, "find_earlier_primary", None)
+        returning(succession, "find_earlier_primary", None)
     ],
-    "test_restarted_winner_waits_for_every_earlier_primary": [returning(restarts, "find_earlier_primary", None)],
+    "test_restarted_winner_waits_for_every_earlier_primary": [returning(succession, "find_earlier_primary", None)],
     "test_winner_waits_for_an_earlier_primary_whose_promotion_it_has_missed": [
-        returning(restarts, "_may_have_missed_promotion", False)
+        returning(succession, "_may_have_missed_promotion", False)
     ],
     "test_winner_waits_for_a_predecessor_whose_first_claim_it_has_missed": [
-        without(restarts, "_has_stepped_down", "sync_queries.get_required_epoch(core, core.myself)", "False")
+        without(succession, "_has_stepped_down", "sync_queries.get_required_epoch(core, core.myself)", "False")
     ],
     "test_replaced_primary_without_slots_does_not_fence_its_successor": [
         returning(sync_epochs, "_may_have_successor", False)
@@ -316,54 +319,38 @@ DISABLED = {
     "test_primary_with_shortened_files_waits_for_its_late_replica_even_after_another_restart": [
         returning(restarts, "on_data_lost", None)
     ],
-    "test_replica_with_shortened_files_leaves_the_election_to_a_late_sibling": [
-        without(restarts, "_can_request_failover", "core.history.is_partial", "False")
-    ],
     "test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name": [returning(inquiry, "_list_states", [])],
-    "test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_has_answered": [
-        without(restarts, "_should_wait_for_shard", "core.history.is_partial", "False")
+    "test_longer_file_of_an_abandoned_history_does_not_replace_later_writes": [returning(copies, "_get_own_history", 0)],
+    "test_replica_with_an_abandoned_history_is_not_elected_instead_of_one_with_later_writes": [
+        returning(copies, "_get_own_history", 0)
     ],
-    "test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading": [
-        returning(file_candidates, "is_delay_suspended", False)
-    ],
-    "test_outdated_replica_waits_for_its_primary_if_the_better_one_was_not_asked_to_take_over": [
-        without(file_candidates, "is_delay_suspended", "not is_asking", "False")
-    ],
-    "test_newest_file_wins_without_waiting_for_a_routine_ping_if_a_third_replica_stays_down": [
-        returning(file_candidates, "ping_primary_when_due", None)
+    "test_former_primary_with_the_newest_file_replaces_its_successor": [
+        without(restarts, "_list_candidates", "core.gossip.members.others()", "core.myself.replicas")
     ],
     "test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_loading": [
-        returning(restarts, "_would_spread_older_data", False)
+        returning(restarts, "refuses_replica", False)
     ],
-    "test_older_primary_still_waits_for_its_successor_after_a_long_absence": [
-        returning(restarts, "_is_election_held_up", False)
+    "test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway": [
+        without(restarts, "should_wait_for_replica", "if not has_coverage:", "if False:")
+    ],
+    "test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading": [
+        without(restarts, "_find_best", "copies.is_ahead(core, node, best)", "False")
+    ],
+    "test_replica_that_has_lost_its_data_since_its_report_is_not_named": [returning(restarts, "_is_present", True)],
+    "test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age": [
+        without(elections, "find_data_obstacle", "is_named and obstacle", "False and obstacle")
+    ],
+    "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
+        without(restarts, "is_named", "now_ms < primary.acked_ping_ms + primary.lease_ms", "True")
+    ],
+    "test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent": [
+        without(restarts, "_advance_clock", "answers < quorum(core.voter_count)", "False")
+    ],
+    "test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first": [
+        returning(restarts, "_should_wait_for_absent", False)
     ],
     "test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary": [
         returning(replica_migration, "_may_have_newest_data", False)
-    ],
-    "test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_request": [
-        returning(restarts, "_has_request_expired", False)
-    ],
-    "test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent": [
-        returning(restarts, "_is_election_held_up", False)
-    ],
-    "test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age": [
-        returning(restarts, "is_invited", False)
-    ],
-    "test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first": [
-        returning(restarts, "_should_wait_for_sibling", False)
-    ],
-    "test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_chance_to_take_over": [
-        returning(restarts, "_is_primary_held_up", False)
-    ],
-    "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
-        returning(restarts, "has_withdrawn_request", False)
-    ],
-    "test_primary_that_gives_up_waiting_does_not_serve_before_a_majority_knows": [
-        returning(restarts, "is_withdrawal_pending", False)
-    ],
-    "test_empty_primary_asks_for_no_successor_while_a_replica_is_loading": [
-        without(restarts, "_should_wait_for_shard", "len(peers) > 1", "False")
     ],
     "test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files": [
         without(inquiry, "record_answer", "header.slots != NO_SLOTS:", "False:")
