@@ -43,6 +43,12 @@ def set_files_aside(config: Config, offset: int) -> None:
     )
 
 
+def has_files_set_aside(config: Config) -> bool:
+    """Return whether `set_files_aside` has kept files that have not been deleted since."""
+    copy = os.path.join(config.dir, DIRECTORY_NAME)
+    return any(os.path.exists(os.path.join(copy, name)) for name in (config.dbfilename, config.appenddirname))
+
+
 def _replace_copy(copy: Path, unfinished: Path) -> None:
     """Replace the contents of the directory `copy` with those of `unfinished`, and remove `unfinished`.
 

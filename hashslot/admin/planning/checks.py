@@ -195,7 +195,7 @@ def _check_cluster_state(observed: ObservedCluster) -> Iterator[Problem]:
 
 
 def _check_storage(observed: ObservedCluster) -> Iterator[Problem]:
-    """Yield a problem for each node that cannot write its files, or is still loading them."""
+    """Yield a problem for each node that cannot write its files, is still loading them, or has set old ones aside."""
     advice = "see its log for the cause. If its disk is full, make room: the node then recovers by itself"
     for member in observed.reachable_nodes:
         if member.is_directory_deleted:
@@ -209,6 +209,10 @@ def _check_storage(observed: ObservedCluster) -> Iterator[Problem]:
             yield Problem("snapshot-error", text, advice_to_save, Severity.WARNING, nodes=(member.id,))
         if member.is_loading:
             yield Problem("loading", f"{member.name} is loading its data", "", Severity.WARNING, nodes=(member.id,))
+        if member.has_files_set_aside:
+            text = f"{member.name} keeps old data files in discarded/, which may have writes that its shard has given up"
+            advice_to_read = "to read them, start a standalone node on a copy; then delete the RDB file and AOF there"
+            yield Problem("set-aside", text, advice_to_read, Severity.WARNING, nodes=(member.id,))
 
 
 def _check_refused_writes(observed: ObservedCluster) -> Iterator[Problem]:

@@ -160,6 +160,8 @@ class ObservedNode(Struct, frozen=True):
     """A replica's replication link: "up", "down" or "syncing". "" for a primary or if unknown."""
     offset: int = 0
     """The replication offset in bytes."""
+    history: int = 0
+    """The number of the history that its data belongs to, or 0 if it has none."""
     nodename: str = ""
     server: str = ""
     """The server's name and version, such as "valkey 9.1.2"."""
@@ -175,6 +177,8 @@ class ObservedNode(Struct, frozen=True):
     """Its `availability_zone` in INFO server. "" if it has none, or could not be queried."""
     is_loading: bool = False
     is_directory_deleted: bool = False
+    has_files_set_aside: bool = False
+    """Whether it keeps the files of data that a full sync has replaced."""
     has_aof_error: bool = False
     """Whether its last write to the append-only file has failed."""
     has_snapshot_error: bool = False
@@ -258,6 +262,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         current_epoch=int(fields.get("cluster_current_epoch", 0)),
         link_status=link_status if fields.get("role") == "slave" else "",
         offset=int(fields.get("slave_repl_offset") or fields.get("master_repl_offset") or 0),
+        history=int(fields.get("cluster_history", 0)),
         server=f"{kind} {version}".strip(),
         sync_state=fields.get("sync_state", "").replace("off", ""),
         sync_warnings=tuple(fields.get("sync_warnings", "").split()),
@@ -266,6 +271,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         zone=fields.get("availability_zone", ""),
         is_loading=fields.get("loading") == "1",
         is_directory_deleted=fields.get("dir_deleted") == "1",
+        has_files_set_aside=fields.get("cluster_files_set_aside") == "1",
         has_aof_error=has_aof_error(fields),
         has_snapshot_error=fields.get("rdb_last_bgsave_status") == "err",
         down_reason=parse_down_reason(fields),

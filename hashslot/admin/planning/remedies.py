@@ -141,7 +141,13 @@ def _propose_new_owners(observed: ObservedCluster, owners: Sequence[ObservedNode
 def _choose_successor(observed: ObservedCluster, owner: ObservedNode) -> ObservedNode | None:
     """Return the reachable node with the best data in the shard of `owner`, or None if none is reachable."""
     shard = [member for member in (owner, *observed.replicas_of(owner.id)) if member.is_reachable]
-    return max(shard, key=lambda member: (member.sync_state == "in-sync", member.offset, member.keys or 0), default=None)
+    has_histories = all(member.history or not member.offset for member in shard)
+
+    def rank(member: ObservedNode) -> tuple[bool, int, int, int]:
+        """Return a sort key that is greater for better data."""
+        return member.sync_state == "in-sync", member.history if has_histories else 0, member.offset, member.keys or 0
+
+    return max(shard, key=rank, default=None)
 
 
 def _build_failover(

@@ -22,6 +22,7 @@ from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.protocol.registry import Command
 from hashslot.node.protocol.resp import ReusedArray
+from hashslot.node.replication.discarded import has_files_set_aside
 from hashslot.node.settings.compound_types import format_trimmed_float
 from hashslot.node.state.client import SlowPathFlags, WatchedKey, list_busy_clients
 
@@ -558,6 +559,8 @@ def _format_cluster_section(node: Node) -> str:
     fields: dict[str, int | str] = {
         "cluster_enabled": 1,
         "cluster_discarded_sets": len(node.discard_saver.directory.sets),
+        "cluster_files_set_aside": int(has_files_set_aside(node.config)),
+        "cluster_history": node.replication.history,
         "cluster_dir_deleted": int(_is_working_directory_deleted()),
         **build_alert_fields(node),
         **(synchronous.count_for_alerts() if synchronous else {}),
