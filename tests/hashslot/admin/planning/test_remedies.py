@@ -36,6 +36,13 @@ def summarize(down=(), fields=None, *, is_flagged=True):
     ("down", "fields", "command", "slots"),
     [
         ([1], {}, "cli -h h -p 5 CLUSTER FAILOVER FORCE", ((0, 99),)),
+        (
+            [1],
+            {4: {"cluster_history": "2"}, 5: {"cluster_history": "1"}},
+            "cli -h h -p 4 CLUSTER FAILOVER FORCE",
+            ((0, 99),),
+        ),
+        ([1], {4: {"cluster_history": "2"}}, "cli -h h -p 5 CLUSTER FAILOVER FORCE", ((0, 99),)),
         ([1, 2], {}, "cli -h h -p 5 CLUSTER FAILOVER TAKEOVER", ((0, 99),)),
         ([1, 2], {4: {"sync_state": "in-sync"}}, "cli -h h -p 4 CLUSTER FAILOVER TAKEOVER", ((0, 99),)),
         ([5], {1: {"sync_state": "fenced"}}, "cli -h h -p 4 CLUSTER FAILOVER TAKEOVER", ((0, 99),)),

@@ -42,6 +42,12 @@ def test_health_follows_from_the_problems(fields, health, causes):
     assert (verdict.health, {problem.kind for problem in verdict.causes}) == (health, causes)
 
 
+def test_files_that_were_set_aside_are_mentioned_but_leave_the_cluster_healthy():
+    observed = observe({"cluster_files_set_aside": "1"})
+    verdict = judge_cluster(observed, find_problems(observed), DiscardedListing((), {}))
+    assert verdict.health == "healthy" and "set-aside" in {problem.kind for problem in verdict.problems}
+
+
 def test_node_with_an_unusual_setting_is_named_and_maxmemory_is_compared_within_a_shard():
     settings = {
         A: {"appendfsync": "always", "maxmemory": "1", "sync-eligible": "yes"},

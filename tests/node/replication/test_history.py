@@ -1,0 +1,114 @@
+"""A copy keeps its history number in memory, in the replication stream, in its RDB file and in its AOF."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from hashslot.node.protocol.resp import encode_request
+from hashslot.node.replication.history import build_marker, find_highest_marker, parse_marker
+from tests.support.fakes.machines import ME, B, D
+from tests.support.simulated.shards import PORTS, Shards
+
+KEY = "b"
+"""In slot 3300, which ME owns and D replicates."""
+STORAGES = pytest.mark.parametrize("appendonly", ["yes", "no"])
+
+
+def get_history(member):
+    return member.node.replication.history
+
+
+def start_shards(**settings):
+    shards = Shards(**settings)
+    shards.until(lambda: get_history(shards.nodes[ME]) == get_history(shards.nodes[D]) > 0)
+    shards.query(ME, "SET", KEY, 1)
+    shards.settle()
+    return shards
+
+
+def fail_over(shards):
+    """Promote D, and return its history number once ME has it too."""
+    earlier = get_history(shards.nodes[D])
+    shards.nodes[D].run("CLUSTER", "FAILOVER")
+    shards.until(lambda: get_history(shards.nodes[ME]) == get_history(shards.nodes[D]) > earlier)
+    shards.settle()
+    return get_history(shards.nodes[D])
+
+
+def restart(shards, node_id):
+    """Restart a node. Return its history number before it loads its files, and afterwards."""
+    seen = []
+    member = shards.node(PORTS[node_id], lambda member: seen.append(get_history(member)), **shards.nodes[node_id].settings)
+    shards.nodes[node_id] = member
+    return [*seen, get_history(member)]
+
+
+@pytest.mark.parametrize("storage", ["snapshot", "aof", "rewritten aof"])
+def test_replica_knows_its_history_before_it_has_loaded_its_files(storage):
+    shards = start_shards(appendonly="no" if storage == "snapshot" else "yes")
+    history = fail_over(shards)
+    if storage != "aof":
+        shards.nodes[ME].run("SAVE" if storage == "snapshot" else "BGREWRITEAOF")
+    shards.advance(2000)
+    shards.nodes[D].loop.close()
+    assert restart(shards, ME) == [history, history]
+
+
+def test_value_that_looks_like_a_marker_does_not_change_the_loaded_history():
+    shards = start_shards(appendonly="yes", appendfsync="always")
+    history = get_history(shards.nodes[ME])
+    shards.query(ME, "SET", KEY, encode_request(build_marker(history + 5)))
+    shards.settle()
+    shards.nodes[ME].loop.close()
+    assert restart(shards, D)[-1] == history
+
+
+def test_client_cannot_set_the_history():
+    shards = start_shards()
+    history = get_history(shards.nodes[D])
+    shards.nodes[D].run(*build_marker(history + 5))
+    assert get_history(shards.nodes[D]) == history
+
+
+@STORAGES
+def test_restarted_primary_begins_a_later_history_and_its_replica_resumes(appendonly):
+    shards = start_shards(appendonly=appendonly, appendfsync="always")
+    earlier = get_history(shards.nodes[ME])
+    shards.nodes[ME].run("SAVE")
+    restart(shards, ME)
+    shards.until(lambda: get_history(shards.nodes[ME]) == get_history(shards.nodes[D]) > earlier)
+    assert shards.nodes[ME].node.stats.sync_full == 0
+
+
+def test_history_of_another_shards_file_does_not_count():
+    shards = start_shards()
+    shards.nodes[B].run("SAVE")
+    shutil.copy(Path(shards.nodes[B].settings["dir"], "dump.rdb"), shards.nodes[ME].settings["dir"])
+    assert get_history(shards.nodes[B]) > 0
+    assert restart(shards, ME)[0] == 0
+
+
+def test_files_of_a_late_copy_are_set_aside_and_reported():
+    shards = start_shards(appendonly="no")
+    replica = shards.nodes[D]
+    replica.run("SAVE")
+    replica.loop.close()
+    restart(shards, ME)
+    shards.until(lambda: shards.nodes[ME].node.cluster.ok)
+    restart(shards, D)
+    shards.settle()
+    assert shards.query(ME, "GET", KEY) is None
+    assert b"cluster_files_set_aside:1" in shards.pipeline(D, "INFO cluster")[0]
+    Path(replica.settings["dir"], "discarded", "dump.rdb").unlink()
+    assert b"cluster_files_set_aside:0" in shards.pipeline(D, "INFO cluster")[0]
+
+
+def test_marker_is_found_wherever_the_stream_is_cut_into_chunks():
+    stream = b"x" * 200 + encode_request(build_marker(10**37)) + encode_request(build_marker(7))
+    assert {find_highest_marker([stream[:cut], stream[cut:]]) for cut in range(len(stream))} == {10**37}
+
+
+@pytest.mark.parametrize("number", [b"", b"-1", b"1e9", b"9" * 39, b"1\n"])
+def test_malformed_marker_is_ignored(number):
+    assert parse_marker([*build_marker(1)[:-1], number]) == 0
