@@ -229,11 +229,10 @@ def _is_known_best_candidate(core: ClusterCore, primary: Member, now_ms: int) ->
     the result is false for a short time, so that their replicas request votes first.
 
     Unless `primary` has failed, an unreachable sibling counts too, because the voters protect it only once it has stood.
-    A primary that has named this replica has already compared the copies.
     """
     election = core.election
     myself = core.myself
-    for sibling in () if election.is_named else _eligible_siblings(core, primary):
+    for sibling in _eligible_siblings(core, primary):
         if sibling.is_down and primary.is_failed:
             continue
         wins_tie = sibling.id < myself.id and not copies.is_ahead(core, myself, sibling)

@@ -83,10 +83,16 @@ def is_undecided(core: ClusterCore) -> bool:
 
 def _list_candidates(core: ClusterCore) -> list[Member]:
     """Return the other nodes of this primary's shard that could take over from it, including its predecessors."""
-    nodes = [node for node in core.gossip.members.others() if core.get_shard_name(node) == core.shard_name]
+    nodes = core.myself.replicas if _is_protected_by_in_sync_set(core) else core.gossip.members.others()
+    nodes = [node for node in nodes if core.get_shard_name(node) == core.shard_name]
     if not core.recovery.lacks_data:
         nodes = [node for node in nodes if not node.flags & NOFAILOVER]
     return [node for node in nodes if not node.has_answered or sync_queries.is_in_sync(core, node)]
+
+
+def _is_protected_by_in_sync_set(core: ClusterCore) -> bool:
+    """Return whether this primary will serve only if it has all acknowledged writes, and does not know that it lacks any."""
+    return bool(sync_queries.get_required_epoch(core, core.myself)) and not core.recovery.lacks_data
 
 
 def _is_fit(node: Member) -> bool:
@@ -151,7 +157,7 @@ def _is_present(node: Member) -> bool:
 def _find_best(core: ClusterCore, nodes: list[Member]) -> Member | None:
     """Return the one of `nodes` with the best copy. Of equal ones, a hashslot node that has loaded it takes over soonest."""
     best = None
-    for node in sorted(nodes, key=lambda node: (not node.is_hashslot, is_loading(node))):
+    for node in sorted(nodes, key=lambda node: (not node.is_hashslot, is_loading(node), node.id)):
         if best is None or copies.is_ahead(core, node, best):
             best = node
     return best
@@ -185,12 +191,11 @@ def _should_wait_for_absent(core: ClusterCore, absent: list[Member], best: Membe
     recovery = core.recovery
     timeout_ms = core.settings.node_timeout_ms
     waited_ms = (lease.majority_acked_ms(core) if lease.is_needed(core) else now_ms) - recovery.since_ms
-    has_in_sync_set = bool(sync_queries.get_required_epoch(core, core.myself)) and not recovery.lacks_data
     # Nodes that are absent together are flagged moments apart. In between, the slots would seem to be covered.
     silent_owners = [owner for owner in core.list_owners() if owner is not core.myself and not owner.has_answered]
     may_be_running = any(not node.is_failed for node in absent + silent_owners)
-    if has_in_sync_set or (best is not None and _is_fit(best)):  # No more is lost than in an ordinary failover.
-        return may_be_running and waited_ms <= timeout_ms
+    if _is_protected_by_in_sync_set(core) or (best is not None and _is_fit(best)):
+        return may_be_running and waited_ms <= timeout_ms  # No more is at stake than in an ordinary failover.
     if recovery.lacks_data or now_ms - recovery.since_ms <= _MIN_WAIT_MS:
         return True
     has_lost_writes = bool(_list_ahead(core))

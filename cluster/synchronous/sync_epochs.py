@@ -25,8 +25,7 @@ from collections.abc import Collection
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import lease_lengths, restarts
-from hashslot.cluster.failover.succession import find_earlier_primary
+from hashslot.cluster.failover import lease_lengths, restarts, succession
 from hashslot.cluster.synchronous import in_sync_set, shard_answers, sync_queries, sync_state
 from hashslot.cluster.synchronous.sync_state import RoundPhase, get_epoch_number, is_synchronous_epoch
 from hashslot.cluster.voters import voter_list
@@ -504,12 +503,12 @@ def _wait_for_former_primary(core: ClusterCore, now_ms: int) -> None:
     The wait starts now and not at the election. Only now does every majority that could renew the earlier primary's lease
     include a node that knows of this primary.
     """
-    succession = core.succession
-    if succession.former_primary is None and core.voters.taken_ms:
-        succession.may_inherit_wait = True
-        succession.former_primary = find_earlier_primary(core)
-    if succession.former_primary is not None:
-        succession.lease_end_ms = max(succession.lease_end_ms, now_ms + lease_lengths.find_longest_ms(core))
+    wait = core.succession
+    if wait.former_primary is None and core.voters.taken_ms:
+        wait.may_inherit_wait = True
+        wait.former_primary = succession.find_earlier_primary(core)
+    if wait.former_primary is not None:
+        wait.lease_end_ms = max(wait.lease_end_ms, now_ms + lease_lengths.find_longest_ms(core))
 
 
 # Roles and restarts ---------------------------------------------------------------------------------------------------

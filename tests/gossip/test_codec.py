@@ -21,6 +21,7 @@ from hashslot.gossip.codec import (
     encode_light_messages,
     frame_length,
 )
+from hashslot.gossip.copy_status import CopyStatus
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.handover_status import MAX_NUMBER, NO_HANDOVERS, HandoverStatus, Record
 from hashslot.gossip.ids import ClientAddress, NodeId, ShardId
@@ -90,6 +91,7 @@ extensions = st.builds(
     human_nodename=nodenames,
     shard_id=st.none() | ids.map(ShardId),
     forgotten=st.lists(st.tuples(ids, u64), max_size=3).map(tuple),
+    copy=st.none() | st.builds(CopyStatus, st.integers(0, 2**128 - 1), u64, st.booleans()),
     unknown=st.lists(
         st.tuples(st.integers(8, 65535).filter(lambda kind: kind not in set(ExtensionType)), aligned), max_size=3
     ).map(tuple),

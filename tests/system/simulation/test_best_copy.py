@@ -62,15 +62,21 @@ def test_longer_file_of_an_abandoned_history_does_not_replace_later_writes(load_
     shard.assert_keeps([1, 2, 3, 7], primary, replica)
 
 
-def test_former_primary_with_the_newest_file_replaces_its_successor():
+@pytest.mark.parametrize("has_stepped_down", [True, False])
+def test_former_primary_with_the_newest_file_replaces_its_successor(has_stepped_down):
     shard = Restarts()
     primary, (replica,) = shard.primary, shard.replicas
     primary.kill()
     shard.write(replica)
     replica.kill()
     del replica.writes[2:]
-    replica.start()
+    if not has_stepped_down:
+        shard.separate(primary, *(node for node in shard.nodes if node not in (primary, replica)))
     primary.start()
+    shard.world.run(500)
+    replica.start()
+    shard.world.run(200)
+    shard.world.network.heal()
     shard.assert_keeps([1, 2, 3], primary, replica)
 
 
