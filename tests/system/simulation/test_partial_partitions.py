@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster.failover import isolated_primary
+from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.synchronous import sync_epochs
 from hashslot.gossip.sync_status import SyncStage
@@ -144,7 +145,7 @@ def test_replica_that_cannot_win_leaves_the_votes_to_its_sibling_before_the_rest
     shard.world.network.heal()
     separate(shard, shard.siblings[0], shard.replica, *shard.voters[:2])
     shard.primary.start()
-    shard.world.run_until(lambda: shard.replica.cluster.myself.is_voter, 5 * TIMEOUT_MS)
+    shard.world.run_until(lambda: shard.replica.cluster.myself.is_voter, max_wait_ms(TIMEOUT_MS) + 2 * TIMEOUT_MS)
     assert shard.replica.writes
 
 
