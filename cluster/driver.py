@@ -67,7 +67,10 @@ class ClusterDriver:
         """Give the state machine the current replication offset, and its history."""
         machine = self._machine
         machine.stream_end = self._host.get_offset()
-        machine.data_history = self._host.get_history()
+        history = self._host.get_history()
+        if history != machine.data_history:
+            machine.data_history = history
+            machine.routine = None  # Its heartbeats have the earlier number.
         if machine.offset:  # The change from no data to some data has effects, so it waits for `report_state`.
             machine.offset = machine.stream_end
         if machine.sync.is_in_use:

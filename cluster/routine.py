@@ -89,10 +89,10 @@ class Routine:
         self._expected: dict[LinkId, tuple[Ping, BusLink, Member]] = {}
         """For each link, a heartbeat that has passed through all the rules without consequence."""
 
-    def _get_data_state(self) -> tuple[int, ...]:
-        """Return the state of loading and replication that must not change while the heartbeat fast path is in use."""
+    def _get_data_state(self) -> tuple[bool, ...]:
+        """Return the loading and replication flags that must not change while the heartbeat fast path is in use."""
         core = self._core
-        return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0, core.data_history
+        return core.loading, core.offset_is_comparable, core.replication_link.connected, core.offset > 0
 
     def is_current(self) -> bool:
         """Return whether this fast path for heartbeats may still be used, because nothing has changed since it began.

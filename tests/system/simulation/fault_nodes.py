@@ -21,6 +21,7 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.nodes import SimNode
+from hashslot.simulation.numbered_writes import get_history, set_history
 from hashslot.simulation.serving import ServingNode
 from tests.support.fakes.setslot import apply_replicated_setslot, propagate_setslot
 
@@ -249,6 +250,8 @@ class FaultRunNode(ServingNode):
             until = len(theirs) if self.rate is None else min(len(theirs), own_count + self.rate)
             if until > own_count:
                 self.writes = self.writes + theirs[own_count:until]
+            if until == len(theirs):
+                set_history(self.writes, get_history(theirs))
             self.data_shard = primary.cluster.shard_name
             return True
         if not super().replicate():
