@@ -64,6 +64,8 @@ class ClusterCore:
     """See `SavedState.catalog_stamp`."""
     custody = KeyCustody()
     """See `SavedState.custody`."""
+    data_history: int = 0
+    """The number of the history that the data belongs to (`copies.py`), or 0. The driver keeps it up to date."""
     reserved_epoch: int = 0
     """The highest epoch that nodes.conf has in advance, for a manual failover. It is not sent before the election."""
 
@@ -110,8 +112,6 @@ class ClusterCore:
         """The dataset is still being loaded from disk."""
         self.offset_is_comparable = True
         """Whether `offset` reflects how much data this node has."""
-        self.data_history = 0
-        """The number of the history that the data belongs to (`copies.py`), or 0. The driver keeps it up to date."""
         self.history = DataHistory()
         self.capabilities = int(MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT | MessageFlag.NUMBERED)
         """The flags that every message carries."""
