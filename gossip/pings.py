@@ -147,7 +147,8 @@ def build_own_extensions(members: MemberTable, link: BusLink, now_ms: int) -> Ex
     )
     if members.blacklist:
         members.expire_bans(now_ms)
-        forgotten = tuple((node, -(-(until - now_ms) // 1000)) for node, until in members.blacklist.items())
+        # Rounded down, so that passing a ban on never extends it. Nodes could otherwise renew each other's bans for ever.
+        forgotten = tuple((node, (until - now_ms) // 1000) for node, until in members.blacklist.items())
         return replace(extensions, forgotten=forgotten)
     return extensions
 

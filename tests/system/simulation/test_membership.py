@@ -241,6 +241,16 @@ def test_meet_of_a_forgotten_node_takes_effect_when_no_other_node_bans_it(initia
     assert world.are_fully_meshed([*nodes, newcomer])
 
 
+def test_ban_that_is_passed_on_ends_no_later_than_the_original() -> None:
+    world, nodes, newcomer = start_cluster_and_newcomer()
+    meet(newcomer, nodes[0])
+    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)
+    forget(nodes[0], newcomer)
+    world.run(10_000)
+    original_ms, *passed_on_ms = (node.cluster.gossip.members.blacklist[newcomer.id] for node in nodes)
+    assert max(passed_on_ms) <= original_ms
+
+
 @pytest.mark.parametrize("delay_ms", [100, 20_000])
 def test_second_forget_cancels_the_meet_of_a_forgotten_node(delay_ms: int) -> None:
     world, nodes, newcomer = start_cluster_and_newcomer()
