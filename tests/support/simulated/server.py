@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 
 from hashslot.gossip.ids import random_id
+from hashslot.node.loading.aof_loader import AofLoader
+from hashslot.node.loading.rdb_loader import RdbLoader
 from hashslot.node.net import name_lookups, server, sockets
 from hashslot.node.runtime import process
 from hashslot.node.settings.config import Config
@@ -33,6 +36,9 @@ def share_heap(replace: Callable[[object, str, object], None]) -> None:
 class SimulatedServer(server.NodeServer):
     """A node whose threads, secrets and native engine follow the simulation."""
 
+    load_delay_s = 0.0
+    """How much longer the node takes to load its files, as if they were large. Set this before `start`."""
+
     def __init__(self, config: Config, loop: NetworkLoop, run_in_thread: Callable[..., None], random: Random) -> None:
         path = Path(config.dir, config.cluster_config_file)
         cluster = process._load_cluster(config, path, random) if config.cluster_enabled else None
@@ -45,6 +51,12 @@ class SimulatedServer(server.NodeServer):
             # An fsync on the event loop takes no simulated time, so half of the processes have theirs run in a thread.
             self.node.aof.writer.slow_fsync_ms *= Random(identity.run_id).randrange(2)
             loop.before_callback = self._set_native_clocks
+
+    def _create_loader(self) -> RdbLoader | AofLoader:
+        loader = super()._create_loader()
+        if self.load_delay_s and loader.size:
+            loader.start = partial(self.loop.call_later, self.load_delay_s, loader.start)
+        return loader
 
     def _set_native_clocks(self) -> None:
         service, scheduler = self._native._service, self.loop.scheduler
