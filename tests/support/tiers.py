@@ -30,6 +30,7 @@ TIERS = {
         "hashslot/verify/test_checker.py",
         "node",
         "system/faults/test_sync_replies.py",
+        "system/generated/test_copy_promises.py",
         "system/generated/test_generated.py::test_operations_are_invisible_to_clients[1]",
         "system/generated/test_generated.py::test_overlapping_faults_lose_only_what_the_manual_allows[0]",
         "system/generated/test_generated.py::test_every_write_command_has_a_generator",

@@ -45,7 +45,10 @@ class SimulatedPlatform(logging.Handler):
         self.loop = NetworkLoop(self.network, _CLIENTS_IP, "test", self._on_loop_error)
         self.actors = Actors(self.loop)
         self.disks: dict[str, SimulatedDisk] = {}
-        self.on_promotion: Callable[[str], None] = lambda host_name: None
+        self.log_listeners: list[Callable[[str, str], None]] = []
+        """Each is called with a host's name and a line, at the moment at which its node logs that."""
+        self.load_delays_s: dict[Host, float] = {}
+        """How much longer a host takes to load its files when it starts."""
         self._seed = seed
         self._ips = (f"127.0.1.{number}" for number in itertools.count(1))
         self._starts = itertools.count()
@@ -66,8 +69,8 @@ class SimulatedPlatform(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         name = self._scheduler.current.name if self._scheduler.current else ""
         self._log.append(line := f"{self._scheduler.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
-        if "Failover election won" in line:
-            self.on_promotion(name)
+        for listener in self.log_listeners:
+            listener(name, line)
         if record.levelno >= logging.ERROR:
             self.actors.report(Finding("internal error", line))
 
@@ -78,6 +81,13 @@ class SimulatedPlatform(logging.Handler):
 
     def run_until(self, is_done: Callable[[], object]) -> None:
         self._scheduler.run_until(is_done)
+
+    def observe_regularly(self, interval_s: float, observe: Callable[[], None]) -> None:
+        """Call `observe` now and after each interval. Unlike an actor it takes no time, so it does not change the run."""
+        observe()
+        self._scheduler.add(
+            self._scheduler.get_due_ns(interval_s), None, lambda: self.observe_regularly(interval_s, observe)
+        )
 
     def assign_address(self, name: str) -> tuple[str, int]:
         ip = self.network.names[name] = next(self._ips)
@@ -99,6 +109,7 @@ class SimulatedPlatform(logging.Handler):
                 self.actors.report(Finding("lost node", f"{host.name} does not start: {error}"))
                 return
             self._nodes[host] = loop, server
+            server.load_delay_s = self.load_delays_s.get(host, 0)
             loop.before_callback()
             await server.start()
             listening.set_result(None)
@@ -148,6 +159,12 @@ class SimulatedPlatform(logging.Handler):
 
     def has_keys_in_slot(self, host: Host, slot: int) -> bool:
         return bool(self._nodes[host][1].node.databases[0].slots[slot])
+
+    def is_loading(self, host: Host) -> bool:
+        return self._nodes[host][1]._loader is not None
+
+    def is_paused(self, host: Host) -> bool:
+        return self._nodes[host][0].suspended is not None
 
     def has_exited(self, host: Host) -> bool:
         return self._nodes[host][0].is_closed()

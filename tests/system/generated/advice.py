@@ -11,6 +11,7 @@ from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.administration import RECOVERY_S, Operator
+from tests.system.generated.copy_watcher import CopyWatcher
 from tests.system.generated.deployment import Deployment
 from tests.system.generated.recorded_clients import KEYS
 from tests.system.generated.world import World
@@ -25,10 +26,11 @@ _MAX_STEPS = 30
 class AdviceFollower:
     """Takes the first of the check's remedies that is possible, and checks again."""
 
-    def __init__(self, world: World, operator: Operator, deployment: Deployment) -> None:
+    def __init__(self, world: World, operator: Operator, deployment: Deployment, copies: CopyWatcher) -> None:
         self._world = world
         self._operator = operator
         self._deployment = deployment
+        self._copies = copies
 
     def check(self, entry: Host) -> Json:
         """Return the report of `check` through `entry`."""
@@ -89,6 +91,7 @@ class AdviceFollower:
             raise Finding("needless override", f"All nodes run with their files.\n{describe_report(report)}")
         keys = [key for key in KEYS for first, last in remedy["slots"] if first <= key_slot(key.encode()) <= last]
         self._deployment.promises.on_data_given_up(keys, self._world.now_s)
+        self._copies.give_up(keys)
         self._world.counts["advice that gives up data"] += 1
 
     def _run(self, command: list[str]) -> None:

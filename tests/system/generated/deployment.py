@@ -109,7 +109,7 @@ class Deployment:
         running = [host for host in hosts if host.is_running]
         self._world.stop(running, number)
         for host in running:
-            lacks_aof = self.own_settings.get(host, {}).get("appendonly") == "no"
+            lacks_aof = (self._world.settings | self.own_settings.get(host, {})).get("appendonly") != "yes"
             if lacks_aof and number == signal.SIGKILL and not self.promises.is_synchronous:
                 # As in Redis, such a primary serves its last snapshot if no replica answers.
                 self.promises.on_last_copy_destroyed(self._read_values(host))

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
-from tests.system.generated.plan import Features, Plan, choose_names, create_steps
+from msgspec.structs import replace
+
+from tests.system.generated.plan import Features, Plan, choose_names, choose_restart_rounds, create_steps
 
 OUTAGES = {
     "kill_primary": 3, "kill_replica": 2, "kill_shard": 2, "kill_all_nodes": 3, "shut_down_all_nodes": 2,
@@ -35,6 +37,7 @@ ROUNDS: dict[str, tuple[str | dict[str, int], ...]] = {
 _ROUND_WEIGHTS = dict.fromkeys(ROUNDS, 1) | {"anything": 2, "damage": 4}
 _ROUND_COUNT = 4
 _EXTRA_STEP_CHANCE = 0.1
+_SNAPSHOTS_CHANCE = 0.4
 
 
 def generate_operator_plan(seed: int, *, native: bool = True) -> Plan:
@@ -57,4 +60,10 @@ def generate_operator_plan(seed: int, *, native: bool = True) -> Plan:
             if random.random() < _EXTRA_STEP_CHANCE:
                 names += choose_names(random, OUTAGES | LOSSES | STARTS | CHANGES, 1)
         names.append("follow_advice")
-    return Plan(seed, features, create_steps(random, ["append_and_read"]), create_steps(random, names), has_operator=True)
+    clients = create_steps(random, ["append_and_read"])
+    steps = create_steps(random, names)
+    if not features.sync:
+        steps += choose_restart_rounds(random, "follow_advice")
+        if random.random() < _SNAPSHOTS_CHANCE:
+            features = replace(features, appendfsync="")
+    return Plan(seed, features, clients, steps, has_operator=True)

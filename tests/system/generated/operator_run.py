@@ -11,12 +11,14 @@ from hashslot.verify.history import Action, Operation
 from tests.support.simulated.actors import Finding
 from tests.system.generated.administration import Operator
 from tests.system.generated.advice import AdviceFollower, describe_report
+from tests.system.generated.copy_watcher import CopyWatcher
 from tests.system.generated.deployment import Deployment
 from tests.system.generated.operator_promises import RoundPromises
 from tests.system.generated.operator_steps import OperatorSteps
-from tests.system.generated.plan import Plan
+from tests.system.generated.plan import RESTART_SEQUENCES, Plan
 from tests.system.generated.promises import FaultRecord, History
 from tests.system.generated.recorded_clients import KEYS, RecordedClient, build_finding
+from tests.system.generated.restart_sequences import RestartSequences
 from tests.system.generated.world import World
 
 
@@ -32,7 +34,9 @@ class OperatorRun:
         self._deployment = Deployment(world, world.platform)
         self._client = self._create_client(plan.seed)
         self._steps = OperatorSteps(world, self._operator, self._deployment, self._client, self._record)
-        self._follower = AdviceFollower(world, self._operator, self._deployment)
+        self._restarts = RestartSequences(world, self._client, self._deployment.stop, self._deployment.start)
+        self._copies = CopyWatcher(world, world.platform, self._history)
+        self._follower = AdviceFollower(world, self._operator, self._deployment, self._copies)
         # The tool meets broken clusters here, so its timeouts must pass on simulated time.
         time.monotonic = world.platform.loop.time
         world.admin_timeout_s = ConnectOptions().timeout_s
@@ -50,6 +54,8 @@ class OperatorRun:
             is_recovered = step.name == "follow_advice"
             if is_recovered:
                 self._end_round(Random(step.seed))
+            elif step.name in RESTART_SEQUENCES:
+                self._world.counts[step.name] += self._restarts.take(step.name, Random(step.seed))
             else:
                 self._steps.take(step.name, Random(step.seed))
         if not is_recovered:
@@ -63,6 +69,7 @@ class OperatorRun:
         for host in world.hosts:
             host.is_member = True
         self._begin_round(random)
+        self._copies.start()
 
     def _end_round(self, random: Random) -> None:
         """Follow the advice, require service, and replace the replicas that are gone."""
@@ -116,7 +123,7 @@ class OperatorRun:
             reads = self._check_history()
             self._operator.check_replicas()
             world.actors.sleep(0.5)  # A replica writes its files after a full sync.
-            self._history.operations.clear()
+            self._copies.clear_history()
             self._deployment.begin_round(RoundPromises(reads, is_synchronous=world.is_synchronous))
         world.note("the cluster is healthy")
         self._steps.begin_round(random)

@@ -331,7 +331,7 @@ class OperatorSteps:
         return True
 
     def turn_mode_on(self) -> bool:
-        if self._world.is_synchronous:
+        if self._world.is_synchronous or not self._world.features.appendfsync:
             return False
         self._configure({"appendonly": "yes", "sync-eligible": "yes", "target-sync-replicas": "-1"})
         return True

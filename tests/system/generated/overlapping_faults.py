@@ -38,6 +38,8 @@ class OverlappingFaults:
         """When a pause or a partition last ended."""
         self._focus: Sequence[Host] = ()
         self._ending = platform.loop.create_future()
+        self._stops: dict[Host, Outage] = {}
+        """The outages that `start` will end."""
 
     def begin_round(self, random: Random) -> None:
         """Let faults last again. In a focused plan, choose the shard that the following steps prefer."""
@@ -116,11 +118,16 @@ class OverlappingFaults:
     # Crashes ----------------------------------------------------------------------------------------------------------
 
     def _crash(self, hosts: list[Host], random: Random, *, loses_power: bool) -> bool:
-        world, platform, outages = self._world, self._platform, {host: Outage(True, self._world.now_s) for host in hosts}
-        self._record.outages += outages.values()
+        self.kill(hosts, loses_power=loses_power)
+        self._restart(hosts, random)
+        return bool(hosts)
+
+    def kill(self, hosts: list[Host], *, loses_power: bool = False) -> None:
+        """End the nodes of `hosts` at once. They stay down until `start`."""
+        world, platform = self._world, self._platform
         for host in hosts:
+            self._begin_outage(host, is_crash=True)
             world.note(f"{'power off' if loses_power else 'kill'} {host.name}")
-            host.is_running = False
             self.paused = [other for other in self.paused if other is not host]
             self._record.halts.append((world.now_s, host.name))
             if loses_power:
@@ -128,20 +135,28 @@ class OverlappingFaults:
                 platform.power_off(host)
             else:
                 platform.send_signal(host, signal.SIGKILL)
-        self._restart(outages, random)
-        return bool(hosts)
 
-    def _restart(self, outages: dict[Host, Outage], random: Random) -> None:
-        """Start the hosts of `outages` after a while, which ends those."""
-        world, platform = self._world, self._platform
+    def _begin_outage(self, host: Host, *, is_crash: bool) -> Outage:
+        host.is_running = False
+        outage = self._stops[host] = Outage(is_crash, self._world.now_s)
+        self._record.outages.append(outage)
+        return outage
+
+    def start(self, host: Host) -> None:
+        """Start a host that was killed or shut down, which ends its outage."""
+        outage = self._stops.pop(host)
+        self._world.start(host)
+        outage.end_s = self._world.now_s
+        if (node_id := self._platform.get_cluster_view(host).myself.id) != host.node_id:
+            raise Finding("lost node ID", f"{host.name} was {host.node_id}, and has restarted as {node_id}")
+
+    def _restart(self, hosts: list[Host], random: Random) -> None:
+        """Start `hosts` after a while, in any order."""
         self._wait_during_fault(random)
-        for host in random.sample(list(outages), len(outages)):
+        for host in random.sample(hosts, len(hosts)):
             self._wait_while_frozen()
-            world.start(host)
-            outages[host].end_s = world.now_s
-            if (node_id := platform.get_cluster_view(host).myself.id) != host.node_id:
-                raise Finding("lost node ID", f"{host.name} was {host.node_id}, and has restarted as {node_id}")
-            world.actors.sleep(random.choice((0, 0, 0.3, 2)))
+            self.start(host)
+            self._world.actors.sleep(random.choice((0, 0, 0.3, 2)))
 
     def shut_down_node(self, random: Random) -> bool:
         """Send SIGTERM, after which a primary waits for its replicas or hands over to one. Start the node again later."""
@@ -149,8 +164,7 @@ class OverlappingFaults:
         for host in hosts:
             option = random.choice(("default", "failover"))
             world.note(f"shut {host.name} down: {option}")
-            host.is_running = False
-            self._record.outages.append(outage := Outage(False, world.now_s))
+            outage = self._begin_outage(host, is_crash=False)
             self._platform.shut_down(host, option)
             self.ending_count += 1
             while not world.actors.poll(lambda host=host: self._platform.has_exited(host), 0.1):
@@ -158,7 +172,7 @@ class OverlappingFaults:
                 if world.now_s > outage.start_s + PATIENCE_S:
                     raise Finding("no exit", host.name)
             self.ending_count -= 1
-            self._restart({host: outage}, random)
+            self._restart([host], random)
         return bool(hosts)
 
     def kill_process(self, random: Random, victims: list[Host] | None = None) -> bool:

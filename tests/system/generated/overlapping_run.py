@@ -13,13 +13,15 @@ from hashslot.verify.history import Action, Operation
 from tests.support.simulated.actors import Finding
 from tests.system.generated.administration import RECOVERY_S
 from tests.system.generated.connection import PATIENCE_S
+from tests.system.generated.copy_watcher import CopyWatcher
 from tests.system.generated.interrupted_operations import BAN_S, InterruptedOperations
 from tests.system.generated.operations import Operations
 from tests.system.generated.overlapping_faults import OverlappingFaults
-from tests.system.generated.plan import Plan, Step
+from tests.system.generated.plan import RESTART_SEQUENCES, Plan, Step
 from tests.system.generated.progress import ProgressChecker
 from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
 from tests.system.generated.recorded_clients import KEYS, RecordedClient, build_finding
+from tests.system.generated.restart_sequences import RestartSequences
 from tests.system.generated.round_clients import RoundClients
 from tests.system.generated.shard_changes import ShardChanges
 from tests.system.generated.world import World
@@ -41,6 +43,7 @@ class OverlappingRun:
         self._round_clients = RoundClients(world, world.platform, self._faults, self._history, self._record)
         self._client = RecordedClient(world, self._history, self._record, Random(plan.seed))
         self._checker = ProgressChecker(world, world.platform, self._faults, self._history, self._record)
+        self._restarts = RestartSequences(world, self._client, self._faults.kill, self._faults.start)
         self._steps: list[greenlet] = []
         self._previous = ""
 
@@ -89,7 +92,12 @@ class OverlappingRun:
             raise Finding("no service", "FT.CREATE fails")
         world.actors.sleep(UNSYNCED_S)
         record.began_s = world.now_s
-        world.platform.on_promotion = lambda name: record.promotions.append((world.now_s, name))
+        world.platform.log_listeners.append(self._record_promotion)
+        CopyWatcher(world, world.platform, self._history).start()
+
+    def _record_promotion(self, name: str, line: str) -> None:
+        if "Failover election won" in line:
+            self._record.promotions.append((self._world.now_s, name))
 
     def _vary_timeouts(self, random: Random) -> None:
         """Leave one primary the longest timeout, and give all other hosts a random one, or all the same."""
@@ -115,6 +123,9 @@ class OverlappingRun:
             self._steps += self._checker.check_progress()
         elif step.name == "wait_for_recovery":
             return self._end_round(random)
+        elif step.name in RESTART_SEQUENCES:
+            with self._faults.record_outage():
+                world.counts[step.name] += self._restarts.take(step.name, random)
         else:
             kinds = self._operations, self._shard_changes, self._faults, self._round_clients
             kind = next(each for each in kinds if hasattr(each, step.name))

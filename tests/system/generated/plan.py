@@ -152,6 +152,11 @@ ROUND_OPENINGS = {
     "import": ("write_to_all_keys", "fail_over_after_import"),
 }
 """The first steps of the special rounds. `_choose_opening` says which."""
+RESTART_SEQUENCES = {
+    "restart_repeatedly": 9, "restart_with_abandoned_history": 1, "start_primary_long_before_its_voters": 1,
+    "restart_successor_with_older_snapshot": 1,
+}  # fmt: skip
+"""Each of these is a round of its own, at the end of an overlapping or operator plan in the default mode."""
 FIXTURE_METHODS = {
     "start_move": 5, "finish_move": 2, "undo_move": 2, "add_shard": 3, "remove_shard": 3, "kill": 2, "failover": 1,
     "restart": 2, "reset": 1, "change_addresses": 2, "drop_connections": 1, "trickle": 1, "unassign_slot": 1,
@@ -159,6 +164,7 @@ FIXTURE_METHODS = {
 }  # fmt: skip
 _FOCUSED_SHARE = 0.7
 _ROUNDS = 6
+_RESTART_ROUNDS = 2
 
 
 def generate_plan(seed: int, *, native: bool = True, processes: bool = False, upgrade_from: str = "") -> Plan:
@@ -251,7 +257,19 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
     names = _choose_rounds(random, features) if features.is_focused else _choose_chain(random, features)
     clients = ["append_and_read"] * (1 if features.is_focused else 3) + ["append_and_wait_for_copies", "change_indexes"]
     clients += ["bump_restarted_primaries"] * (random.random() < 0.6)
-    return Plan(seed, features, create_steps(random, clients), create_steps(random, names), is_overlapping=True)
+    client_steps = create_steps(random, clients)
+    steps = create_steps(random, names)
+    if features.replicas and not sync:
+        if names[-1] != "wait_for_recovery":
+            steps += create_steps(random, ["wait_for_recovery"])
+        steps += choose_restart_rounds(random, "wait_for_recovery")
+    return Plan(seed, features, client_steps, steps, is_overlapping=True)
+
+
+def choose_restart_rounds(random: Random, recovery: str) -> tuple[Step, ...]:
+    """Return some of the `RESTART_SEQUENCES`, each followed by the step `recovery`."""
+    sequences = choose_names(random, RESTART_SEQUENCES, _RESTART_ROUNDS)
+    return create_steps(random, [name for sequence in sequences for name in (sequence, recovery)])
 
 
 def generate_fixture_plan(seed: int, *, native: bool = True) -> Plan:

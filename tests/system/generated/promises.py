@@ -1,4 +1,7 @@
-"""Judges a history of overlapping faults: it must be linearizable, except as docs/durability.md allows. No I/O."""
+"""Judges a history of overlapping faults: it must be linearizable, except as docs/durability.md allows. No I/O.
+
+A loss that is excused here is still a finding if the wrong copy has won (`copy_promises.py`).
+"""
 
 from __future__ import annotations
 

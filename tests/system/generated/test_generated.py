@@ -18,6 +18,7 @@ from tests.system.generated.plan import (
     OCCASIONAL_OPERATIONS,
     OVERLAPPING_FAULTS,
     PLANNED_OPERATIONS,
+    RESTART_SEQUENCES,
     ROUND_OPENINGS,
     SEARCHERS,
     Features,
@@ -53,6 +54,8 @@ _OVERLAPPING_FEATURES = (
     "partial_coverage",
 )  # fmt: skip
 """These vary only in overlapping plans."""
+_DIRECTED_RESTARTS = RESTART_SEQUENCES.keys() - {"restart_repeatedly"}
+"""Each of these has a stored plan, and so needs no fixed seed."""
 
 
 @pytest.mark.timeout(900)
@@ -177,7 +180,8 @@ def test_fixed_seeds_include_every_overlapping_fault_and_feature() -> None:
     plans = [generate_overlapping_plan(seed) for seed in OVERLAPPING_SEEDS]
     steps = {step.name for plan in plans for step in plan.operations}
     openings = {name for names in ROUND_OPENINGS.values() for name in names}
-    assert steps == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS, *openings, "check_progress", "wait_for_recovery"}
+    others = {"restart_repeatedly", "check_progress", "wait_for_recovery"}
+    assert steps - _DIRECTED_RESTARTS == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS, *openings, *others}
     for name in (*_OVERLAPPING_FEATURES, "sync"):
         assert len({getattr(plan.features, name) for plan in plans}) > 1, name
     assert any(plan.features.shards == 5 for plan in plans)
@@ -186,7 +190,9 @@ def test_fixed_seeds_include_every_overlapping_fault_and_feature() -> None:
 def test_fixed_seeds_include_every_step_of_an_operator_and_both_modes_of_every_deployment() -> None:
     plans = [generate_operator_plan(seed) for seed in OPERATOR_SEEDS]
     outlined = {entry for outline in ROUNDS.values() for entry in outline if isinstance(entry, str)}
-    assert {step.name for plan in plans for step in plan.operations} == {*OUTAGES, *LOSSES, *STARTS, *CHANGES, *outlined}
+    steps = {step.name for plan in plans for step in plan.operations}
+    assert steps - _DIRECTED_RESTARTS == {*OUTAGES, *LOSSES, *STARTS, *CHANGES, *outlined, "restart_repeatedly"}
+    assert {bool(plan.features.appendfsync) for plan in plans} == {False, True}
     assert len({(plan.features.deployment, plan.features.sync) for plan in plans}) == 6
 
 

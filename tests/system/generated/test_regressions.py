@@ -15,6 +15,10 @@ _ESSENTIAL_STEPS = {
     "replica-that-leaves-a-synchronous-shard-answers": "detach_replica",
     "node-joins-an-only-member-with-a-new-address": "add_used_primary",
     "forwarded-index-change-succeeds-while-its-maker-steps-down": "fail_over_all_shards",
+    "ban-of-a-forgotten-node-ends-although-it-keeps-meeting": "forget_replica",
+    "abandoned-history-loses-to-the-successors-aof": "restart_with_abandoned_history",
+    "primary-without-a-majority-keeps-waiting-for-its-replica": "start_primary_long_before_its_voters",
+    "former-primary-with-the-newest-snapshot-takes-over": "restart_successor_with_older_snapshot",
 }
 """A step does nothing on a cluster that it does not suit. These plans check nothing unless the given one has run."""
 
