@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from deploy.image import members
 from hashslot.admin import fix, synchronous
 from hashslot.cluster import catalog, epochs, restoring, roles
-from hashslot.cluster.failover import isolated_primary, lease_lengths
+from hashslot.cluster.failover import copies, isolated_primary, lease_lengths, restarts
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.synchronous import shard_answers, slot_targets, sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_rounds
@@ -75,6 +75,14 @@ def _let_restarted_primaries_take_epochs() -> None:
     returning(claims, "_is_returning_predecessor", False).start()
     without(epochs, "may_bump", "return core.is_confirmed and", "return not core.is_confirmed or").start()
     unchecked(epochs, "_take_next_own_epoch").start()
+
+
+def _rank_copies_by_offset() -> None:
+    copies.Copy.is_better_than = lambda copy, other: copy.offset > other.offset
+
+
+def _overlook_better_copies() -> None:
+    restarts._list_ahead = lambda core: []
 
 
 def _leave_replicas_with_old_epochs() -> None:
@@ -167,6 +175,8 @@ REMOVALS = {
     "voter-list-records": _leave_records_with_former_voters,
     "shorter-lease": _ignore_the_timeouts_of_voters,
     "restart-confirmation": _let_restarted_primaries_take_epochs,
+    "history-numbers": _rank_copies_by_offset,
+    "named-successor": _overlook_better_copies,
     "replica-epoch-update": _leave_replicas_with_old_epochs,
     "open-slot-update": _leave_open_slots_with_former_primaries,
     "isolated-primary-failover": _keep_primaries_that_their_replicas_reach,

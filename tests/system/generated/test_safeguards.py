@@ -43,6 +43,14 @@ _CASES = {
         "slow_down_bus_links kill_process",
         "lost data",
     ),
+    "history-numbers": (0, _SIX_NODES, "append_and_read", "restart_with_abandoned_history", "abandoned history won"),
+    "named-successor": (
+        0,
+        replace(_TWO_NODES, replicas=1, appendfsync=""),
+        "append_and_read",
+        "restart_repeatedly",
+        "better copy",
+    ),
     "replica-epoch-update": (
         1,
         _SIX_NODES,
