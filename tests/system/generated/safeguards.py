@@ -71,7 +71,11 @@ def _trust_announced_catalogs() -> None:
 
 
 def _let_restarted_primaries_take_epochs() -> None:
-    """Also keep the successor from outbidding such a primary, which would repair the fault."""
+    """Also keep the successor from outbidding such a primary, and from being named again. Either would repair the fault.
+
+    A primary that has been outbid advertises the offset 1.
+    """
+    without(restarts, "_list_ahead", "copies.is_ahead(core, node, core.myself)", "node.offset > max(core.offset, 1)").start()
     returning(claims, "_is_returning_predecessor", False).start()
     without(epochs, "may_bump", "return core.is_confirmed and", "return not core.is_confirmed or").start()
     unchecked(epochs, "_take_next_own_epoch").start()

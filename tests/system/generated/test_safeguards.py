@@ -41,15 +41,15 @@ _CASES = {
         replace(_SIX_NODES, appendfsync=""),
         "append_and_read bump_restarted_primaries",
         "slow_down_bus_links kill_process",
-        "lost data",
+        "better copy overwritten",
     ),
     "history-numbers": (0, _SIX_NODES, "append_and_read", "restart_with_abandoned_history", "abandoned history won"),
     "named-successor": (
-        0,
+        2,
         replace(_TWO_NODES, replicas=1, appendfsync=""),
         "append_and_read",
         "restart_repeatedly",
-        "better copy",
+        "better copy overwritten",
     ),
     "replica-epoch-update": (
         1,
