@@ -225,6 +225,10 @@ class Executor:
         """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""
         text = error.args[0]
         self._node.stats.record_error(text.partition(" ")[0])
+        if client.is_replica:  # It would take the reply for a part of the replication stream, and write it to its AOF.
+            log.warning("Disconnecting the replica %s, because its request has failed: %s", client.address, text)
+            client.closing = True
+            return b""
         if client.slow_path_flags & _TARGETED:
             log_if_refused(self._node.config, client, args, error)
         data = client.encode(error) if client.reply_skip or client.slow_path_flags else encode_error(text)

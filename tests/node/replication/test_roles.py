@@ -273,6 +273,20 @@ def test_replica_authenticates_with_masterauth() -> None:
     assert replica.content() == primary.content()
 
 
+def test_refusal_of_an_acknowledgement_stays_out_of_the_replication_stream() -> None:
+    world = World()
+    primary, replica = pair(world)
+    follow(replica, 7000)
+    world.settle()
+    primary.run("ACL", "SETUSER", "default", "-replconf")
+    world.advance(1500)
+    primary.run("ACL", "SETUSER", "default", "+replconf")
+    primary.run("SET", "later", "1")
+    world.settle()
+    assert replica.content() == primary.content()
+    assert replica.info("master_repl_offset") == primary.info("master_repl_offset")
+
+
 def test_sub_replicas_of_a_node_that_is_not_in_sync_are_refused() -> None:
     world = World()
     world.network.unreachable.add(7000)
