@@ -58,12 +58,26 @@ def ensure_certificates(directory: Path, hosts: Iterable[str], name: str = "hash
         if not _is_fresh(directory / CA_FILE):
             _create_ca(directory)
             (directory / CERT_FILE).unlink(missing_ok=True)
-        alt_names, hosts_file = ", ".join(dict.fromkeys(map(_format_alt_name, hosts))), directory / _HOSTS_FILE
-        if not _is_fresh(directory / CERT_FILE) or not hosts_file.exists() or hosts_file.read_text() != alt_names:
+        alt_names = _format_alt_names(hosts)
+        if not _has_node_certificate(directory, alt_names):
             _create_node_certificate(directory, alt_names, name)
-            hosts_file.write_text(alt_names)
+            (directory / _HOSTS_FILE).write_text(alt_names)
     except OSError as error:
         raise CertificateError(f"{directory}: {error.strerror}") from error
+
+
+def is_node_certificate_due(directory: Path, hosts: Iterable[str]) -> bool:
+    """Return whether `ensure_certificates` would replace the node certificate in `directory`, and keep the CA.
+
+    Raises: CertificateError if `openssl` is missing.
+    """
+    return not _has_node_certificate(directory, _format_alt_names(hosts)) and _is_fresh(directory / CA_FILE)
+
+
+def _has_node_certificate(directory: Path, alt_names: str) -> bool:
+    """Return whether `directory` has a fresh node certificate whose subjectAltName value is `alt_names`."""
+    hosts_file = directory / _HOSTS_FILE
+    return _is_fresh(directory / CERT_FILE) and hosts_file.exists() and hosts_file.read_text() == alt_names
 
 
 def _is_fresh(certificate: Path) -> bool:
@@ -106,6 +120,11 @@ def _write_openssl_config(directory: Path, name: str, alt_names: str) -> Path:
     path = directory / "openssl.cnf"
     path.write_text(_OPENSSL_CONFIG.format(name=name, hosts=alt_names))
     return path
+
+
+def _format_alt_names(hosts: Iterable[str]) -> str:
+    """Return the subjectAltName value for `hosts`."""
+    return ", ".join(dict.fromkeys(map(_format_alt_name, hosts)))
 
 
 def _format_alt_name(host: str) -> str:

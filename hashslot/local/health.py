@@ -27,6 +27,8 @@ STATUS_REQUESTS = (
     ("INFO", "cluster"),
     ("CLUSTER", "NODES"),
 )
+TLS_REFUSAL = "TLS: "
+"""Begins the "refusal" in the status of a node with which the TLS handshake fails."""
 StatusFields = dict[str, str]
 """A result of `parse_status`, or {} for a node that does not respond."""
 Layout = dict[str, tuple[tuple[SlotRange, ...], str | None]]
@@ -66,8 +68,7 @@ def explain_not_serving(name: str, status: StatusFields) -> str:
     if not status:
         return f"{name} is not responding yet"
     if "refusal" in status:
-        remedy = "Set a masteruser and masterauth that may run CLUSTER and INFO"
-        return f"{name} rejected the status query ({status['refusal']}). {remedy}"
+        return _explain_refusal(name, status["refusal"])
     if status.get("loading") == "1":
         return f"{name} is loading its data ({status.get('loading_loaded_perc', '?')} %)"
     if status.get("cluster_state", "ok") != "ok":
@@ -79,6 +80,21 @@ def explain_not_serving(name: str, status: StatusFields) -> str:
             return f"{missing:,} slots have no owner. Assign them with `hashslot cluster fix {name}`"
         return _explain_unconfirmed(name, status, "pending", "fenced") or _explain_down_reason(name, status)
     return _explain_unconfirmed(name, status, "pending")
+
+
+def _explain_refusal(name: str, refusal: str) -> str:
+    """Return a message, with a remedy, about the `refusal` in the status of the node `name`."""
+    if refusal.startswith(TLS_REFUSAL):
+        return (
+            f"the TLS handshake with {name} fails ({refusal.removeprefix(TLS_REFUSAL)}). tls-ca-cert-file must have the "
+            "authority of the certificate in use. Renew an expired one and, if the cluster runs, run `hashslot restart`"
+        )
+    if refusal.startswith("NOAUTH"):
+        return (
+            f"{name} rejects the stored password. If you have changed it on the running nodes, store the new one with "
+            "`hashslot restart --setting requirepass=PASSWORD`, and likewise masterauth if the cluster has that setting"
+        )
+    return f"{name} rejected the status query ({refusal}). Set a masteruser and masterauth that may run CLUSTER and INFO"
 
 
 def _explain_down_reason(name: str, status: StatusFields) -> str:

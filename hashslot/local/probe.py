@@ -11,10 +11,18 @@ import msgspec
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.discarded_keys import DiscardedSet
-from hashslot.local.health import STATUS_REQUESTS, StatusFields, parse_status
+from hashslot.local.health import STATUS_REQUESTS, TLS_REFUSAL, StatusFields, parse_status
 
 if TYPE_CHECKING:
     import ssl
+
+
+def describe_tls_rejection(error: OSError) -> str:
+    """Return why either side has rejected a TLS handshake with `error`, or "" if the connection has failed otherwise."""
+    reason = getattr(error, "reason", None) or ""
+    if reason == "CERTIFICATE_VERIFY_FAILED":
+        return str(getattr(error, "verify_message", reason))
+    return reason.replace("_", " ").lower() if "_ALERT_" in reason else ""
 
 
 class StatusProbe:
@@ -30,12 +38,13 @@ class StatusProbe:
         self._connection: BlockingConnection | None = None
 
     def fetch_status(self) -> StatusFields:
-        """Return the node's status, or {} if it does not respond."""
+        """Return the node's status, or {} if it does not respond. A rejected TLS handshake is a "refusal"."""
         try:
             return parse_status(self._ensure_connected().execute_all(STATUS_REQUESTS))
-        except OSError:
+        except OSError as error:
             self.close()
-            return {}
+            cause = describe_tls_rejection(error)
+            return {"refusal": TLS_REFUSAL + cause} if cause else {}
 
     def fetch_server_info(self) -> dict[str, str]:
         """Return the fields of INFO server, or {} if the node does not reveal them."""

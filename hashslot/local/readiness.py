@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import Address
 from hashslot.local.cluster_dir import StoredMember
+from hashslot.local.errors import LaunchError
 from hashslot.local.health import StatusFields, choose_common_target, explain_not_ready, parse_members
 from hashslot.local.probe import StatusProbe
 
@@ -22,6 +23,12 @@ if TYPE_CHECKING:
 def format_address(address: Address) -> str:
     """Return `address` as `host:port`, with brackets around an IPv6 host."""
     return str(HostPort(address.ip, address.port))
+
+
+def require_admission(name: str, status: StatusFields) -> None:
+    """Raise LaunchError if the `status` of the node `name` shows a rejected login or handshake. Waiting would not help."""
+    if "refusal" in status:
+        raise LaunchError(f"{explain_not_ready(name, status)}.")
 
 
 class ReadinessCheck:
@@ -55,6 +62,8 @@ class ReadinessCheck:
 
         Stops at the first node that is not ready: the others are unlikely to be further along, and polling them would
         take CPU time from their startup.
+
+        Raises: LaunchError if a node rejects the login or the TLS handshake.
         """
         for owner in list(self._external_owners):
             if not _is_listening(owner.address) and self._still_owns_slots(owner):
@@ -67,6 +76,7 @@ class ReadinessCheck:
         self.is_waiting_for_external_node = False
         for name, probe in list(self._waiting.items()):
             status = probe.fetch_status()
+            require_admission(name, status)
             if reason := self._explain_not_ready(name, status):
                 return reason
             # Another launcher may have won the port. On Windows, the started process can be a wrapper of the interpreter.

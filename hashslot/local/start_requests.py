@@ -15,6 +15,7 @@ import json
 import os
 import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import IO, Literal
 
@@ -23,6 +24,7 @@ from hashslot.local.children import ChildNode, build_node_program, format_node_c
 from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LauncherExited, LaunchError, describe_refused_process
 from hashslot.local.health import StatusFields
+from hashslot.local.readiness import require_admission
 from hashslot.local.run_directory import has_launcher
 from hashslot.local.startup import ClusterStartup
 from hashslot.local.supervisor import ORDER_FIELDS, START_REPLY_FILE, START_REQUEST_FILE
@@ -81,6 +83,9 @@ class RunningLauncher:
             raise LaunchError(f"{setup.directory} belongs to another user. Run the command as that user.")
         self.fetch_pids()
         for child in setup.children:
+            if child.pid:  # A node that starts with an outdated password would accept it again, and could not replicate.
+                with closing(setup.open_probe(child.address)) as probe:
+                    require_admission(child.name, probe.fetch_status())
             if child.is_lost and child.pid:
                 raise LaunchError(
                     f"{child.name} is running, but {child.directory} is missing. Put that directory back, or stop the "

@@ -19,7 +19,7 @@ from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LaunchError, StartInterrupted
 from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.probe import StatusProbe
-from hashslot.local.readiness import ReadinessCheck
+from hashslot.local.readiness import ReadinessCheck, require_admission
 
 READY_TIMEOUT_S = 30.0
 _EXTRA_NODE_TIMEOUTS = 3
@@ -109,6 +109,7 @@ class ClusterStartup:
                     child.pid, child.is_adopted = pid, True
                     self._report(f"{child.name} is running already, and keeps its settings.")
                     return
+                require_admission(child.name, probe.fetch_status())
                 self._pause(f"a process that is stopping or does not answer still uses {child.directory}")
         self._start_node(child)
 
@@ -124,6 +125,7 @@ class ClusterStartup:
             assert state is not None
             running = [child for child in setup.children if child.pid and not child.is_joining]
             if silent := [child for child in running if not statuses[child.address.ip, child.address.port].get("nodes")]:
+                require_admission(silent[0].name, statuses[silent[0].address.ip, silent[0].address.port])
                 self._pause(f"{silent[0].name} is not responding yet", _SLOW_POLL_INTERVAL_S)
                 continue
             observed = build_observed_cluster(statuses)
@@ -171,8 +173,8 @@ class ClusterStartup:
     def _wait_until_ready(self) -> dict[str, StatusFields]:
         """Wait until every node reports `cluster_state:ok` and every replica is in sync. Return INFO fields by node name.
 
-        The timeout is suspended while a node loads its data, and while waiting for a member that runs elsewhere,
-        which only the user can start.
+        The timeout is suspended while a node loads its data or a full sync advances, and while waiting for a member that
+        runs elsewhere, which only the user can start.
         """
         setup = self._setup
         members = {child.address: child.pid for child in setup.children if not child.is_joining}
@@ -182,6 +184,7 @@ class ClusterStartup:
         shard_wait, is_loading = "", False
         survey_at = time.monotonic() + _REPORT_WAIT_AFTER_S
         stranded: dict[str, str] = {}
+        most_synced_bytes = 0  # A sync that fails and begins again does not advance.
         while blocker := readiness.find_blocker():
             if time.monotonic() >= survey_at:
                 statuses = readiness.fetch_unready_statuses()
@@ -190,7 +193,10 @@ class ClusterStartup:
                     self._resolve_stranded_shards(readiness, stranded)
                     stranded = {}
                 shard_wait = explain_waiting_shard(statuses)
+                synced_bytes = sum(int(status.get("master_sync_read_bytes", 0)) for status in statuses.values())
                 is_loading = any(status.get("loading") == "1" for status in statuses.values())
+                is_loading |= synced_bytes > most_synced_bytes
+                most_synced_bytes = max(most_synced_bytes, synced_bytes)
                 survey_at = time.monotonic() + _SURVEY_PERIOD_S
             if readiness.is_waiting_for_external_node:
                 self._pause(blocker, has_limit=False)
@@ -223,7 +229,8 @@ def wait_for_node_id(setup: ClusterSetup, child: ChildNode) -> str:
     """
     deadline = time.monotonic() + READY_TIMEOUT_S
     with closing(setup.open_probe(child.address)) as probe:
-        while not (node_id := probe.fetch_status().get("id")):
+        while not (node_id := (status := probe.fetch_status()).get("id")):
+            require_admission(child.name, status)
             if (exit_message := child.check_exited()) or time.monotonic() > deadline:
                 raise LaunchError(exit_message or f"The new node {child.name} does not respond. See {child.log_path}")
             time.sleep(_POLL_INTERVAL_S)

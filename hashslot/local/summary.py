@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.admin.planning.checks import AOF_ERROR, Problem, find_problems
 from hashslot.admin.planning.discarded import DiscardedListing
@@ -19,7 +20,7 @@ from hashslot.admin.planning.remedies import Remedy
 from hashslot.admin.planning.verdict import Health, judge_cluster
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
-from hashslot.local.health import StatusFields, explain_not_ready, explain_not_serving
+from hashslot.local.health import TLS_REFUSAL, StatusFields, explain_not_ready, explain_not_serving
 
 _KINDS_NAMED = ("fenced", "waiting", "not-serving", "no-directory", "aof-error", "writes-refused", "outsider", "discarded")
 _NO_SETS = DiscardedListing((), {})
@@ -41,6 +42,11 @@ def summarize_health(
     statuses: Mapping[tuple[str, int], StatusFields], discarded: DiscardedListing = _NO_SETS
 ) -> HealthSummary:
     """Judge a cluster by its nodes' `statuses`, which are by address. A member without a status counts as missing."""
+    untrusted = [address for address, status in statuses.items() if status.get("refusal", "").startswith(TLS_REFUSAL)]
+    if untrusted:
+        summary = summarize_health({**statuses, **{address: {} for address in untrusted}}, discarded)
+        cause = explain_not_serving(str(HostPort(*untrusted[0])), statuses[untrusted[0]])
+        return replace(summary, reason="; ".join(filter(None, (summary.reason, cause))))
     if any("refusal" in status for status in statuses.values()):
         return HealthSummary("unknown", "it needs a login. Give it with --user and -a, or in HASHSLOT_AUTH")
     if not any(status.get("nodes") for status in statuses.values()):

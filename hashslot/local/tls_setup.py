@@ -8,11 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hashslot.local.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
+from hashslot.local.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates, is_node_certificate_due
 
 if TYPE_CHECKING:
     import ssl
 
+    from hashslot.client.options import TlsOptions
     from hashslot.node.settings.config import Config
 
 TLS_DIR = "tls"
@@ -44,13 +45,27 @@ def ensure_cluster_certificates(directory: Path, bind: str, config: Config) -> N
 
     Raises: CertificateError if the certificates cannot be created.
     """
+    ensure_certificates(directory / TLS_DIR, _list_hosts(bind, config))
+
+
+def is_renewal_due(directory: Path, bind: str, config: Config) -> bool:
+    """Return whether nodes with `config` use the generated certificate, and it expires soon or lacks one of their hosts.
+
+    Raises: CertificateError if `openssl` is missing.
+    """
+    tls_dir = directory / TLS_DIR
+    return config.tls_cert_file == str(tls_dir / CERT_FILE) and is_node_certificate_due(tls_dir, _list_hosts(bind, config))
+
+
+def _list_hosts(bind: str, config: Config) -> list[str]:
+    """Return the names and addresses at which clients may reach nodes that have `config` and listen on `bind`."""
     announced = (config.cluster_announce_client_ipv4, config.cluster_announce_client_ipv6, config.cluster_announce_hostname)
     hosts = [*filter(None, announced), "localhost", "127.0.0.1", "::1", bind]
     if bind in _WILDCARD_ADDRESSES:
         hosts[-1] = socket.gethostname()
         with suppress(OSError):
             hosts += socket.gethostbyname_ex(hosts[-1])[2]
-    ensure_certificates(directory / TLS_DIR, dict.fromkeys(hosts))
+    return hosts
 
 
 def get_client_files(config: Config) -> dict[str, str]:
@@ -63,6 +78,14 @@ def get_client_files(config: Config) -> dict[str, str]:
     if config.tls_auth_clients == "yes":
         files |= {"cert": config.tls_cert_file, "key": config.tls_key_file}
     return files
+
+
+def build_client_options(config: Config) -> TlsOptions | None:
+    """Return the TLS options with which the tools connect to nodes with `config`, or None if they do not use TLS."""
+    from hashslot.client.options import TlsOptions  # Imported late, because it delays a start without TLS.
+
+    files = get_client_files(config)
+    return TlsOptions(files, "authority", config.tls_key_file_pass) if files else None
 
 
 def create_client_context(config: Config) -> ssl.SSLContext | None:
