@@ -6,9 +6,10 @@ cluster.json, and each step leaves a cluster that serves. That is why repeating 
 
 from __future__ import annotations
 
+import copy
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
@@ -22,7 +23,7 @@ from hashslot.admin.planning.discarded import DiscardedListing
 from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.planning.verdict import judge_cluster
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
-from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.local import ports
@@ -35,7 +36,8 @@ from hashslot.local.messages import LaunchOptions
 from hashslot.local.run_directory import find_cluster_record, update_record
 from hashslot.local.start_requests import RunningLauncher, lock_starts
 from hashslot.local.startup import wait_for_node_id
-from hashslot.local.tls_setup import get_client_files
+from hashslot.local.tls_setup import build_client_options
+from hashslot.node.settings.config import Config
 
 _PORT_ATTEMPTS = 100
 
@@ -79,17 +81,24 @@ class LiveCluster:
         self.launcher = RunningLauncher(setup, follows_orders=True)
         self.is_changing = False
 
+    @property
+    def connect_options(self) -> ConnectOptions:
+        """The login and TLS options that follow from the setup's present options."""
+        return ConnectOptions(*self.setup.credentials, tls=build_client_options(self.setup.settings))
+
     def connect(self) -> RemoteCluster:
         """Return a new client for all nodes. A client cannot be used across the restart of a node.
 
         Raises: AdminError if the first node does not answer.
         """
-        settings = self.setup.settings
-        files = get_client_files(settings)
-        tls = TlsOptions(files, "authority", settings.tls_key_file_pass) if files else None
-        options = ConnectOptions(*self.setup.credentials, tls=tls)
         addresses = {NodeId(child.id): get_host_port(child) for child in self.setup.children}
-        return RemoteCluster(get_host_port(self.setup.children[0]), options, own_addresses=addresses)
+        return RemoteCluster(get_host_port(self.setup.children[0]), self.connect_options, own_addresses=addresses)
+
+    def parse_options(self, options: Sequence[str]) -> Config:
+        """Return the settings that the nodes would share with `options`. Raises: LaunchError if those are invalid."""
+        setup = copy.copy(self.setup)
+        setup.set_node_options(options)
+        return setup.settings
 
     def confirm(self, *, yes: bool, dry_run: bool) -> bool:
         """Return whether to run the plan that has been printed, as `confirm_plan` does, and note that in `is_changing`."""
@@ -99,7 +108,7 @@ class LiveCluster:
     def start_missing_nodes(self, *, yes: bool, dry_run: bool) -> bool:
         """Start the members that do not run, after asking the user. Return False if `dry_run` has prevented that.
 
-        Raises: LaunchError if one does not start.
+        Raises: LaunchError if one does not start, or a running one rejects the stored login.
         """
         self.launcher.fetch_pids()
         missing = [child for child in self.setup.children if not child.pid or child.is_lost]
@@ -197,17 +206,18 @@ class LiveCluster:
         setup.save_manifest()
 
     def publish_nodes(self) -> None:
-        """Update the list of nodes that `hashslot status`, `logs` and a repeated `up --detach` show."""
+        """Update the nodes and TLS files that `hashslot status`, `logs` and a repeated `up --detach` use."""
         self.launcher.fetch_pids()
         statuses = {}
         for child in self.setup.children:
             with closing(self.setup.open_probe(child.address)) as probe:
                 statuses[child.name] = {"role": "master"} | probe.fetch_status()
         description = describe_cluster(self.setup, statuses, None)
-        update_record(self.launcher.pid, {"nodes": build_cluster_record(self.setup, description)["nodes"]})
+        record = build_cluster_record(self.setup, description)
+        update_record(self.launcher.pid, {"nodes": record["nodes"], "tls": record["tls"]})
         for cluster, described in find_detached().items():
             if described["pid"] == self.launcher.pid:
-                cluster.update_description({"nodes": description["nodes"]})
+                cluster.update_description({"nodes": description["nodes"], "tls": description["tls"]})
 
 
 def get_host_port(child: ChildNode) -> HostPort:
@@ -216,7 +226,9 @@ def get_host_port(child: ChildNode) -> HostPort:
 
 
 def wait_until_healthy(remote: RemoteCluster) -> None:
-    """Wait until the nodes agree and the cluster is healthy, apart from discarded keys. There is no limit during a sync.
+    """Wait until the nodes agree and the cluster is healthy. There is no limit during a sync.
+
+    Discarded keys do not count, and nor does a lack of memory or of replicas, which the command may be about to repair.
 
     Raises: AdminError that names the first remaining problem.
     """
@@ -232,6 +244,23 @@ def wait_until_healthy(remote: RemoteCluster) -> None:
     raise AdminError(f"the cluster is not healthy: {problem}. See `hashslot cluster check {remote.seed}`")
 
 
+def warn_of_refused_writes(observed: ObservedCluster) -> bool:
+    """Print a warning for each primary of the `observed` cluster that refuses writes. Return whether there is one."""
+    problems = [problem for problem in find_problems(observed) if problem.kind == "writes-refused"]
+    for problem in problems:
+        display.print_line(f"Warning: {problem.text}: {problem.advice}.")
+    return bool(problems)
+
+
 def _list_obstacles(observed: ObservedCluster) -> list[Problem]:
-    """Return the problems that keep the `observed` cluster from being healthy."""
-    return judge_cluster(observed, find_problems(observed), DiscardedListing((), {})).causes
+    """Return the problems that keep a command from changing the `observed` cluster."""
+    causes = judge_cluster(observed, find_problems(observed), DiscardedListing((), {})).causes
+    return [problem for problem in causes if problem.kind != "writes-refused" or not _lacks_capacity(observed, problem)]
+
+
+def _lacks_capacity(observed: ObservedCluster, refused_writes: Problem) -> bool:
+    """Return whether the primary with `refused_writes` is full, or has too few replicas even after all have caught up."""
+    primary = observed.members[refused_writes.nodes[0]]
+    if primary.write_error == "NOREPLICAS":
+        return all(replica.sync_state != "catching-up" for replica in observed.replicas_of(primary.id))
+    return primary.write_error == "OOM"

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import re
 
 from hashslot.admin.connection import AdminConnection
+from hashslot.admin.memory_usage import query_memory
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.changes.live_cluster import get_host_port
 from hashslot.changes.setting_changes import SettingChange, list_changes
+from hashslot.client.replies import parse_info_fields
 from hashslot.formats.host_port import HostPort
 from hashslot.local.children import ChildNode
 from hashslot.local.cluster_setup import ClusterSetup
@@ -38,16 +40,17 @@ def fetch_users(connection: AdminConnection) -> dict[bytes, list[bytes]]:
     return {name: rules for _, name, *rules in lines}
 
 
-def read_stored_users(settings: Config) -> set[bytes]:
-    """Return the names of the ACL users that a node with `settings` has after its start.
-
-    Raises: OSError if the `aclfile` cannot be read.
-    """
-    names = {b"default", *(name.encode() for name, *_ in settings.user_lines)}
-    if settings.aclfile:
-        lines = map(bytes.split, Path(settings.aclfile).read_bytes().splitlines())
-        names.update(arguments[1] for arguments in lines if len(arguments) > 1)
-    return names
+def fetch_memory_floor(connection: AdminConnection, policy: str) -> int:
+    """Estimate the memory that a node would still use after the `maxmemory-policy` `policy` has evicted all that it may."""
+    used_bytes = query_memory(connection).used_bytes
+    if policy == "noeviction":
+        return used_bytes
+    fields = parse_info_fields(connection.execute("INFO", "memory", "keyspace"))
+    counts = [match for value in fields.values() if (match := re.match(r"keys=(\d+),expires=(\d+)", value))]
+    keys = sum(int(match[1]) for match in counts)
+    evictable = sum(int(match[2]) for match in counts) if policy.startswith("volatile") else keys
+    data_bytes = max(0, used_bytes - int(fields["used_memory_startup"]))
+    return used_bytes - data_bytes * evictable // max(keys, 1)
 
 
 def copy_runtime_changes(setup: ClusterSetup, remote: RemoteCluster, model: ChildNode, address: HostPort) -> None:

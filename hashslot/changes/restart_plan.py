@@ -37,6 +37,19 @@ def choose_successor(observed: ObservedCluster, primary: ObservedNode) -> Observ
     )
 
 
+def explain_missing_contact(observed: ObservedCluster, node: NodeId) -> str:
+    """Return which node has had no answer on the cluster bus from the restarted `node`, or the reverse. "" if all have."""
+    restarted = observed.members[node]
+    if restarted.view is None:
+        return f"{restarted.name} does not answer: {restarted.error}"
+    for other in observed.reachable_nodes:
+        for sender, receiver in ((other, restarted), (restarted, other)):
+            entry = sender.view.nodes.get(receiver.id) if sender.view else None
+            if other.id != node and (entry is None or not entry.connected or entry.awaits_pong):
+                return f"{sender.name} gets no answer from {receiver.name} on the cluster bus"
+    return ""
+
+
 def describe_restarts(observed: ObservedCluster, nodes: Collection[NodeId], needed_replicas: int) -> Iterator[str]:
     """Yield the lines of the plan to restart `nodes`. A primary refuses writes with fewer than `needed_replicas`."""
     order = order_restarts(observed, nodes)

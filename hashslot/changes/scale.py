@@ -15,7 +15,7 @@ from hashslot.admin.options import confirm_plan
 from hashslot.admin.planning.observed import ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import MoveOptions
-from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy
+from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
 from hashslot.changes.node_settings import copy_runtime_changes
 from hashslot.changes.scale_plan import ScalePlan, plan_even_slots, plan_scale
 from hashslot.changes.setting_changes import find_unmet_minimum
@@ -116,6 +116,7 @@ def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, *, yes: bool, d
         return False
     for child, is_empty in leftovers:
         cluster.remove_node(child, keeps_files=not is_empty)
+        remote.connection_to_address(get_host_port(child)).close()  # A new node may get its address.
     cluster.publish_nodes()
     return True
 
@@ -270,4 +271,5 @@ def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int) -
     sizes = [len(observed.replicas_of(primary.id)) for primary in observed.primaries if primary.entry.slots]
     if sizes != [replica_count] * shard_count or len(observed.primaries) != shard_count:
         raise AdminError("a failover or another command has changed the cluster meanwhile")
+    warn_of_refused_writes(observed)
     display.print_line(f"Done: {display.format_summary(observed)}")

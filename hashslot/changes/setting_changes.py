@@ -17,24 +17,23 @@ from hashslot.node.settings.config import BY_NAME, Config
 _EMPTY = '""'
 _SET_BY_NODE = frozenset(("replicaof",))
 """The settings that a running node changes by itself."""
+_FOLLOW_USERS = frozenset(("requirepass", "masterauth", "masteruser", "launcher-secret-file"))
+"""Unless the user names these, their changes follow from those of the users, which have their own lines in the plan."""
 _FIXED = {
     **dict.fromkeys(
         ("dir", "dbfilename", "appendfilename", "appenddirname", "cluster-config-file"),
         "a restarted node would not find its data",
     ),
     **dict.fromkeys(
-        ("requirepass", "masterauth", "masteruser", "launcher-secret-file"),
-        "restarted nodes and the others could not log in to each other",
-    ),
-    **dict.fromkeys(
         ("port", "tls-port", "cluster-port", "bind", "cluster-announce-ip", "cluster-announce-port"),
         "clients and the other nodes would not find a restarted node",
     ),
     **dict.fromkeys(
-        ("cluster-announce-bus-port", "cluster-announce-tls-port", "tls-cluster", "tls-replication", "tls-auth-clients"),
+        ("cluster-announce-bus-port", "cluster-announce-tls-port", "tls-cluster", "tls-replication"),
         "restarted nodes and the others could not connect to each other",
     ),
     "enable-rehearse-command": "only `hashslot up` can open a control port",
+    "launcher-secret-file": "`hashslot up` manages that file",
 }
 """The settings that cannot change one node at a time, each with the reason."""
 
@@ -62,6 +61,11 @@ def list_changes(running: Mapping[str, str], config: Config) -> list[SettingChan
     ]
 
 
+def is_implied(change: SettingChange, requested: Collection[str]) -> bool:
+    """Return whether `change` only follows from a change of the users. `requested` is as for `explain_refusal`."""
+    return change.name in _FOLLOW_USERS and change.name not in requested
+
+
 def explain_refusal(change: SettingChange, requested: Collection[str]) -> str:
     """Return why a rolling restart must not make `change`, with a remedy, or "" if it may.
 
@@ -75,6 +79,37 @@ def explain_refusal(change: SettingChange, requested: Collection[str]) -> str:
             f"That affects which writes survive, so give the value that you want: --setting {change.name}=VALUE."
         )
     return ""
+
+
+def explain_missing_hostname(changes: Collection[SettingChange], settings: Config) -> str:
+    """Return why the `changes` to `settings` would make a node redirect clients to the host `?`, or ""."""
+    old = {change.name: change.old for change in changes}
+    prefers_hostname = settings.format_value("cluster-preferred-endpoint-type") == "hostname"
+    hostname = settings.cluster_announce_hostname
+    preferred_hostname = prefers_hostname
+    if "cluster-preferred-endpoint-type" in old:
+        preferred_hostname = old["cluster-preferred-endpoint-type"] == "hostname"
+    old_hostname = old.get("cluster-announce-hostname", hostname)
+    if preferred_hostname and not old_hostname:  # They do so already, and this may be the repair.
+        return ""
+    if (prefers_hostname or preferred_hostname) and not (hostname and old_hostname):
+        return (
+            "Clients would be sent to the host `?`. While any node has cluster-preferred-endpoint-type hostname, all need a "
+            "cluster-announce-hostname. Change these two settings in separate restarts."
+        )
+    return ""
+
+
+def describe_lost_persistence(changes: Collection[SettingChange], settings: Config) -> str:
+    """Return a warning if, after the `changes`, nodes with `settings` would not keep their latest writes, or ""."""
+    if settings.appendonly or not any(change.name in ("appendonly", "save") for change in changes):
+        return ""
+    if settings.save:
+        return "Warning: without an append-only file, a node that crashes loses the writes since its last snapshot."
+    return (
+        "Warning: nothing will be persisted, because appendonly is no and save is empty. After a stop, the nodes start "
+        "with the keys that they had at this restart."
+    )
 
 
 def get_replica_minimums(settings: Config) -> dict[str, int]:

@@ -97,6 +97,8 @@ class Users:
             },
         }
         """Copy-on-write: a change replaces the dict and the affected `User` objects."""
+        self.has_unsaved_changes = False
+        """Whether a command has changed a user since the start, or since the ACL file was last loaded or saved."""
         self._unrestricted = _list_unrestricted(self.by_name)
         self._permissions: dict[str, list[SelectorPermissions]] = {}
         """Compiled selectors by user name, built on first use and dropped when the user changes."""
@@ -175,6 +177,7 @@ class Users:
         self.replace_all(
             file.load_users(self._config.aclfile, self.catalog, all_channels=self._allows_all_channels_by_default)
         )
+        self.has_unsaved_changes = False
 
     def save(self) -> None:
         """Write all users to the ACL file.
@@ -184,6 +187,7 @@ class Users:
         from hashslot.node.access import file
 
         file.save_users(self._config.aclfile, self.format_acl_lines())
+        self.has_unsaved_changes = False
 
     def set_password(self, password: str) -> None:
         """Set the default user's password (`requirepass`). An empty password means `nopass`."""
@@ -199,6 +203,7 @@ class Users:
         that made it.
         """
         before, self.by_name = self.by_name, users
+        self.has_unsaved_changes |= bool(changed)
         self._unrestricted -= changed
         self._unrestricted |= _list_unrestricted({name: users[name] for name in changed if name in users})
         for name in changed:

@@ -283,7 +283,7 @@ def _verify_own_certificate(
     verifier.verify_flags |= _PARTIAL_CHAIN
     verifier.verify_mode = ssl.CERT_REQUIRED
     try:
-        certificate = _handshake_in_memory(verifier, context, verifier_is_server=server is not None)
+        certificate = handshake_in_memory(verifier, context, verifier_is_server=server is not None)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code == _EXPIRED:
             _report_out_of_date(f"{name} {path} has expired: renew it, and set it together with its key", lenient)
@@ -328,7 +328,7 @@ def _report_wrong_purpose(config: Config, certificate: str, *, as_client: bool) 
         log.warning("%s. Peers that verify it will refuse the connection; %s.", text, remedy)
 
 
-def _handshake_in_memory(verifier: ssl.SSLContext, candidate: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:
+def handshake_in_memory(verifier: ssl.SSLContext, candidate: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:
     """Run a TLS handshake between `verifier` and `candidate` without a socket, and return `candidate`'s certificate.
 
     `verifier_is_server` says which of the two acts as the server.

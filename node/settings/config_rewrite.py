@@ -94,10 +94,10 @@ def _format_setting(setting: AnySetting, config: Config) -> list[tuple[str, bool
 def _format_users(user_lines: Sequence[str], config: Config) -> list[str]:
     """Return the arguments of each `user` line. A deleted user that an included file would bring back is disabled."""
     deleted = config.included_users - {line.partition(" ")[0] for line in user_lines}
-    return [_quote_user_rules(line) for line in (*user_lines, *(f"{name} off" for name in sorted(deleted)))]
+    return [quote_user_rules(line) for line in (*user_lines, *(f"{name} off" for name in sorted(deleted)))]
 
 
-def _quote_user_rules(line: str) -> str:
+def quote_user_rules(line: str) -> str:
     """Return the ACL LIST `line` with quotes around each name or rule that a configuration file would misread."""
     return " ".join(token if split_config_line(token) == [token] else quote(token) for token in line.split(" ") if token)
 

@@ -45,6 +45,8 @@ class NodeEntry(Struct, frozen=True):
     connected: bool = True
     slots: tuple[SlotRange, ...] = ()
     hostname: str = ""
+    awaits_pong: bool = False
+    """Whether a ping is unanswered. A lost link counts as one, until the node answers on a new link."""
 
     @property
     def is_primary(self) -> bool:
@@ -125,6 +127,7 @@ def _parse_node_entry(fields: list[str]) -> NodeEntry:
         connected=fields[7] == "connected",
         slots=tuple(ranges),
         hostname=names[0] if names and "=" not in names[0] else "",
+        awaits_pong=fields[4] != "0",
     )
 
 

@@ -4,23 +4,17 @@ import json
 import os
 import signal
 import subprocess
-import threading
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
-from redis.cluster import RedisCluster
 
 from hashslot.admin import membership
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.changes import restart
-from hashslot.cli.main import main
+from hashslot.changes.node_restart import NodeRestart
 from hashslot.gossip.ids import Address
 from hashslot.local.ports import PortReservation
+from tests.hashslot.changes.clusters import run
 from tests.support.processes.polling import until
-from tests.support.processes.ports import find_free_port_range
-from tests.support.processes.server_run import client_of
 from tests.support.processes.up import COMMAND, is_alive
 
 pytestmark = [
@@ -28,75 +22,6 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
 ]
-KEYS = {f"key {number}": str(number).encode() for number in range(300)}
-
-
-def run(*arguments, status=0):
-    result = CliRunner().invoke(main, list(map(str, arguments)), catch_exceptions=False)
-    assert result.exit_code == status, result.output
-    return result.output
-
-
-class LocalCluster:
-    """The only cluster of a test, in the background."""
-
-    def start(self, *options, port=None, password=None):
-        port = find_free_port_range(12) if port is None else port
-        login = ("--requirepass", password) if password else ()
-        result = CliRunner().invoke(main, ["up", "--detach", "--json", *map(str, ("--port", port, *login, *options))])
-        self.description = json.loads(result.stdout)
-        self.port, self.directory = self.description["port"], Path(self.description["directory"])
-        tls = self.description["tls"]
-        self.access = {"password": password} | ({"ssl": True, "ssl_ca_certs": tls["cacert"]} if tls else {})
-        with self.connect() as client:
-            client.mset_nonatomic(KEYS)
-
-    def connect(self):
-        return RedisCluster("127.0.0.1", self.port, **self.access)
-
-    @property
-    def ports(self):
-        return [node["port"] for node in json.loads(run("status", "--json"))[0]["nodes"]]
-
-    def execute(self, port, *request):
-        with client_of(port, **self.access) as client:
-            return client.execute_command(*request)
-
-    def read_info(self, field):
-        return [self.execute(port, "INFO")[field] for port in self.ports]
-
-    def assert_complete(self):
-        with self.connect() as client:
-            assert client.mget_nonatomic(list(KEYS)) == list(KEYS.values())
-
-    @contextmanager
-    def keep_writing(self):
-        stop, errors, written = threading.Event(), [], []
-
-        def write(client):
-            try:
-                while not stop.wait(0.005):
-                    client.set(f"written {len(written)}", 1)
-                    written.append(f"written {len(written)}")
-            except Exception as error:
-                errors.append(error)
-
-        with self.connect() as client:
-            (thread := threading.Thread(target=write, args=[client])).start()
-            try:
-                yield
-            finally:
-                stop.set()
-                thread.join()
-            assert written and not errors and all(client.mget_nonatomic(written))
-        self.assert_complete()
-
-
-@pytest.fixture
-def cluster(tmp_path, monkeypatch):
-    monkeypatch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / "run"))
-    yield LocalCluster()
-    run("down", "--all")
 
 
 def test_synchronous_cluster_with_tls_and_zones_grows_restarts_shrinks_and_starts_in_its_new_layout(cluster, tmp_path):
@@ -141,7 +66,8 @@ def test_new_nodes_get_runtime_changes_and_the_first_address_stays_without_repli
     assert cluster.execute(new, "ACL", "LIST") == cluster.execute(first, "ACL", "LIST")
     assert "--setting appendonly=VALUE" in run("restart", "--yes", status=1)
     plan = run("restart", "--setting", "appendonly=yes", "--yes")
-    assert "Warning: maxclients changes from 55" in plan and "will be gone: app" in plan
+    assert "Warning: maxclients changes from 55" in plan and "The user app has changed" in plan
+    assert b"app" in cluster.execute(first, "ACL", "USERS")
     assert "becomes a primary" in run("scale", "--replicas", 0, "--yes")
     assert cluster.ports == [first]
     cluster.assert_complete()
@@ -164,10 +90,11 @@ def test_refused_changes_leave_the_cluster_as_it_was(cluster, tmp_path):
     for setting, reason in (
         ("maxmemory=lots", "maxmemory"),
         ("maxmemory=1mb", "Writes would be refused"),
-        ("requirepass=a", "could not log in"),
+        ("masterauth=a", "could not log in"),
+        ("cluster-preferred-endpoint-type=hostname", "the host `?`"),
         ("dbfilename=other.rdb", "would not find its data"),
         ("port=1", "port"),
-        ("user=default off", "another login"),
+        ("rename-command=keys other", "Stop the cluster"),
     ):
         assert reason in run("restart", "--setting", setting, "--yes", status=1)
     assert "Did you mean maxmemory?" in run("restart", "--setting", "maxmemroy=1gb", status=2)
@@ -192,20 +119,20 @@ def test_node_that_does_not_start_with_a_setting_gets_its_previous_ones_back(clu
 
 
 @pytest.mark.parametrize(("aof", "new_aof"), [("no", "yes"), ("yes", "no")])
-@pytest.mark.parametrize("step", ["_stop_node", "wait_until_healthy"])
+@pytest.mark.parametrize(("owner", "step"), [(NodeRestart, "stop"), (restart, "wait_until_healthy")], ids=["stop", "wait"])
 def test_all_nodes_load_their_keys_after_an_interrupted_switch_of_the_aof(
-    cluster, tmp_path, monkeypatch, aof, new_aof, step
+    cluster, tmp_path, monkeypatch, aof, new_aof, owner, step
 ):
     cluster.start("--shards", 2, "--replicas", 0, "--dir", tmp_path / "data", "--appendonly", aof)
     pid = cluster.execute(cluster.port, "INFO")["process_id"]
-    run_step = getattr(restart, step)
+    run_step = getattr(owner, step)
 
     def interrupt_after_first_stop(*arguments):
         run_step(*arguments)
         if not is_alive(pid):
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(restart, step, interrupt_after_first_stop)
+    monkeypatch.setattr(owner, step, interrupt_after_first_stop)
     run("restart", "--appendonly", new_aof, "--yes", status=130)
     run("scale", "--replicas", 0, "--yes")  # It waits for a node that is starting.
     with cluster.connect() as client:
@@ -218,13 +145,6 @@ def test_all_nodes_load_their_keys_after_an_interrupted_switch_of_the_aof(
     run("up", "--detach", "--dir", cluster.directory)
     cluster.assert_complete()
     assert cluster.execute(cluster.port, "GET", "b") == b"on the restarted node"
-
-
-def test_restart_warns_of_users_that_are_not_in_the_aclfile(cluster, tmp_path):
-    (aclfile := tmp_path / "users.acl").write_text("user saved on nopass +get\n")
-    cluster.start("--nodes", 1, "--aclfile", aclfile)
-    cluster.execute(cluster.port, "ACL", "SETUSER", "unsaved")
-    assert "will be gone: unsaved." in run("restart", "--dry-run")
 
 
 def test_restart_turns_synchronous_mode_on_and_off(cluster, tmp_path):
@@ -289,14 +209,14 @@ def test_up_starts_a_missing_replica_after_config_set_has_ended_synchronous_mode
 
 def test_restart_lowers_the_minimum_before_it_stops_a_replica(cluster, tmp_path, monkeypatch):
     cluster.start("--shards", 1, "--replicas", 2, "--sync", "--min-sync-replicas", 2, "--dir", tmp_path / "data")
-    stop_node = restart._stop_node
+    stop_node = NodeRestart.stop
 
     def check_and_stop(*arguments):
         for port in cluster.ports:
             assert cluster.execute(port, "CONFIG GET", "min-sync-replicas") == {"min-sync-replicas": "1"}
         stop_node(*arguments)
 
-    monkeypatch.setattr(restart, "_stop_node", check_and_stop)
+    monkeypatch.setattr(NodeRestart, "stop", check_and_stop)
     assert "NOREPLICAS" in run("restart", "--min-sync-replicas", 1, "--yes")
 
 

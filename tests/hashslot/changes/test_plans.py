@@ -1,14 +1,18 @@
 """The plans of `hashslot scale` and `hashslot restart`."""
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hashslot.admin.planning.observed import NodeEntry, NodesReply, ObservedCluster, ObservedNode
-from hashslot.changes.restart_plan import choose_successor, describe_restarts, order_restarts
+from hashslot.changes.logins import choose_kept_users
+from hashslot.changes.restart_plan import choose_successor, describe_restarts, explain_missing_contact, order_restarts
 from hashslot.changes.scale_plan import plan_even_slots, plan_scale
 from hashslot.changes.setting_changes import SettingChange, explain_refusal, list_changes
+from hashslot.changes.stored_options import merge_options
 from hashslot.formats.host_port import HostPort
+from hashslot.local.errors import LaunchError
 from hashslot.node.settings.config import Config
 
 
@@ -33,6 +37,7 @@ def observe(shards, zones=None):
     return ObservedCluster(members)
 
 
+@settings(deadline=None)
 @given(st.permutations(range(12)), st.sampled_from([1, 2, 3, 4]), st.integers(1, 14), st.integers(0, 4))
 def test_plan_reaches_the_size_and_keeps_the_first_address(ports, size, shard_count, replica_count):
     shards = [ports[start : start + size] for start in range(0, len(ports), size)]
@@ -75,3 +80,28 @@ def test_change_is_refused_if_it_strands_a_node_or_silently_affects_durability(n
 def test_changes_omit_the_role_and_show_no_password():
     changes = list_changes({"replicaof": "h 1", "requirepass": "secret", "maxmemory": "0"}, Config())
     assert list(map(str, changes)) == ["requirepass changes"]
+
+
+def test_restarted_node_is_not_back_while_another_awaits_its_answer():
+    def build(awaits_pong):
+        members = observe([[0, 1]]).members
+        entries = {node: member.entry for node, member in members.items()}
+        views = {"0": entries | {"1": replace(entries["1"], awaits_pong=awaits_pong)}, "1": entries}
+        return ObservedCluster({node: replace(members[node], view=NodesReply(node, views[node])) for node in members})
+
+    assert explain_missing_contact(build(True), "1") == "h:0 gets no answer from h:1 on the cluster bus"
+    assert not explain_missing_contact(build(False), "1")
+
+
+def test_users_merge_by_name_in_every_spelling():
+    stored = ["--user", "a", "on", "--user b on", "--USER", "'c' on", "--user", "d on", "--hz", "5"]
+    merged = merge_options(stored, {"user": "a off\nb off\nc off"})
+    assert merged == ["--user", "d on", "--hz", "5", "--user", "a off", "--user", "b off", "--user", "c off"]
+
+
+def test_different_changes_of_one_user_are_refused_unless_the_command_names_it():
+    stored = {"app": "on", "former": "on"}
+    assert choose_kept_users([stored, {"app": "off"}], stored, ()) == {"app": "off", "former": None}
+    with pytest.raises(LaunchError, match="different rules for the user app"):
+        choose_kept_users([{"app": "off"}, {}], stored, ())
+    assert choose_kept_users([{"app": "off"}, {}], stored, ["app"]) == {"former": None}

@@ -1,0 +1,112 @@
+"""Finds a way into each running node, and reads who else may connect to it. Performs I/O: sockets and files.
+
+The stored login and certificates may not work: a password has been changed with CONFIG SET, a certificate has expired, or a
+switch was killed half way. `hashslot restart` repairs those faults, so it also tries the new ones, on each node separately.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+
+from msgspec import Struct
+
+from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
+from hashslot.admin.remote_cluster import reply_to_dict
+from hashslot.changes.live_cluster import LiveCluster, get_host_port
+from hashslot.changes.logins import CATALOG, Login, UserRules, format_default_rules, format_rules, parse_rules
+from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.replies import parse_info_fields
+from hashslot.local.children import ChildNode
+from hashslot.local.errors import LaunchError
+from hashslot.local.readiness import require_admission
+from hashslot.local.startup import READY_TIMEOUT_S
+from hashslot.node.access.file import AclFileError, load_users
+from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.access.user import DEFAULT_USER
+from hashslot.node.access.users import parse_user_directive
+from hashslot.node.settings.config import Config
+from hashslot.node.settings.setting_types import to_text
+
+_POLL_S = 0.1
+
+
+class NodeAccess(Struct, frozen=True):
+    """The logins of the running node `child`, which has accepted `connect_options`."""
+
+    child: ChildNode
+    connect_options: ConnectOptions
+    users: UserRules
+    has_unsaved_users: bool
+    """Whether a command may have changed `users`. Otherwise they differ from the stored ones only if a file was edited."""
+    peer_login: Login
+    """Its `masteruser` and `masterauth`."""
+    reads_secret: bool
+    """Whether it was started with the launcher's secret."""
+
+
+def survey_access(cluster: LiveCluster, logins: Sequence[Login], tls: Sequence[TlsOptions | None]) -> Iterator[NodeAccess]:
+    """Query each running node of `cluster`, with the first of `tls` and of `logins` that it accepts.
+
+    Raises: LaunchError if a node accepts none; AdminError if it does not answer.
+    """
+    candidates = [ConnectOptions(*login, tls=options) for options in tls for login in dict.fromkeys(logins)]
+    cluster.launcher.fetch_pids()
+    for child in cluster.setup.children:
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        while child.pid and not child.check_exited():
+            try:
+                yield _try_candidates(cluster, child, candidates)
+                break
+            except NodeUnreachable as error:  # An interrupted restart may have just stopped it.
+                if not error.may_be_starting or time.monotonic() > deadline:
+                    raise
+                time.sleep(_POLL_S)
+
+
+def _try_candidates(cluster: LiveCluster, child: ChildNode, candidates: Sequence[ConnectOptions]) -> NodeAccess:
+    """Query `child` with the first of `candidates` that it accepts. Raises: as `survey_access` does."""
+    failures = []
+    for options in candidates:
+        try:
+            return _fetch_access(child, options)
+        except AdminError as error:
+            failures.append(error)
+    with closing(cluster.setup.open_probe(child.address)) as probe:
+        require_admission(child.name, probe.fetch_status())
+    raise failures[0]
+
+
+def _fetch_access(child: ChildNode, options: ConnectOptions) -> NodeAccess:
+    """Query `child` with `options`. Raises: AdminError if it does not answer or refuses."""
+    with closing(AdminConnection(get_host_port(child), options)) as connection:
+        users = fetch_user_rules(connection)
+        fields = parse_info_fields(connection.execute("INFO", "cluster"))
+        values = reply_to_dict(connection.execute("CONFIG", "GET", "masteruser", "masterauth", "launcher-secret-file"))
+    return NodeAccess(
+        child,
+        options,
+        users,
+        has_unsaved_users=fields.get("cluster_acl_unsaved") != "0",  # Version 0.6 lacks the field.
+        peer_login=(values["masteruser"], values["masterauth"]),
+        reads_secret=bool(values["launcher-secret-file"]),
+    )
+
+
+def fetch_user_rules(connection: AdminConnection) -> UserRules:
+    """Return the users of a running node, except the one that stands in for the launcher's secret."""
+    lines = [to_text(line).split(" ", 2) for line in connection.execute("ACL", "LIST")]
+    return {name: format_rules(parse_rules(rules)) for _, name, rules in lines if name != CONTROL_USER}
+
+
+def read_users(settings: Config) -> UserRules:
+    """Return the users that a node with `settings` has after its start. Raises: LaunchError if its `aclfile` is invalid."""
+    users = {name: parse_user_directive(name, rules, settings, CATALOG) for name, *rules in settings.user_lines}
+    if settings.aclfile:
+        try:
+            users = load_users(settings.aclfile, CATALOG, all_channels=settings.acl_pubsub_default == "allchannels")
+        except AclFileError as error:
+            raise LaunchError(f"No node would start with this aclfile. Correct it: {str(error).strip()}") from None
+    defined = {name: format_rules(user) for name, user in users.items() if name != CONTROL_USER}
+    return {DEFAULT_USER: format_default_rules(settings.requirepass), **defined}

@@ -1,0 +1,52 @@
+"""Merges new settings into the stored options of a cluster. Performs I/O: looks at the files that they name."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from hashslot.local.cluster_dir import make_input_paths_absolute, remove_options
+from hashslot.local.node_options import format_arguments
+from hashslot.local.shared_files import refuse_streams
+from hashslot.node.settings.config import BY_NAME
+from hashslot.node.settings.config_file import split_config_line
+
+
+def merge_options(stored: Sequence[str], settings: Mapping[str, str]) -> list[str]:
+    """Return the `stored` node options with `settings` in place of those of the same names. Users merge by their names.
+
+    Raises: LaunchError if a setting names a file that the nodes cannot all read.
+    """
+    included = {"include": settings["include"]} if "include" in settings else {}  # First, so that named settings prevail.
+    added = make_input_paths_absolute(format_arguments({**included, **settings}))
+    refuse_streams(added)
+    names = set(settings) - {"user"}
+    for setting in (BY_NAME[name] for name in settings if name in BY_NAME):
+        names.update((setting.name, *setting.aliases))
+    return [*remove_users(remove_options(stored, names), list_users(added)), *added]
+
+
+def list_users(options: Sequence[str]) -> set[str]:
+    """Return the names of the users that the `--user` arguments among `options` define."""
+    return {name for option in _split_options(options) if (name := _find_user_name(option))}
+
+
+def remove_users(options: Sequence[str], names: Collection[str]) -> list[str]:
+    """Return `options` without the `--user` arguments that define one of `names`."""
+    return [argument for option in _split_options(options) if _find_user_name(option) not in names for argument in option]
+
+
+def _split_options(arguments: Sequence[str]) -> list[list[str]]:
+    """Split the command-line `arguments` into options, each with its values."""
+    options: list[list[str]] = []
+    for argument in arguments:
+        if argument.startswith("--") or not options:
+            options.append([])
+        options[-1].append(argument)
+    return options
+
+
+def _find_user_name(option: Sequence[str]) -> str:
+    """Return the name of the user that `option` defines, or "" if it is another option."""
+    flag, _, line = " ".join(option).partition(" ")
+    tokens = split_config_line(line) or line.split()
+    return tokens[0] if tokens and flag.lower() == "--user" else ""
