@@ -92,9 +92,11 @@ class AppendOnlyFile:
         self._recorded_id = ""
         """The replication ID that a reader of the file expects next. The offset is `writer.appended_offset`."""
         self._last_timestamp_s = 0
+        self._disabled_ms = 0
         for name in ("appendfsync", "no-appendfsync-on-rewrite", "aof-timestamp-enabled", "latency-monitor-threshold"):
             core.config.on_change(name, self._update_fsync_policy)
         core.config.on_change("appendonly", self._on_appendonly_changed)
+        rdb_saver.watch_saved_changes(self._on_changes_saved)
 
     # Recording the replication stream (`StreamRecorder`) --------------------------------------------------------------
 
@@ -352,6 +354,7 @@ class AppendOnlyFile:
             self._replication.flush()
             self._abort_rewrite()
             self.is_enabled = self._is_recording = False
+            self._disabled_ms = self._core.now_ms
             self._replication.set_recorder(None)
             if self._is_complete and not self.writer.error:
                 self.writer.switch_file(None)
@@ -363,6 +366,11 @@ class AppendOnlyFile:
             self._reply_gate.fail_fsync_waits(CommandError(AOF_DISABLED))
             log.log(NOTICE, "Append-only file disabled; its files are kept on disk")
         return None
+
+    def _on_changes_saved(self, started_ms: int) -> None:
+        """Make a later start prefer the snapshot that was begun at `started_ms`, if the AOF was off by then."""
+        if not self.is_enabled and started_ms >= self._disabled_ms:
+            self.directory.mark_as_outdated()
 
     def flush_on_shutdown(self) -> None:
         """Write and fsync all pending AOF data before the node exits, blocking until done.

@@ -70,11 +70,14 @@ class AofDirectory:
     def open_for_loading(self) -> Manifest | None:
         """Prepare the AOF directory for loading, and return its manifest, or None if there is no AOF.
 
-        Moves a single-file AOF from before Redis 7 into the directory, and deletes stale temporary files.
+        Moves a single-file AOF from before Redis 7 into the directory, and deletes stale temporary files. An AOF that
+        `mark_as_outdated` has marked is set aside, so that the snapshot is loaded.
 
         Raises: ManifestError if the manifest is invalid.
         """
         self._upgrade_legacy_file()
+        if self._is_outdated():
+            self._set_aside()
         if self.path.is_dir():
             remove_stale_temp_files(self.path)
             for path in self.path.glob("*.manifest.*.tmp"):
@@ -236,6 +239,45 @@ class AofDirectory:
             later_ns = max(self._list_write_times_ns(), default=0) + 1000
             if later_ns > status.st_mtime_ns:
                 os.utime(snapshot, ns=(status.st_atime_ns, later_ns))
+
+    def mark_as_outdated(self) -> None:
+        """Record that the snapshot has writes that the AOF lacks, if there is an AOF. Errors leave it unmarked.
+
+        Redis loads such an AOF once `appendonly` is on again, and so loses those writes. File times cannot show this,
+        because a copy changes them. The marker describes the AOF's files, so it lapses when any server writes to them.
+        """
+        with suppress(OSError, ManifestError):
+            description = self._describe_files()
+            if not self._is_outdated():
+                write_atomically(self._outdated_marker, description)
+
+    @property
+    def _outdated_marker(self) -> Path:
+        """The path of the file that `mark_as_outdated` writes. Its name keeps it out of `_list_write_times_ns`."""
+        return self.path / f"outdated.{self._base_name}"
+
+    def _describe_files(self) -> bytes:
+        """Return the snapshot's name, and the name and size of each data file on disk. Raises: OSError or ManifestError."""
+        entries = parse_manifest(self.manifest_path.read_bytes()).data_files
+        sizes = [f"{entry.name} {self.file_path(entry).stat().st_size}" for entry in entries]
+        return os.fsencode("\n".join([self._config.dbfilename, *sizes, ""]))
+
+    def _is_outdated(self) -> bool:
+        """Return whether the AOF is unchanged since `mark_as_outdated`, and there still is a snapshot."""
+        try:
+            is_marked = self._outdated_marker.read_bytes() == self._describe_files()
+            return is_marked and (Path(self._config.dir) / self._config.dbfilename).is_file()
+        except (OSError, ManifestError):
+            return False
+
+    def _set_aside(self) -> None:
+        """Rename the manifest, so that there is no AOF. Its files are kept, like any without a manifest."""
+        aside = self.path / f"outdated.{self.manifest_path.name}"
+        os.replace(self.manifest_path, aside)
+        fsync_directory(self.path)
+        remove_unneeded_file(self._outdated_marker)
+        text = "Loading the snapshot, which has later writes than the AOF. You can delete the files that %s lists"
+        log.warning(text, aside)
 
     def _list_write_times_ns(self) -> list[int]:
         """Return when each file of the AOF was last written, except its length records. Raises: OSError."""

@@ -68,6 +68,7 @@ class RdbSaver:
         self.loaded_keys = 0
         self.loaded_expired = 0
         """The number of keys loaded from the file at startup, and the number skipped because they had expired."""
+        self._on_changes_saved: Callable[[int], None] = lambda started_ms: None
         self._save: _BackgroundSave | None = None
         self._last_attempt_ms = 0
         for name in ("stop-writes-on-bgsave-error", "save"):
@@ -113,6 +114,10 @@ class RdbSaver:
         """Note that the data is the same as on disk, because it has just been saved or loaded."""
         self.unsaved_changes = 0
 
+    def watch_saved_changes(self, callback: Callable[[int], None]) -> None:
+        """Call `callback` with the start time of each completed save that has changes since the last load or save."""
+        self._on_changes_saved = callback
+
     def allow_saving(self, is_allowed: bool) -> None:
         """Allow or forbid replacing the files on disk. Forbid it while the data in memory is incomplete."""
         self.can_save = is_allowed
@@ -134,6 +139,8 @@ class RdbSaver:
         started_ms = core.now_ms
         self.saves += 1
         write_rdb_blocking(self.path, lambda: self._create_snapshot(resumable))
+        if self.unsaved_changes or not resumable:  # FLUSHALL is counted only after its save.
+            self._on_changes_saved(started_ms)
         self.reset_changes()
         log.log(NOTICE, "DB saved on disk")
         self._record_result(True, started_ms)
@@ -197,6 +204,8 @@ class RdbSaver:
             return None
         if delay_ms is None:
             self._save = None
+            if save.dirty:
+                self._on_changes_saved(save.started_ms)
             self.unsaved_changes = max(0, self.unsaved_changes - save.dirty)
             log.log(NOTICE, "Background saving terminated with success")
             self._record_result(True, save.started_ms)
