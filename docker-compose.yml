@@ -27,6 +27,9 @@ x-environment: &environment
   HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
   HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
   HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `hashslot cli` and `hashslot cluster` in the container.
+  # Nodes also accept these two, while deploy/rotate_password replaces the password.
+  HASHSLOT_NEW_PASSWORD: ${HASHSLOT_NEW_PASSWORD:-}
+  HASHSLOT_OLD_PASSWORD: ${HASHSLOT_OLD_PASSWORD:-}
 
 x-node: &node
   image: hashslot
@@ -108,6 +111,7 @@ services:
       HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7100-7105:7100-7105"]
     volumes: ["tls:/data"]
+    stop_grace_period: 90s  # `hashslot up` gives its nodes 60 seconds to shut down.
 
   # docker compose --profile metrics up --wait: a dashboard on http://127.0.0.1:3000
 

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from deploy.image import bitnami_start, grokzen, members, network
@@ -23,7 +24,15 @@ from deploy.image.mounts import BITNAMI_DIRECTORY, read_mounts
 from deploy.image.single_server import build_server_arguments, choose_directory
 from deploy.image.target_tls import choose_target_tls
 from deploy.image.users import find_configured_directory, leave_root
-from deploy.image.variables import GROKZEN_VARIABLES, ContainerConfigError, Variables, is_server_image, read_own_settings
+from deploy.image.variables import (
+    GROKZEN_VARIABLES,
+    ContainerConfigError,
+    Variables,
+    is_server_image,
+    read_flag,
+    read_own_settings,
+    take_rotation_settings,
+)
 from hashslot.local.node_options import format_arguments, list_option_names
 from hashslot.node.base.hidden_passwords import hide_passwords
 
@@ -49,7 +58,7 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     target = {"check": "usable"}
     if not environ.get("HASHSLOT_PORT"):
         target["port"] = find_option(arguments, "port") or options.get("port", "7000")
-    flags = ["--tls"] if environ.get("HASHSLOT_TLS") == "yes" else []
+    flags = ["--tls"] if read_flag(environ, "HASHSLOT_TLS") else []
     if (uses_tls := choose_target_tls(arguments, environ)) is not None:
         flags, target["tls"] = (["--tls"], "yes") if uses_tls else (["--no-tls"], "no")
     write_target(target)
@@ -80,8 +89,17 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     if not members.has_nodes_conf(directory):
         members.require_own_port(config, environ.get("HASHSLOT_PORT", ""))
     write_target({"check": members.choose_health_check(config)})
-    options = read_own_settings(environ) | members.prepare_member(config, hostname, directory)
+    options = read_own_settings(environ) | take_rotation_settings(variables)
+    options |= members.prepare_member(config, hostname, directory)
+    arguments = _respell_sync_option(arguments, environ)
     return ["hashslot", "node", *format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
+
+
+def _respell_sync_option(arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return `arguments` with yes or no where docker-compose.yml has passed HASHSLOT_SYNC on to --sync-eligible."""
+    passed_on = ("--sync-eligible", environ.get("HASHSLOT_SYNC"))
+    value = "yes" if read_flag(environ, "HASHSLOT_SYNC") else "no"
+    return [value if (option, argument) == passed_on else argument for option, argument in pairwise(["", *arguments])]
 
 
 def prepare_bitnami_node(arguments: Sequence[str], variables: Variables) -> list[str]:
@@ -150,6 +168,8 @@ def prepare_command(command: Sequence[str], variables: Variables) -> list[str]:
 
     Raises: ContainerConfigError if the variables are invalid; OSError if a file cannot be read or written.
     """
+    for name in ("HASHSLOT_SYNC", "HASHSLOT_TLS"):  # The server and the health check read them only later.
+        read_flag(variables.remaining, name)
     mode, arguments = choose_mode(command, variables, _is_program)
     if is_server_image(variables.remaining) and mode in (Mode.SERVER, Mode.PROGRAM):
         _enter_data_directory()

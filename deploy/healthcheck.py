@@ -23,6 +23,8 @@ import sys
 from collections.abc import Mapping
 
 TIMEOUT_S = 2.0
+YES_SPELLINGS = ("yes", "true", "1", "on")
+"""The values that turn a variable of the image on, in any case."""
 
 
 def find_own_port(environ: Mapping[str, str], hostname: str) -> int:
@@ -144,7 +146,7 @@ def main() -> None:
         "check": "usable",
         "host": "127.0.0.1",
         "password": os.environ.get("HASHSLOT_PASSWORD", ""),
-        "tls": os.environ.get("HASHSLOT_TLS", "no"),
+        "tls": "yes" if os.environ.get("HASHSLOT_TLS", "").strip().lower() in YES_SPELLINGS else "no",
         **read_recorded_target(),
     }
     if target["check"] == "nothing":

@@ -12,7 +12,7 @@ from deploy import healthcheck
 from deploy.image.health_target import describe_server, write_target
 from deploy.image.ignored_files import describe_ignored_directories, describe_ignored_passwords, list_named_paths
 from deploy.image.mounts import read_mounts
-from deploy.image.variables import describe_ignored_variables, read_own_settings, warn
+from deploy.image.variables import ContainerConfigError, describe_ignored_variables, read_own_settings, warn
 from hashslot.__main__ import start_process
 from hashslot.cli.server import parse_command_line, serve
 from hashslot.local.node_options import may_restrict_default_user
@@ -23,7 +23,10 @@ from hashslot.node.settings.setting_types import quote
 def main() -> None:
     """Run the container image's `redis-server` program."""
     with start_process():
-        _run_server()
+        try:
+            _run_server()
+        except ContainerConfigError as error:
+            sys.exit(f"hashslot: {error}")
 
 
 def list_warnings(config: Config, environ: Mapping[str, str]) -> list[str]:

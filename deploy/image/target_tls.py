@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from deploy.image.modes import find_option
-from deploy.image.variables import ContainerConfigError
+from deploy.image.variables import ContainerConfigError, read_flag
 
 
 def choose_target_tls(arguments: Sequence[str], environ: Mapping[str, str]) -> bool | None:
@@ -26,4 +26,4 @@ def choose_target_tls(arguments: Sequence[str], environ: Mapping[str, str]) -> b
     except TargetError as error:
         raise ContainerConfigError(str(error)) from None
     flags = [argument for argument in arguments if argument in ("--tls", "--no-tls")]
-    return flags[-1] == "--tls" if flags else environ.get("HASHSLOT_TLS", "").lower() != "no"
+    return flags[-1] == "--tls" if flags else read_flag(environ, "HASHSLOT_TLS", default=True)

@@ -7,11 +7,15 @@ stay in the environment, and are compared with the one that the server finally r
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
+
+from deploy.healthcheck import YES_SPELLINGS
 
 GROKZEN_VARIABLES = ("IP", "INITIAL_PORT", "MASTERS", "SLAVES_PER_MASTER", "BIND_ADDRESS", "STANDALONE", "SENTINEL")
 _BITNAMI_VARIABLES = (
@@ -40,6 +44,8 @@ _PASSWORD_VARIABLES = (
 """The variables in which a file may expect a server to find its password, including those of derived images."""
 _LIKELY_PASSWORD = re.compile(r"(?i)(?!.*(TLS|EMPTY)).*(REQUIREPASS|(REDIS|VALKEY).*(PASS|PWD|_AUTH$)).*")
 """Other names that suggest a password. They may be meant for another server, so they matter only if this one has none."""
+ROTATION_VARIABLES = ("HASHSLOT_NEW_PASSWORD", "HASHSLOT_OLD_PASSWORD")
+"""The passwords that a member accepts besides HASHSLOT_PASSWORD, while deploy/rotate_password replaces that one."""
 _FILE_SUFFIX = "_FILE"
 
 
@@ -105,6 +111,18 @@ class Variables:
         return text.strip().lower() in ("yes", "true", "1")
 
 
+def read_flag(environ: Mapping[str, str], name: str, default: bool = False) -> bool:
+    """Return hashslot's own variable `name` of `environ` as a boolean, or `default` if it is unset or empty.
+
+    Raises: ContainerConfigError if it is neither yes nor no.
+    """
+    text = environ.get(name) or str(default)
+    spelling = text.strip().lower()
+    if spelling not in (*YES_SPELLINGS, "no", "false", "0", "off"):
+        raise ContainerConfigError(f"{name}: {text!r} is neither yes nor no")
+    return spelling in YES_SPELLINGS
+
+
 def _read_secret(path: str) -> str:
     """Return the text of the file at `path` without its final line ends. Raises: OSError if it cannot be read."""
     return Path(path).read_text(encoding="utf-8-sig", errors="surrogateescape").rstrip("\r\n")
@@ -115,7 +133,7 @@ def describe_ignored_variables(environ: Mapping[str, str], passwords: Collection
 
     A password is not ignored if it is among `passwords`, which the server got in another way.
     """
-    names = _list_set_variables(environ, (*GROKZEN_VARIABLES, *_BITNAMI_VARIABLES, *_OTHER_VARIABLES))
+    names = _list_set_variables(environ, (*GROKZEN_VARIABLES, *_BITNAMI_VARIABLES, *_OTHER_VARIABLES, *ROTATION_VARIABLES))
     ignored = [
         name for name in _list_set_variables(environ, _PASSWORD_VARIABLES) if _read_value(environ, name) not in passwords
     ]
@@ -145,14 +163,17 @@ def _list_set_variables(environ: Mapping[str, str], names: Collection[str]) -> l
 
 
 def read_own_settings(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings of every server in this container: the image's defaults, and those of hashslot's variables."""
+    """Return the settings of every server in this container: the image's defaults, and those of hashslot's variables.
+
+    Raises: ContainerConfigError if a variable is invalid.
+    """
     # Access is controlled by port publishing: the compose file publishes ports only on the host's loopback interface.
     settings = {"bind": "0.0.0.0", "protected-mode": "no"}
     if password := environ.get("HASHSLOT_PASSWORD"):
         settings |= {"requirepass": password, "masterauth": password}
     if target := environ.get("HASHSLOT_TARGET"):
         settings["target"] = target
-    if environ.get("HASHSLOT_SYNC", "").lower() == "yes":
+    if read_flag(environ, "HASHSLOT_SYNC"):
         # The containers of one machine lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
         settings |= {"sync-eligible": "yes", "appendfsync": "always"}
     if version := environ.get("HASHSLOT_REDIS_VERSION"):
@@ -160,3 +181,19 @@ def read_own_settings(environ: Mapping[str, str]) -> dict[str, str]:
     if version := environ.get("HASHSLOT_VALKEY_VERSION"):
         settings["valkey-version"] = version
     return settings
+
+
+def take_rotation_settings(variables: Variables) -> dict[str, str]:
+    """Return the setting with which a member also accepts the passwords in `ROTATION_VARIABLES`, or {} if none is set.
+
+    Raises: ContainerConfigError if one is set without HASHSLOT_PASSWORD.
+    """
+    others = [password for name in ROTATION_VARIABLES if (password := variables.take(name))]
+    if not others:
+        return {}
+    current = variables.remaining.get("HASHSLOT_PASSWORD")
+    if not current:
+        raise ContainerConfigError(f"{' and '.join(ROTATION_VARIABLES)} need HASHSLOT_PASSWORD. Set that variable instead.")
+    # Unlike a password, its digest needs no quoting in a rule.
+    digests = [f"#{sha256(os.fsencode(password)).hexdigest()}" for password in (current, *others)]
+    return {"user": f"default on {' '.join(digests)} ~* &* +@all"}

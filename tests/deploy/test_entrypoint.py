@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Mapping
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -400,6 +401,32 @@ def test_synchronous_mode_also_fsyncs_every_write(value: str, monkeypatch: pytes
     monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
     command = " ".join(entrypoint.prepare_command([], Variables({"HASHSLOT_SYNC": value})))
     assert ("--sync-eligible yes --appendfsync always" in command) == (value == "yes")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the entry point reads /proc/net/route")
+@pytest.mark.parametrize("value", ["true", "1", "on", "YES", "false", "0", "Off", ""])
+@pytest.mark.parametrize(("name", "option"), [("HASHSLOT_SYNC", "--sync-eligible"), ("HASHSLOT_TLS", "--tls")])
+def test_flag_takes_the_usual_spellings(name: str, option: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
+    is_on = value in ("true", "1", "on", "YES")
+    assert (option in entrypoint.prepare_command([], Variables({name: value}))) == is_on
+
+
+@pytest.mark.parametrize("name", ["HASHSLOT_SYNC", "HASHSLOT_TLS"])
+def test_flag_with_another_value_is_refused(name: str) -> None:
+    with pytest.raises(ContainerConfigError, match=f"{name}: 'enabled' is neither yes nor no"):
+        entrypoint.prepare_command(["redis-server"], Variables({name: "enabled"}))
+
+
+def test_member_accepts_the_passwords_of_a_rotation_and_composes_spelling_of_sync(tmp_path, dns):
+    environ = {"HASHSLOT_MEMBERS": "node-0:7000", "HASHSLOT_REPLICAS": "0", "HASHSLOT_HOSTNAME": "node-0"}
+    environ |= {"HASHSLOT_DIR": str(tmp_path), "HASHSLOT_SYNC": "on", "HASHSLOT_NEW_PASSWORD": "b c"}
+    with pytest.raises(ContainerConfigError, match="need HASHSLOT_PASSWORD"):
+        entrypoint.prepare_member([], Variables(environ))
+    command = entrypoint.prepare_member(["--sync-eligible", "on"], Variables(environ | {"HASHSLOT_PASSWORD": "a"}))
+    config = read_config(command[2:])
+    assert (config.masterauth, config.sync_eligible) == ("a", True)
+    assert config.user_lines[0][2:4] == tuple(f"#{sha256(password).hexdigest()}" for password in (b"a", b"b c"))
 
 
 @pytest.mark.parametrize("value", ["7.2", ""])

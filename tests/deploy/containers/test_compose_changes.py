@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -173,6 +174,47 @@ def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkou
         for writer in (outside, inside):
             writer.assert_loses_nothing()
             assert writer.list_events("error") == []
+    checkout.assert_serves_data(shards=3)
+    checkout.run("docker compose exec node-0 hashslot cluster check")
+
+
+def test_applications_do_not_notice_a_new_password_although_its_rotation_is_interrupted(checkout):
+    def list_accepted(password):
+        accepted = []
+        for port in range(7000, 7006):
+            with redis.Redis(HOST, port, password=password, retry=None) as client, suppress(redis.AuthenticationError):
+                client.ping()
+                accepted.append(port)
+        return accepted
+
+    old = "old $ecret #1"
+    (checkout.directory / "deploy").mkdir()
+    shutil.copy(ROOT / "deploy" / "rotate_password", checkout.directory / "deploy")
+    checkout.set_variables(HASHSLOT_SYNC="true", HASHSLOT_PASSWORD=f"'{old}'")
+    checkout.client_options = {"password": old}
+    checkout.run(COMMANDS["compose"])
+    checkout.write_data()
+    assert checkout.call(7000, "CONFIG GET", "sync-eligible") == {"sync-eligible": "yes"}
+    with write_on_host(checkout) as writer:
+        checkout.run(COMMANDS["accept-password"])
+        writer.assert_loses_nothing()
+        assert writer.list_events("error") == []
+    assert [len(list_accepted(password)) for password in (old, "new-secret", None)] == [6, 6, 0]
+
+    checkout.client_options = {"password": "new-secret"}
+    with write_on_host(checkout) as writer:
+        # Stop when half of the nodes send the new password.
+        checkout.run(
+            f"setsid {COMMANDS['finish-password'].strip()} >first.log 2>&1 &\n"
+            "until grep -q 'node-3 sends the new' first.log; do kill -0 $!; sleep 0.1; done\n"
+            "kill -TERM -$!; wait"
+        )
+        assert "HASHSLOT_OLD_PASSWORD" in (checkout.directory / ".env").read_text()
+        checkout.run(COMMANDS["finish-password"])
+        writer.assert_loses_nothing()
+        assert writer.list_events("error") == []
+    assert [len(list_accepted(password)) for password in (old, "new-secret", None)] == [0, 6, 0]
+    assert (checkout.directory / ".env").read_text() == "HASHSLOT_SYNC=true\nHASHSLOT_PASSWORD=new-secret\n"
     checkout.assert_serves_data(shards=3)
     checkout.run("docker compose exec node-0 hashslot cluster check")
 
