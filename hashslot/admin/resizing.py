@@ -124,13 +124,27 @@ def keep_emptied_shards(cluster: RemoteCluster, leaving: Collection[NodeId]) -> 
 def remove_nodes(cluster: RemoteCluster, leaving: Collection[NodeId], *, checks_copies: bool = True) -> list[str]:
     """Make the cluster forget the nodes `leaving`, which own no slots, and reset them. Return lines for the user.
 
-    Raises: AdminError if a step fails or, with `checks_copies`, if a node may have the only copy of some keys.
+    Raises: AdminError if one has received slots again, a step fails or, with `checks_copies`, if a node may have the only
+        copy of some keys.
     """
     cluster.wait_until(_do_only_owners_vote, "the emptied shards to stop voting", _VOTERS_TIMEOUT_S)
     lines = []
     for node in sorted(leaving, key=lambda node: cluster.observed.members[node].is_primary):  # Replicas first.
+        _require_no_slots(cluster, leaving)
         lines += membership.remove_member(cluster, cluster.observed.members[node], checks_copies=checks_copies)
     return lines
+
+
+def _require_no_slots(cluster: RemoteCluster, leaving: Collection[NodeId]) -> None:
+    """Check that none of the nodes `leaving` owns or imports slots now. Raises: AdminError otherwise."""
+    wait_for_migrations(cluster)
+    for member in cluster.observed.primaries:
+        is_importing = member.view is not None and bool(member.view.importing)
+        if member.id in leaving and (cluster.observed.slots.get(member.id) or is_importing):
+            raise AdminError(
+                f"{member.name} stays, because another command or a failover has given it slots meanwhile: "
+                "let any `rebalance` or `reshard` finish first"
+            )
 
 
 def _do_only_owners_vote(observed: ObservedCluster) -> bool:

@@ -18,6 +18,9 @@ from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
 from hashslot.node.settings.config_file import ConfigFileError
 
+_IDENTITY_SUFFIXES = ("port", "human-nodename", "availability-zone")
+"""The endings of the names of the settings that distinguish one node of a machine from the others."""
+
 
 def build_node_config(setup: ClusterSetup, child: ChildNode) -> Config:
     """Return the settings with which `child` would start now. Raises: LaunchError if they are invalid."""
@@ -54,7 +57,7 @@ def fetch_memory_floor(connection: AdminConnection, policy: str) -> int:
 
 
 def copy_runtime_changes(setup: ClusterSetup, remote: RemoteCluster, model: ChildNode, address: HostPort) -> None:
-    """Give the new node at `address` what CONFIG SET and ACL SETUSER have changed on the member `model`.
+    """Give the new node at `address` what CONFIG SET and ACL commands have changed on the member `model`.
 
     Clients would otherwise be refused there, or their writes be less safe.
 
@@ -62,10 +65,13 @@ def copy_runtime_changes(setup: ClusterSetup, remote: RemoteCluster, model: Chil
     """
     connection = remote.connection_to_address(address)
     for change in fetch_changes(setup, remote, model):
-        if not BY_NAME[change.name].immutable and not BY_NAME[change.name].protected:
+        setting = BY_NAME[change.name]
+        if not setting.immutable and not setting.protected and not change.name.endswith(_IDENTITY_SUFFIXES):
             connection.execute("CONFIG", "SET", change.name, change.old)
     present = fetch_users(connection)
     users = fetch_users(remote.connection_to_address(get_host_port(model)))
     for name, rules in users.items():
         if present.get(name) != rules:
             connection.execute("ACL", "SETUSER", name, "reset", *rules)
+    if deleted := present.keys() - users.keys():
+        connection.execute("ACL", "DELUSER", *deleted)

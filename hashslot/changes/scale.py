@@ -6,12 +6,13 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from hashslot.admin import display, membership, resharding, resizing
+from hashslot.admin import display, membership, resharding, resizing, slot_mover
 from hashslot.admin.connection import AdminError, NodeUnreachable
 from hashslot.admin.failover import promote_replica
 from hashslot.admin.fix import fix_cluster
 from hashslot.admin.memory_usage import predict_overflows
 from hashslot.admin.options import confirm_plan
+from hashslot.admin.planning.moves import Move
 from hashslot.admin.planning.observed import ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import MoveOptions
@@ -193,9 +194,17 @@ def _describe(plan: ScalePlan, addresses: Sequence[Address]) -> Iterator[str]:
 def _print_slot_plan(remote: RemoteCluster, plan: ScalePlan, move_options: MoveOptions) -> bool:
     """Print which slots `plan` moves, and return whether it moves any.
 
-    Raises: AdminError if the remaining nodes cannot take their keys.
+    Raises: AdminError if the remaining nodes cannot take their keys, or the method of `move_options` is not available.
     """
     if plan.new_shards:
+        owner = next(node for node, slots in remote.observed.slots.items() if slots)
+        try:  # The new nodes get this one's settings.
+            slot_mover.choose_protocol(remote, Move(owner, owner, ()), move_options.method)
+        except AdminError:
+            raise AdminError(
+                "the nodes offer no atomic migration, as when they emulate an older version: use --method classic, "
+                "which can lose synchronous writes if it is interrupted"
+            ) from None
         display.print_line("The slots are then spread evenly over all shards.")
         return True
     moves = plan_even_slots(remote.observed, plan.removed_shards)

@@ -3,6 +3,7 @@
 import pytest
 from redis import RedisCluster
 
+from hashslot.admin import resizing
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import execute
 
@@ -44,3 +45,17 @@ def test_nodes_of_existing_shards_are_refused_as_a_new_shard(start_nodes):
     assert "named twice" in run("add-shard", first, new, f"localhost:{new}", "--yes", status=1).output
     assert "no other primary" in run("del-shard", first, first, second, "--yes", status=2).output
     assert count_nodes(new) == 1
+
+
+def test_shard_that_has_received_slots_again_keeps_its_replica(start_nodes, monkeypatch):
+    def receive_slots_and_remove(*arguments):
+        run("reshard", first, "--to", f"127.0.0.1:{primary}", "--slots", 10, "--yes")
+        return remove_nodes(*arguments)
+
+    first, primary, replica = start_nodes(3)
+    run("create", first, "--allow-few", "--yes")
+    run("add-shard", first, primary, replica, "--slots", 100, "--yes")
+    remove_nodes = resizing.remove_nodes
+    monkeypatch.setattr(resizing, "remove_nodes", receive_slots_and_remove)
+    assert "has given it slots meanwhile" in run("del-shard", first, primary, replica, "--yes", status=1).output
+    assert [count_nodes(port) for port in (first, primary, replica)] == [3, 3, 3]
