@@ -35,7 +35,10 @@ RUN_ELSEWHERE = {
     },
     "docs/containers.md": {
         "compose": "tests/deploy/containers/compose.py",
-        **dict.fromkeys(("add-shard", "del-shard", "upgrade"), "tests/deploy/containers/test_compose_changes.py"),
+        **dict.fromkeys(
+            ("add-shard", "del-shard", "upgrade", "accept-password", "finish-password"),
+            "tests/deploy/containers/test_compose_changes.py",
+        ),
         "server-image": "tests/deploy/containers/conftest.py",
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
@@ -46,6 +49,7 @@ RUN_ELSEWHERE = {
     ),
     "docs/outgrowing.md": {"outgrow": "tests/system/interop/test_rolling_replacement.py"},
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
+    "docs/running.md": dict.fromkeys(("host", "join-hosts"), "tests/system/manual/test_three_hosts.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
     **{page: {"plot": "tests/hashslot/simulation/test_documentation.py"} for page in SIMULATION_PAGES},
     "docs/test-other-languages.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},

@@ -144,10 +144,10 @@ class _Job:
 
 
 class Terminal(ClosedOnExit):
-    """A shell on host 0 of `hosts`, in `directory`. Its PATH has `hashslot`, in `.venv/bin`, and `system_programs`."""
+    """A shell on `host` of `hosts`, in `directory`. Its PATH has `hashslot`, in `.venv/bin`, and `system_programs`."""
 
-    def __init__(self, hosts: NamespaceHosts, directory: Path, system_programs: Path) -> None:
-        self._namespace = hosts.name(0)
+    def __init__(self, hosts: NamespaceHosts, directory: Path, system_programs: Path, host: int = 0) -> None:
+        self._namespace = hosts.name(host)
         self._servers: dict[str, _Job] = {}
         self._background_jobs: list[_Job] = []
         programs = directory / ".venv" / "bin"
