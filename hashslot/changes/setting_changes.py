@@ -20,6 +20,7 @@ _SET_BY_NODE = frozenset(("replicaof",))
 _FOLLOW_USERS = frozenset(("requirepass", "masterauth", "masteruser", "launcher-secret-file"))
 """Unless the user names these, their changes follow from those of the users, which have their own lines in the plan."""
 _FIXED = {
+    "rehearse-sentinel": "a Sentinel endpoint serves no data",
     **dict.fromkeys(
         ("dir", "dbfilename", "appendfilename", "appenddirname", "cluster-config-file"),
         "a restarted node would not find its data",
