@@ -214,7 +214,7 @@ class LiveCluster:
                 statuses[child.name] = {"role": "master"} | probe.fetch_status()
         description = describe_cluster(self.setup, statuses, None)
         record = build_cluster_record(self.setup, description)
-        update_record(self.launcher.pid, {"nodes": record["nodes"], "tls": record["tls"]})
+        update_record(self.setup.directory, {"nodes": record["nodes"], "tls": record["tls"]})
         for cluster, described in find_detached().items():
             if described["pid"] == self.launcher.pid:
                 cluster.update_description({"nodes": description["nodes"], "tls": description["tls"]})

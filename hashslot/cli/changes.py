@@ -116,6 +116,9 @@ def _change_cluster(command: str, selection: dict[str, Any]) -> Iterator[LiveClu
 
 def _choose_directory(selection: dict[str, Any]) -> Path:
     """Return the directory of the one running cluster that matches `selection`. Raises: LocalServerError otherwise."""
+    from hashslot.local.running import refuse_unlisted_cluster
+
+    refuse_unlisted_cluster(selection["directory"])
     servers = select_servers(**selection)
     clusters = [server for server in servers if server.kind == "cluster"]
     if len(clusters) > 1:

@@ -169,9 +169,10 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
     """Start a local cluster and run it until Ctrl-C.
 
     Without --dir, all data is deleted on exit. With --dir, the next start needs only --dir and restores the data, topology
-    and options. Passing a larger --shards or --nodes then adds nodes and rebalances the slots. If the cluster in --dir is
-    running, the command starts the nodes that are missing, replaces those whose files are lost, and returns. To change a
-    running cluster, use `hashslot scale` or `hashslot restart`.
+    and options. An option takes effect if it has changed since the last `hashslot up`. A larger --shards or --nodes then
+    adds nodes and rebalances the slots. If the cluster in --dir is running, the command starts the nodes that are missing,
+    replaces those whose files are lost, and returns. To change a running cluster, use `hashslot scale` or
+    `hashslot restart`.
 
     Any redis.conf setting can be given as an option, and applies to all nodes:
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING
 
@@ -13,10 +14,12 @@ from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
 from hashslot.local.tls_setup import get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
+from hashslot.node.runtime.configuration import read_config
 
 if TYPE_CHECKING:
     from hashslot.local.children import ChildNode
     from hashslot.local.cluster_setup import ClusterSetup
+    from hashslot.node.settings.config import Config
 
 _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")
 
@@ -52,7 +55,22 @@ def print_connect_hints(setup: ClusterSetup, control: Address | None, health: st
     click.echo(f"{'':{len(opening) + 1}} shell:     hashslot cli{shell} -h {host} -p {port}")
     if control is not None:
         click.echo(f"Faults, the clock and the reset: hashslot cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
-    temporary = "Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else "")
-    click.echo(f"Data is persisted in {setup.directory}." if setup.is_persistent else temporary)
+    if setup.is_persistent:
+        click.echo(describe_persistence(read_config(setup.build_node_arguments(setup.children[0])), setup.directory))
+    else:
+        click.echo("Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else ""))
     if FALLBACK_REASON:
         click.echo(f"Using the Python engine, which is slower than the native engine: {FALLBACK_REASON}.")
+
+
+def describe_persistence(config: Config, directory: Path) -> str:
+    """Return which data survives in `directory` if its nodes run with `config`."""
+    if config.appendonly:
+        return f"Data is persisted in {directory}."
+    on_stop = config.shutdown_on_sigterm.split()
+    if "save" in on_stop or (config.save and "nosave" not in on_stop):
+        return f"Only snapshots are saved in {directory} (appendonly no). A crash loses the writes since the last one."
+    return (
+        "Warning: data is NOT persisted, because appendonly is no and a stop saves no snapshot. The next start has only the "
+        "keys of an earlier snapshot. To keep the data, run `hashslot restart --setting appendonly=yes`."
+    )

@@ -165,17 +165,19 @@ def down(stop_all: bool, **selection: Any) -> None:
     Its data is deleted unless it has a --dir. Returns when all its nodes have exited. If several are running, give the
     ADDRESS of one, as `hashslot status` lists it. The exit status is 1 if a node with a --dir has not shut down cleanly.
     """
-    from hashslot.local.detached import find_detached
+    from hashslot.local.detached import DetachedCluster
+    from hashslot.local.running import refuse_unlisted_cluster
 
     has_failed = False
     with _report_errors("down"):
+        refuse_unlisted_cluster(selection["directory"])
         servers = select_servers(**selection)
-        clusters = {description["pid"]: cluster for cluster, description in find_detached().items()}
-        detached = [server for server in servers if server.pid in clusters]
+        detached = [server for server in servers if server.command == "up --detach"]
         if len(detached) > 1 and not stop_all:
             raise LocalServerError(f"{explain_several(detached)}, or use --all.")
         for server in detached:
-            if failure := clusters[server.pid].stop():
+            assert server.log is not None and server.pid is not None
+            if failure := DetachedCluster(Path(server.log).parent).stop(server.pid, Path(server.directory)):
                 has_failed = True
                 click.echo(
                     f"hashslot down: {server.url} has ended, but may have lost its latest writes.\n{failure}", err=True

@@ -11,12 +11,20 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
 from hashslot.local.errors import LauncherExited, LaunchError, PortUnavailable, StartInterrupted
-from hashslot.local.run_directory import LocalServerError, find_cluster_record, has_launcher, record_running
+from hashslot.local.run_directory import (
+    LocalServerError,
+    find_cluster_record,
+    has_launcher,
+    record_running,
+    update_record,
+    write_own_record,
+)
 from hashslot.node.base.installation import pin_installation
 from hashslot.node.base.standard_streams import reserve_standard_descriptors
 
@@ -106,7 +114,9 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
         health, reason = judge_started_cluster(setup)
         control = _open_control_port(launcher, control_port) if setup.settings.enable_rehearse_command else None
         description = describe_cluster(setup, statuses, control) | {"health": health, "reason": reason}
-        record.enter_context(record_running(build_cluster_record(setup, description), survives_exec=True))
+        cluster_record = build_cluster_record(setup, description)
+        record.enter_context(record_running(cluster_record, survives_exec=True))
+        write_own_record(setup.directory, cluster_record)
         launcher.finish_start()
         print_nodes_table(setup.children, statuses)
         print_connect_hints(setup, control, health, reason)
@@ -168,8 +178,11 @@ def _run_detached(
         return
     cluster = start_detached(arguments, run_attached)
     description = cluster.read_description()
-    if not as_json:
-        click.echo(cluster.log_path.read_text(errors="replace"), nl=False)
+    with suppress(OSError):
+        update_record(Path(description["directory"]), {"log": str(cluster.log_path)})
+    for line in cluster.log_path.read_text(errors="replace").splitlines():
+        if not as_json or line.startswith(("Note:", "Warning:")):
+            click.echo(line, err=as_json)
     _print_background_cluster(description, as_json)
     if description["reason"]:
         sys.exit(_NOT_HEALTHY_STATUS)
@@ -203,20 +216,29 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
     from hashslot.local.startup import judge_started_cluster
 
     setup = ClusterSetup(requested)
-    launcher = RunningLauncher(setup)
+    record = find_cluster_record(setup.directory)
+    # An order has the stored options and this installation. The launcher's own may be rejected ones, or deleted.
+    sends_orders = bool(record.get("follows_orders")) and not record["control"]
+    launcher = RunningLauncher(setup, follows_orders=sends_orders)
     try:
-        setup.load_running()
+        for line in setup.load_running():
+            click.echo(line, err=as_json)
         if all(child.is_left_running for child in setup.children):
             _report_complete_cluster(setup, arguments, detach, as_json)
             return
         with lock_starts(setup.directory):
-            statuses = launcher.start_missing_nodes(partial(click.echo, err=as_json))
+            try:
+                statuses = launcher.start_missing_nodes(partial(click.echo, err=as_json))
+            finally:  # The launcher would otherwise outlive its nodes.
+                for child in setup.children:
+                    if sends_orders and not child.is_left_running:
+                        launcher.send_order("ready", child)
     except OSError as error:
         raise LaunchError(f"Cannot use {error.filename or setup.directory}: {error.strerror}.") from error
     health, reason = judge_started_cluster(setup)
     if as_json:
         description = describe_cluster(setup, statuses, None) | {"health": health, "reason": reason, "pid": launcher.pid}
-        click.echo(json.dumps(description | {"control": find_cluster_record(setup.directory).get("control")}))
+        click.echo(json.dumps(description | {"control": record.get("control")}))
     else:
         print_nodes_table(setup.children, statuses)
         print_connect_hints(setup, None, health, reason)

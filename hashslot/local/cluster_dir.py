@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from msgspec import Struct, ValidationError, convert
+from msgspec import Struct, ValidationError, convert, to_builtins
 
 from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.rebuilding import rank_state, rebuild_state
@@ -23,6 +23,7 @@ from hashslot.cluster.slots import bitmap_to_ranges
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.local.run_directory import is_locked
+from hashslot.local.up_line import UpLine
 from hashslot.node.base.files import Durability, fsync_directory, write_atomically
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import INPUT_PATH
@@ -42,6 +43,7 @@ class ClusterManifest(Struct, frozen=True):
     `options` are the command-line options for all nodes, `members` are the nodes that have had their files here, and
     `tls` is whether the cluster uses TLS. `zones` is the number of availability zones or 0, and `node_zones` holds
     each node's zone by its port. A cluster that `is_temporary` has the file only for the commands that change it.
+    `last_line` has what `hashslot up` was last given for each option, and is None in a file of version 0.6 or earlier.
     """
 
     nodes: int
@@ -54,6 +56,7 @@ class ClusterManifest(Struct, frozen=True):
     zones: int = 0
     node_zones: dict[int, str] = {}
     is_temporary: bool = False
+    last_line: UpLine | None = None
 
 
 class StoredMember(Struct, frozen=True):
@@ -130,6 +133,7 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         "tls": manifest.tls,
         **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
         **({"is_temporary": True} if manifest.is_temporary else {}),
+        **({} if manifest.last_line is None else {"last_line": to_builtins(manifest.last_line)}),
     }
     durability = Durability.NONE if manifest.is_temporary else Durability.NEW
     write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600, durability=durability)

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
-from hashslot.local import cluster_dir, ports, tls_setup
+from hashslot.local import cluster_dir, ports, relocation, tls_setup
 from hashslot.local.certificates import CertificateError
 from hashslot.local.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.cluster_dir import ClusterManifest, StoredMember, StoredMembership
@@ -39,9 +39,10 @@ from hashslot.local.node_options import (
     share_includes,
 )
 from hashslot.local.probe import StatusProbe
-from hashslot.local.run_directory import CLUSTER_LOCK_FILE
+from hashslot.local.run_directory import CLUSTER_LOCK_FILE, write_own_record
 from hashslot.local.shared_files import refuse_streams
 from hashslot.local.target_options import fit_to_target
+from hashslot.local.up_line import UpLine, describe_merge, merge_line
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.base.hidden_passwords import mask_passwords
@@ -62,6 +63,7 @@ _SENTINEL_SETTINGS = (
     "tls-key-file-pass", "tls-ca-cert-file", "tls-ca-cert-dir", "redis-version", "valkey-version",
 )  # fmt: skip
 """The settings that Sentinel endpoints have in common with the data nodes."""
+_WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::")
 
 
 class ClusterSetup:
@@ -91,6 +93,8 @@ class ClusterSetup:
         self.planned: list[PlannedNode] = []
         """The initial topology. Empty for a cluster that was loaded from its directory."""
         self.free_ports: ports.PortReservation | None = None
+        self.last_line = UpLine(tuple(self.requested.options), requested.nodes, requested.shards, requested.replicas)
+        """The requested line, with the earlier options that it leaves out."""
 
     @property
     def is_persistent(self) -> bool:
@@ -123,19 +127,26 @@ class ClusterSetup:
 
         Raises: LaunchError if the options, the directory, the ports or the TLS files are unusable.
         """
-        requested = self.requested
-        if requested.zones is not None and requested.zones < 1:
+        if self.requested.zones is not None and self.requested.zones < 1:
             raise LaunchError("The number of zones must be at least 1.")
-        refuse_streams(requested.options)
+        refuse_streams(self.requested.options)
         stored = self._open_directory()
         self.is_new = stored is None
+        notices = []
+        if stored is not None:
+            stored = relocation.finish_move(self.directory, stored)
+            notices += self._merge_line(stored)
+        requested = self.requested
         self._adopt_options(requested, stored)
         if (target := self.settings.loaded_target) is not None:
             self._adopt_options(self._fit_to_target(requested, target), stored)
-        if self.is_new:
+        if stored is None:
             self._choose_default_fsync()
-        notices = self._plan_new_cluster() if self.is_new else self._load_existing_cluster()
+        else:
+            notices += self._move_to_requested_addresses(stored)
+        notices += self._plan_new_cluster() if self.is_new else self._load_existing_cluster()
         self._check_ports()
+        self._remember_line()
         notices += self._warn_of_other_listeners()
         for child in self.children:
             if not child.is_lost:  # `mv` would put the original directory inside an empty one.
@@ -145,6 +156,49 @@ class ClusterSetup:
             self.save_manifest()
         self._prepare_shared_state()
         return notices + self._describe_settings()
+
+    def _merge_line(self, stored: ClusterManifest) -> list[str]:
+        """Replace the requested options and size with those that follow from the `stored` ones. Return notices."""
+        shards = stored.nodes // (1 + stored.replicas)
+        merge = merge_line(self.last_line, stored.last_line, UpLine(stored.options, stored.nodes, shards, stored.replicas))
+        wanted = merge.wanted
+        self.requested = replace(
+            self.requested, options=list(wanted.options), nodes=wanted.nodes, shards=wanted.shards, replicas=wanted.replicas
+        )
+        self.last_line = merge.remembered
+        return describe_merge(merge, was_remembered=stored.last_line is not None)
+
+    def _remember_line(self) -> None:
+        """Put the requested line into the manifest. A larger size stays new until its nodes have joined (`growth.py`)."""
+        line = self.last_line
+        if not self.is_new and self.manifest.last_line is None and line == UpLine():
+            return  # A start with only --dir shows nothing about the line that an earlier version was given.
+        if any(child.is_joining for child in self.children):
+            line = replace(line, nodes=None, shards=None)
+        self.manifest = replace(self.manifest, last_line=line)
+
+    def _move_to_requested_addresses(self, stored: ClusterManifest) -> list[str]:
+        """Move the `stored` cluster if another --port or --bind is requested. Return a notice if it has moved.
+
+        Raises: LaunchError, without changing anything, if it cannot move there.
+        """
+        port = stored.port if self.requested.port is None else self.requested.port
+        bind = self.requested.bind or stored.bind
+        if (port, bind) == (stored.port, stored.bind):
+            return []
+        self.manifest = replace(self.manifest, port=port, bind=bind)
+        if port == stored.port:
+            addresses = [Address(self._node_ip, member["port"], member["bus_port"]) for member in stored.members]
+        else:
+            addresses = self.allocate_addresses(port, len(stored.members))
+        members = cluster_dir.load_membership(self.directory, stored, self.settings)
+        moved = relocation.plan_move(self.directory, replace(stored, port=port, bind=bind), members, addresses)
+        for address in addresses:
+            self._check_port(address)
+        cluster_dir.write_manifest(self.directory, moved)
+        moved = relocation.finish_move(self.directory, moved)
+        self.manifest = replace(self.manifest, members=moved.members, node_zones=moved.node_zones)
+        return [f"Note: the cluster has moved from {stored.bind}, port {stored.port}, to {bind}, port {port}."]
 
     def _choose_default_fsync(self) -> None:
         """Give a new synchronous cluster that keeps its data `appendfsync always`, unless the user has chosen a policy.
@@ -175,8 +229,20 @@ class ClusterSetup:
             write_atomically(self.directory / SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
 
     def _describe_settings(self) -> list[str]:
-        """Return notices about the target, and about settings that are skipped or have no effect."""
+        """Return notices about the announced address, the target, and settings that are skipped or have no effect."""
+        settings = self.settings
         notices = []
+        announced = (
+            settings.cluster_announce_ip,
+            settings.cluster_announce_client_ipv4,
+            settings.cluster_announce_client_ipv6,
+            settings.cluster_announce_hostname,
+        )
+        if self.is_clustered and self.manifest.bind in _WILDCARD_ADDRESSES and not any(announced):
+            notices.append(
+                f"Warning: the nodes redirect clients to {self._node_ip}, so only clients on this machine can use the "
+                "cluster. For others, add --cluster-announce-client-ipv4 with this machine's address."
+            )
         if (target := self.settings.loaded_target) is not None:
             notices.append(f"The restrictions of {target.name} apply to clients. They are listed in {target.path}.")
         if skipped := self.settings.skipped_settings:
@@ -220,20 +286,25 @@ class ClusterSetup:
         except ValueError as error:
             raise LaunchError(str(error) + ("" if self.is_new else " For another topology, choose another --dir.")) from None
 
-    def load_running(self) -> None:
-        """Load the settings and members of the cluster in the directory, which another launcher runs.
+    def load_running(self) -> list[str]:
+        """Load the settings and members of the cluster in the directory, which another launcher runs. Return notices.
 
         Raises: LaunchError if the files are unusable, or the requested options would change the cluster.
         """
         conflict = LaunchError(self.explain_conflict())
         try:
             stored = cluster_dir.read_manifest(self.directory)
-            if stored is None or self._count_requested_nodes(stored) not in (None, stored.nodes):
+            if stored is None:
+                raise conflict
+            notices = self._merge_line(stored)
+            if self._count_requested_nodes(stored) not in (None, stored.nodes):
                 raise conflict
             merged = self._merge_manifest(stored)
         except (LaunchError, cluster_dir.CorruptManifestError):
             raise conflict from None
         if merged.tls != stored.tls or group_options(merged.options) != group_options(stored.options):
+            raise conflict
+        if self.requested.port not in (None, stored.port) or self.requested.bind not in (None, stored.bind):
             raise conflict
         self.manifest = stored
         self._temporary = stored.is_temporary
@@ -242,6 +313,7 @@ class ClusterSetup:
         self._create_tls_context()
         members = cluster_dir.load_membership(self.directory, stored, self.settings)
         self._add_members(members or cluster_dir.list_all_as_lost(self.directory, stored))
+        return notices
 
     def set_node_options(self, options: Sequence[str]) -> None:
         """Make `options` those with which nodes start from now on. `save_manifest` stores them.
@@ -298,30 +370,23 @@ class ClusterSetup:
     def _merge_manifest(self, stored: ClusterManifest) -> ClusterManifest:
         """Return a copy of the `stored` cluster.json contents with this run's node options and TLS setting applied.
 
-        Raises: LaunchError if the requested replicas, port or bind address differ from the stored ones, or fewer nodes
-            are requested.
+        Raises: LaunchError if the requested replicas or zones differ from the stored ones, or fewer nodes are requested.
         """
         requested = self.requested
-        pairs = ((requested.replicas, stored.replicas), (requested.port, stored.port), (requested.bind, stored.bind))
         if requested.zones not in (None, stored.zones):
             remedy = f"with --zones {stored.zones}" if stored.zones else "without --zones"
             raise LaunchError(
                 f"{self.directory} holds a cluster with other zones. Start it {remedy}, or choose another --dir."
             )
-        differs = any(new_value is not None and new_value != old_value for new_value, old_value in pairs)
-        if differs or (requested.nodes is not None and requested.nodes < stored.nodes):
+        is_smaller = requested.nodes is not None and requested.nodes < stored.nodes
+        if is_smaller or requested.replicas not in (None, stored.replicas):
             stored_flags = f"--nodes {stored.nodes} --replicas {stored.replicas} --port {stored.port} --bind {stored.bind}"
-            is_resized = requested.port in (None, stored.port) and requested.bind in (None, stored.bind)
-            resize_hint = " Once it runs, `hashslot scale` changes its size." if is_resized else ""
             raise LaunchError(
                 f"{self.directory} holds a cluster with different options. "
-                f"Start it with {stored_flags}, or choose another --dir.{resize_hint}"
+                f"Start it with {stored_flags}, or choose another --dir. Once it runs, `hashslot scale` changes its size."
             )
-        overridden = list_option_names(requested.options)
         tls = stored.tls if requested.tls is None else requested.tls
-        return replace(
-            stored, options=(*cluster_dir.remove_options(stored.options, overridden), *requested.options), tls=tls
-        )
+        return replace(stored, options=tuple(requested.options), tls=tls)
 
     def _parse_node_options(self) -> Config:
         """Parse the node options as a node would, so that errors are reported before anything starts.
@@ -386,6 +451,7 @@ class ClusterSetup:
                 if not self._temporary:
                     fsync_directory(self.directory.parent)
             self.lock = acquire_lock(self.directory / CLUSTER_LOCK_FILE)
+            write_own_record(self.directory, {})  # That of the previous launcher would now count as running.
             manifest = cluster_dir.read_manifest(self.directory)
             unrelated_files = (
                 [entry.name for entry in self.directory.iterdir() if entry.name not in (CLUSTER_LOCK_FILE, "lost+found")]
@@ -500,13 +566,17 @@ class ClusterSetup:
             child.is_left_running = cluster_dir.is_in_use(member.directory)
             self.children.append(child)
 
+    @property
+    def _node_ip(self) -> str:
+        """The address at which the nodes reach each other."""
+        return "127.0.0.1" if self.manifest.bind in _WILDCARD_ADDRESSES else self.manifest.bind
+
     def allocate_addresses(self, first: int, count: int) -> list[Address]:
         """Return `count` addresses on consecutive ports from `first`, or on free ports if `first` is 0.
 
         Raises: LaunchError if the ports are out of range or the bind address is unusable.
         """
-        bind = self.manifest.bind
-        ip = "127.0.0.1" if bind in ("0.0.0.0", "*", "::") else bind
+        ip = self._node_ip
         try:
             if first:
                 return ports.make_consecutive_addresses(ip, first, count)
@@ -520,12 +590,15 @@ class ClusterSetup:
     def _check_ports(self) -> None:
         """Raise LaunchError if the client port or bus port of a node that does not run cannot be bound."""
         for child in self.children:
-            if child.is_left_running:
-                continue
-            if problem := ports.find_bind_problem(child.address, with_bus=self.is_clustered):
-                from hashslot.local.running import explain_conflict
+            if not child.is_left_running:
+                self._check_port(child.address)
 
-                raise PortUnavailable(explain_conflict(child.address.ip, child.address.port) or problem)
+    def _check_port(self, address: Address) -> None:
+        """Raise LaunchError if the client port or bus port of `address` cannot be bound."""
+        if problem := ports.find_bind_problem(address, with_bus=self.is_clustered):
+            from hashslot.local.running import explain_conflict
+
+            raise PortUnavailable(explain_conflict(address.ip, address.port) or problem)
 
     def build_node_arguments(self, child: ChildNode) -> list[str]:
         """Return the `hashslot node` arguments for `child`. `node_options.py` explains their order."""

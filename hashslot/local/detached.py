@@ -100,16 +100,16 @@ class DetachedCluster:
             self.remove()
             raise
 
-    def stop(self) -> str:
-        """Stop the cluster gracefully, wait until all its processes have exited, and remove these files.
+    def stop(self, pid: int, cluster_directory: Path) -> str:
+        """Stop the launcher `pid` of the cluster in `cluster_directory`, wait for all processes, and remove these files.
 
         Returns "" if the launcher has confirmed a clean shutdown, and otherwise what is known instead.
 
         Raises: LocalServerError if the processes do not exit.
         """
-        description = self.read_description()
-        pid, cluster_directory = description["pid"], Path(description["directory"])
-        with open(self.log_path, errors="replace") as log:  # Once the cluster has ended, any command may delete the file.
+        # The run directory may have been deleted. Linux still has the launcher's output then.
+        log_path = next(filter(os.path.exists, (str(self.log_path), f"/proc/{pid}/fd/2", os.devnull)))
+        with open(log_path, errors="replace") as log:  # Once the cluster has ended, any command may delete the file.
             earlier_output = log.read()
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)

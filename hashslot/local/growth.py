@@ -37,7 +37,7 @@ def join_new_nodes(setup: ClusterSetup) -> None:
         child.is_joining = False
         with closing(setup.open_probe(child.address)) as probe:
             child.id = probe.fetch_status().get("id", "")
-    setup.manifest = replace(setup.manifest, nodes=len(setup.children))
+    setup.manifest = replace(setup.manifest, nodes=len(setup.children), last_line=setup.last_line)
     setup.save_manifest()
 
 

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
 
 RUN_DIRECTORY_VARIABLE = "HASHSLOT_RUN_DIR"
 CLUSTER_LOCK_FILE = "cluster.lock"
-"""The file in a cluster's directory that its launcher keeps locked."""
+"""The file in a cluster's directory that its launcher keeps locked. It has a copy of the launcher's record, because the
+run directory may be deleted, or be another one for a later command.
+"""
 _SUFFIX = ".running"
 _LOOPBACK_FOR_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1", "::*": "::1"}
 
@@ -168,24 +170,66 @@ def _read_record_files() -> dict[Path, dict[str, Any]]:
 
 
 def find_cluster_record(directory: Path) -> dict[str, Any]:
-    """Return the record that the running `hashslot up` of the cluster in `directory` has written about itself.
+    """Return the record that this user's running `hashslot up` of the cluster in `directory` has written about itself.
 
-    Returns {} if this user's run directory has no such record, because that process uses another directory or none.
+    Returns {} if there is none, as during its start.
     """
-    with suppress(LocalServerError):
+    if record := read_own_record(directory):
+        return record
+    with suppress(LocalServerError):  # Version 0.6 has written only this one.
         for record in read_records():
-            if record["command"] == "up" and os.path.realpath(record["directory"]) == os.path.realpath(directory):
+            if _is_launcher_of(record, directory):
                 return record
     return {}
 
 
-def update_record(pid: int, fields: Mapping[str, Any]) -> None:
-    """Change `fields` in the record of the process `pid`. Raises: OSError; LocalServerError without a run directory."""
-    for path, record in _read_record_files().items():
-        if record["pid"] == pid:
-            # A new file would lack the lock. One write that covers the old content leaves no mixture of both.
-            with open(path, "r+b", buffering=0) as file:
-                file.write(json.dumps({**record, **fields}).encode().ljust(path.stat().st_size))
+def _is_launcher_of(record: Mapping[str, Any], directory: Path) -> bool:
+    """Return whether `record` is that of a `hashslot up` with `directory`."""
+    return bool(record["command"] == "up" and os.path.realpath(record["directory"]) == os.path.realpath(directory))
+
+
+def read_own_record(directory: Path) -> dict[str, Any]:
+    """Return the record in the cluster's own `directory`, or {} unless its launcher is this user's and runs here."""
+    path = directory / CLUSTER_LOCK_FILE
+    with suppress(OSError, ValueError):
+        if has_launcher(directory) and path.stat().st_uid == os.geteuid():
+            record: dict[str, Any] = json.loads(path.read_bytes())
+            if record and _has_file_open(record["pid"], path):
+                return record
+    return {}
+
+
+def _has_file_open(pid: int, path: Path) -> bool:
+    """Return whether the process `pid` has the file at `path` open. Always true without /proc.
+
+    A launcher in a container, whose volume is also mounted here, has recorded an ID that means another process here.
+    """
+    if not os.path.isdir("/proc/self"):
+        return True
+    return any(os.path.realpath(link) == os.path.realpath(path) for link in Path(f"/proc/{pid}/fd").iterdir())
+
+
+def write_own_record(directory: Path, record: Mapping[str, Any]) -> None:
+    """Put the launcher's `record` into the cluster's own `directory`, if the disk has room."""
+    with suppress(OSError):
+        _overwrite_record(directory / CLUSTER_LOCK_FILE, record)
+
+
+def update_record(directory: Path, fields: Mapping[str, Any]) -> None:
+    """Change `fields` in both records of the cluster in `directory`. Raises: OSError."""
+    if record := read_own_record(directory):
+        write_own_record(directory, {**record, **fields})
+    with suppress(LocalServerError):
+        for path, record in _read_record_files().items():
+            if _is_launcher_of(record, directory):
+                _overwrite_record(path, {**record, **fields})
+
+
+def _overwrite_record(path: Path, record: Mapping[str, Any]) -> None:
+    """Replace the content of the locked file at `path` with `record`. Raises: OSError."""
+    # A new file would lack the lock. One write that covers the old content leaves no mixture of both.
+    with open(path, "r+b", buffering=0) as file:
+        file.write(json.dumps(record).encode().ljust(path.stat().st_size))
 
 
 def is_locked(path: Path) -> bool:

@@ -12,7 +12,7 @@ from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.local.children import LOG_FILE, SECRET_FILE
 from hashslot.local.detached import find_detached
 from hashslot.local.node_options import choose_admin_login, share_includes
-from hashslot.local.run_directory import LocalServerError, read_records
+from hashslot.local.run_directory import LocalServerError, has_launcher, read_own_record, read_records
 from hashslot.local.summary import HealthSummary
 from hashslot.local.survey import survey_health
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -65,6 +65,10 @@ def find_running(host: str | None = None, port: int | None = None, directory: Pa
 
     Raises: LocalServerError if there is no usable run directory.
     """
+    if directory is not None and (own_record := read_own_record(directory)):
+        command = "up --detach" if own_record.get("log") else "up"
+        server = convert(own_record | {"command": command}, RunningServer)
+        return [server] if server.has_node(host, port) else []
     records = read_records()
     for cluster, description in find_detached().items():
         record = next((record for record in records if record["pid"] == description["pid"]), None)
@@ -80,6 +84,15 @@ def find_running(host: str | None = None, port: int | None = None, directory: Pa
         for server in sorted(convert(records, list[RunningServer]), key=lambda server: server.nodes[0].port)
         if server.has_node(host, port) and (directory is None or directory.resolve() == Path(server.directory).resolve())
     ]
+
+
+def refuse_unlisted_cluster(directory: Path | None) -> None:
+    """Raise LocalServerError if a launcher runs the cluster in `directory`, but `find_running` does not find it."""
+    if directory is not None and has_launcher(directory) and not find_running(directory=directory):
+        raise LocalServerError(
+            f"A `hashslot up` uses {directory}, but is still starting, or belongs to another user, container or version. "
+            "Wait for it, or run this command where that one was started."
+        )
 
 
 def explain_conflict(host: str | None = None, port: int | None = None, directory: Path | None = None) -> str:

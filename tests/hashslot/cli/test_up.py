@@ -248,7 +248,6 @@ def test_restart_with_dir_keeps_the_topology(directory: Path) -> None:
         output = assert_refused(*options, *options_of_another, port=port)
         assert "holds a cluster with different options" in output and "--replicas 1" in output and f"--port {port}" in output
     assert "`hashslot scale`" in assert_refused(*options, nodes=5, port=port)
-    assert "holds a cluster with different options" in assert_refused(*options)
 
 
 def test_manually_moved_slots_survive_a_restart(directory: Path) -> None:
