@@ -22,6 +22,7 @@ _CHOSEN_VALUES = {
     "notify-keyspace-events": "KEA",
     "oom-score-adj-values": "100 300 900",
     "proc-title-template": "node {title}",
+    "repl-diskless-sync-delay": "1",  # `scale` waits 30 seconds for a sync to begin.
     "search-ext-load": "extension.so",
     "search-friso-ini": "friso.ini",
     "shutdown-on-sigterm": "save",  # With appendonly no, nosave asks for the loss of keys.
