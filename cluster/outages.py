@@ -103,7 +103,7 @@ def _find_remaining_wait(core: ClusterCore) -> Outage:
         return Outage(Reason.PREDECESSOR, [core.members[former]] if former in core.members else [])
     if not core.voter_count or not health.has_required_coverage(core):
         return Outage(Reason.UNCOVERED, [owner for owner in core.list_owners() if owner.is_failed])
-    return Outage(Reason.REJOINING)
+    return Outage(Reason.REJOINING, restarts.list_awaited_nodes(core))
 
 
 def log_lasting_outage(core: ClusterCore, now_ms: int) -> None:

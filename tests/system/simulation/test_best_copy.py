@@ -103,6 +103,8 @@ def test_copy_that_returns_after_the_shard_has_served_does_not_take_it_back():
     primary.kill()
     primary.writes.clear()
     primary.start()
+    shard.world.run(T // 2)
+    assert [node.id for node in find_outage(primary.cluster, primary.now_ms).awaited] == [replica.id]
     shard.write(primary, 4)
     replica.resume()
     shard.assert_keeps([4], primary, replica)
