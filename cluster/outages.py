@@ -65,11 +65,11 @@ def _find_missing_data(core: ClusterCore, now_ms: int) -> Outage | None:
     if core.sync.stage is SyncStage.FENCED:
         return Outage(Reason.LACKS_DATA, sync_waits.list_awaited_nodes(core))
     if core.recovery.lacks_data and core.myself.owns_slots:
-        return Outage(Reason.LACKS_DATA, restarts.list_awaited_nodes(core))
-    if now_ms - core.started_ms > core.settings.node_timeout_ms and (awaited := restarts.list_awaited_nodes(core)):
+        return Outage(Reason.LACKS_DATA, _list_absent_copies(core))
+    if now_ms - core.started_ms > core.settings.node_timeout_ms and restarts.list_awaited_nodes(core):
         # This primary refuses new slots, so its wait must end before any repair.
         missing_voters = [] if core.reaches_majority() else [voter for voter in core.list_voters() if voter.is_down]
-        return Outage(Reason.LACKS_DATA, awaited + missing_voters)
+        return Outage(Reason.LACKS_DATA, _list_absent_copies(core) + missing_voters)
     if primary is not None and primary.primary is core.myself:
         return Outage(Reason.LACKS_DATA)  # One of the two was forced to take an outdated role, so neither leads the shard.
     if primary is None or not primary.is_failed or not primary.owns_slots:
@@ -79,6 +79,11 @@ def _find_missing_data(core: ClusterCore, now_ms: int) -> Outage | None:
     if elections.find_data_obstacle(core, now_ms):
         return Outage(Reason.LACKS_DATA, [primary])
     return None
+
+
+def _list_absent_copies(core: ClusterCore) -> list[Member]:
+    """Return the nodes for which this restarted primary waits, except those that answer, which need no start."""
+    return [node for node in restarts.list_awaited_nodes(core) if node.is_down or not node.has_answered]
 
 
 def _find_missing_majority(core: ClusterCore) -> Outage | None:
@@ -103,7 +108,7 @@ def _find_remaining_wait(core: ClusterCore) -> Outage:
         return Outage(Reason.PREDECESSOR, [core.members[former]] if former in core.members else [])
     if not core.voter_count or not health.has_required_coverage(core):
         return Outage(Reason.UNCOVERED, [owner for owner in core.list_owners() if owner.is_failed])
-    return Outage(Reason.REJOINING, restarts.list_awaited_nodes(core))
+    return Outage(Reason.REJOINING, _list_absent_copies(core))
 
 
 def log_lasting_outage(core: ClusterCore, now_ms: int) -> None:

@@ -464,7 +464,7 @@ def test_outdated_replica_replaces_an_older_primary_if_the_better_one_stays_down
     containers.world.run(500)
     sibling.kill()
     containers.world.run(4 * TIMEOUT_MS)
-    assert describe_outage(primary) == (Reason.LACKS_DATA, [outdated.id, sibling.id])
+    assert describe_outage(primary) == (Reason.LACKS_DATA, [sibling.id])
     containers.world.run(max_wait_ms(TIMEOUT_MS) - 3 * TIMEOUT_MS)
     assert outdated.cluster.served_slots[0] and primary.writes == WRITES[:2]
 
@@ -739,7 +739,7 @@ def test_older_primary_without_a_majority_reports_that_it_needs_a_successor():
     primary.writes.clear()
     primary.start()
     containers.run(LONG_MS)
-    assert describe_outage(primary) == (Reason.LACKS_DATA, [replica.id, voter.id])
+    assert describe_outage(primary) == (Reason.LACKS_DATA, [voter.id])
     containers.fail_over(replica, FailoverMode.TAKEOVER)
     containers.run(LONG_MS)
     assert describe_outage(replica) == (Reason.NO_MAJORITY, [voter.id])
