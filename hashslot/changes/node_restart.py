@@ -9,7 +9,7 @@ from __future__ import annotations
 import shutil
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
 
 from hashslot.admin import display
@@ -17,7 +17,7 @@ from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachab
 from hashslot.admin.planning.observed import ObservedNode
 from hashslot.changes.aof_switch import is_aof_on, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
-from hashslot.changes.node_settings import build_node_config
+from hashslot.changes.node_settings import build_node_config, require_settings
 from hashslot.changes.restart_plan import explain_missing_contact
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.formats.host_port import HostPort
@@ -60,8 +60,10 @@ class NodeRestart:
             cluster.launcher.send_order("ready", child)
             raise
 
-    def await_return(self) -> None:
+    def await_return(self, requested: Collection[str]) -> None:
         """Wait until the stopped node is back, and all others are ready. If it fails, start it with its previous options.
+
+        `requested` has the names of the settings that the user has given.
 
         Raises: LaunchError if it is not usable with the new options; AdminError if the options may not be the cause.
         """
@@ -69,6 +71,8 @@ class NodeRestart:
         try:
             self._start_and_wait()
             self._check_redirect()
+            with self._cluster.connect() as remote:
+                require_settings(setup, remote, child, requested)
         except (LaunchError, AdminError) as error:
             cause = end_sentence(str(error))
             has_new_options = group_options(setup.manifest.options) != group_options(self._previous_options)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
-from hashslot.admin.connection import AdminConnection
+from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.memory_usage import query_memory
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.changes.live_cluster import get_host_port
@@ -41,6 +42,13 @@ def fetch_users(connection: AdminConnection) -> dict[bytes, list[bytes]]:
     """Return the rules of each ACL user of a node, by name."""
     lines = [line.split(b" ") for line in connection.execute("ACL", "LIST")]  # SETUSER joins the parts of a selector.
     return {name: rules for _, name, *rules in lines}
+
+
+def require_settings(setup: ClusterSetup, remote: RemoteCluster, child: ChildNode, names: Collection[str]) -> None:
+    """Raise AdminError unless `child` runs with the values that `setup` has for the settings `names`."""
+    for change in fetch_changes(setup, remote, child):
+        if change.name in names:
+            raise AdminError(f"{child.name} has not taken the new {change.name}. See {child.log_path}")
 
 
 def fetch_memory_floor(connection: AdminConnection, policy: str) -> int:

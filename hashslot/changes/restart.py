@@ -24,7 +24,7 @@ from hashslot.changes.aof_switch import is_aof_on, save_snapshot, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
 from hashslot.changes.node_access import fetch_user_rules, read_users
 from hashslot.changes.node_restart import NodeRestart
-from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_memory_floor
+from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_memory_floor, require_settings
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, order_restarts
 from hashslot.changes.setting_changes import SettingChange, explain_refusal, explain_refused_writes, get_replica_minimums
 from hashslot.changes.stored_options import merge_options
@@ -84,7 +84,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         if requested.intersection(_SYNC_SETTINGS + _MINIMUMS):
             stored_options = _switch_replication_settings(cluster, children.keys(), requested, stored_options)
             _await_synchronous_mode(cluster, children.keys())
-        _restart_nodes(cluster, children, stored_options)
+        _restart_nodes(cluster, children, requested, stored_options)
     finally:
         cluster.publish_nodes()
     _check_result(cluster, list(children.values()), requested)
@@ -241,8 +241,10 @@ def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> 
         raise AdminError(f"the cluster has not become ready in its new mode: {str(error).rstrip('.')}") from None
 
 
-def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], previous_options: Sequence[str]) -> None:
-    """Restart `children`. The options are stored as soon as one node has returned with them."""
+def _restart_nodes(
+    cluster: LiveCluster, children: Mapping[NodeId, ChildNode], requested: set[str], previous_options: Sequence[str]
+) -> None:
+    """Restart `children` with the `requested` settings. The options are stored once one node has returned with them."""
     remaining = set(children)
     with InterruptHandler(display.print_line) as interrupt:
         while remaining:
@@ -260,7 +262,7 @@ def _restart_nodes(cluster: LiveCluster, children: Mapping[NodeId, ChildNode], p
                     raise AdminError(f"the users of {node.name}, or their file, have changed meanwhile")
                 restart = NodeRestart(cluster, node, children[node.id], previous_options)
                 restart.stop(remote.connection_to(node.id))
-            restart.await_return()
+            restart.await_return(requested)
             if len(remaining) == len(children):
                 cluster.store_options()
             remaining.remove(node.id)
@@ -277,9 +279,7 @@ def _check_result(cluster: LiveCluster, children: Sequence[ChildNode], requested
         for child in children:
             if (server := remote.observed.members[NodeId(child.id)].server) != f"hashslot {HASHSLOT_VERSION}":
                 raise AdminError(f"{child.name} runs {server}, because the installation has changed meanwhile")
-            for change in fetch_changes(cluster.setup, remote, child):
-                if change.name in requested:
-                    raise AdminError(f"{child.name} has not taken the new {change.name}. See {child.log_path}")
+            require_settings(cluster.setup, remote, child, requested)
     state = "still refuses writes" if warn_of_refused_writes(remote.observed) else "is healthy"
     nodes = format_count(len(children), "node")
     display.print_line(f"Done: the cluster {state}, with {nodes} on hashslot {HASHSLOT_VERSION}.")

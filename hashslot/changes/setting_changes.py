@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from hashslot.admin.planning.durability import DURABILITY_SETTINGS
 from hashslot.formats.quantities import format_count
+from hashslot.local.node_options import saves_on_stop
 from hashslot.node.settings.config import BY_NAME, Config
 
 _EMPTY = '""'
@@ -103,13 +104,13 @@ def explain_missing_hostname(changes: Collection[SettingChange], settings: Confi
 
 def describe_lost_persistence(changes: Collection[SettingChange], settings: Config) -> str:
     """Return a warning if, after the `changes`, nodes with `settings` would not keep their latest writes, or ""."""
-    if settings.appendonly or not any(change.name in ("appendonly", "save") for change in changes):
+    if settings.appendonly or not any(change.name in ("appendonly", "save", "shutdown-on-sigterm") for change in changes):
         return ""
-    if settings.save:
+    if saves_on_stop(settings):
         return "Warning: without an append-only file, a node that crashes loses the writes since its last snapshot."
     return (
-        "Warning: nothing will be persisted, because appendonly is no and save is empty. After a stop, the nodes start "
-        "with the keys that they had at this restart."
+        "Warning: nothing will be persisted, because appendonly is no and a stop saves no snapshot. After a stop, the "
+        "nodes start with the keys of their last snapshot."
     )
 
 

@@ -12,6 +12,7 @@ import click
 from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
 from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
+from hashslot.local.node_options import saves_on_stop
 from hashslot.local.tls_setup import get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.runtime.configuration import read_config
@@ -67,8 +68,7 @@ def describe_persistence(config: Config, directory: Path) -> str:
     """Return which data survives in `directory` if its nodes run with `config`."""
     if config.appendonly:
         return f"Data is persisted in {directory}."
-    on_stop = config.shutdown_on_sigterm.split()
-    if "save" in on_stop or (config.save and "nosave" not in on_stop):
+    if saves_on_stop(config):
         return f"Only snapshots are saved in {directory} (appendonly no). A crash loses the writes since the last one."
     return (
         "Warning: data is NOT persisted, because appendonly is no and a stop saves no snapshot. The next start has only the "

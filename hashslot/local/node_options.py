@@ -133,3 +133,9 @@ def resolve_node_count(nodes: int | None, shards: int | None, replicas: int | No
 def resolve_replica_count(nodes: int, replicas: int | None) -> int:
     """Return the number of replicas per primary: `replicas` if given, else 1 with six or more nodes, else 0."""
     return int(nodes >= 6) if replicas is None else replicas
+
+
+def saves_on_stop(config: Config) -> bool:
+    """Return whether a node with `config` saves a snapshot when its cluster is stopped."""
+    on_stop = config.shutdown_on_sigterm.split()
+    return "save" in on_stop or (bool(config.save) and "nosave" not in on_stop)

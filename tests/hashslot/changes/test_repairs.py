@@ -63,6 +63,15 @@ def test_node_that_redirects_clients_to_a_closed_port_gets_its_previous_settings
     cluster.assert_complete()
 
 
+def test_value_that_a_node_lowers_by_itself_is_taken_back_after_the_first_node(cluster):
+    cluster.start("--shards", 1, "--replicas", 1)
+    stored = cluster.read_stored()
+    output = run("restart", "--maxclients", 2_000_000_000, "--yes", status=1)
+    assert "has not taken the new maxclients" in output and "has restarted" not in output
+    assert cluster.read_stored() == stored
+    cluster.assert_complete()
+
+
 def test_hostnames_are_announced_before_they_are_preferred(cluster):
     cluster.start("--shards", 1, "--replicas", 1)
     hostname, preference = ("--cluster-announce-hostname", "localhost"), ("--cluster-preferred-endpoint-type", "hostname")
@@ -94,6 +103,9 @@ def test_replica_that_rejects_the_tools_is_stopped_by_a_signal(cluster, monkeypa
 def test_aof_that_is_turned_off_is_never_loaded_again(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data")
     assert "nothing will be persisted" in run("restart", "--appendonly", "no", "--save", "", "--dry-run")
+    assert "nothing will be persisted" in run(
+        "restart", "--appendonly", "no", "--shutdown-on-sigterm", "nosave", "--dry-run"
+    )
     assert "since its last snapshot" in run("restart", "--appendonly", "no", "--yes")
     assert not list(cluster.directory.glob("*/appendonlydir"))
     with cluster.connect() as client:
