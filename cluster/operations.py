@@ -226,6 +226,7 @@ class ClusterOperations:
             roles.leave_shard(core)
         else:
             myself.shard_id = ShardId(random_id(core.random))
+            core.history.own_number = 0
         core.handovers = Handovers()
         core.slotmap.close_all_slots()
         for member in list(core.gossip.members.others()):

@@ -70,8 +70,10 @@ def build_status(core: ClusterCore) -> CopyStatus:
 
 def begin_history(core: ClusterCore, now_ms: int) -> None:
     """Choose the number of the history that this primary is about to write."""
-    number = (core.myself.config_epoch << _TIME_BITS) + max(core.to_wall_clock_ms(now_ms), 0)
-    core.history.own_number = max(number, core.data_history + 1)  # The clock may have been set back.
+    number = (core.myself.config_epoch << _TIME_BITS) + max(core.to_wall_clock_ms(now_ms), 1)
+    if core.data_history >> _TIME_BITS == core.myself.config_epoch:
+        number = max(number, core.data_history + 1)  # The clock may have been set back.
+    core.history.own_number = number
     core.history.set_origin(DataOrigin.LIVE)
 
 

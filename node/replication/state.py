@@ -384,8 +384,8 @@ class Replication(ReplicationFields):
             self.feed(0, build_marker(number))
             self.flush()
 
-    def on_history_marker(self, number: int) -> None:
-        """Record that this replica has reached the beginning of the history `number` in its primary's stream."""
+    def set_history(self, number: int) -> None:
+        """Record that the data belongs to the history `number` from here on, or to none if it is 0."""
         self.history = number
 
     def restore_history(self, number: int, shard: str) -> None:

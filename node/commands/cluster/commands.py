@@ -425,9 +425,10 @@ def reset(ctx: Context, args: Args) -> Reply:
     is_hard = mode == b"hard"
 
     def run() -> Reply:
-        """Carry out CLUSTER RESET, drop the old cluster's search index definitions, and return OK."""
+        """Carry out CLUSTER RESET, drop the old cluster's search index definitions and history number, and return OK."""
         run_cluster_operation(ctx, lambda now_ms: cluster.operations.reset(is_hard, has_keys(ctx), now_ms))
         ctx.node.catalog_keeper.on_cluster_reset()
+        ctx.node.replication.set_history(0)  # Its epoch could be higher than any in the next cluster.
         return OK
 
     return _run_when_voters_agree(ctx, cluster.myself.id, run)

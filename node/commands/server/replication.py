@@ -219,7 +219,7 @@ def _apply_news(ctx: Context, request: Args) -> None:
     elif args[:1] == [CLAIM_OPTION]:
         ctx.node.migrations.claims.apply_claim(args[1:])
     elif number := parse_marker(request):
-        ctx.node.replication.on_history_marker(number)
+        ctx.node.replication.set_history(number)
 
 
 def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:

@@ -89,6 +89,19 @@ def test_history_of_another_shards_file_does_not_count():
     assert restart(shards, ME)[0] == 0
 
 
+@pytest.mark.parametrize("node_id", [ME, D])
+def test_node_that_is_reset_takes_no_history_into_its_next_cluster(node_id):
+    shards = start_shards()
+    member = shards.nodes[node_id]
+    earlier = get_history(member)
+    shards.query(ME, "FLUSHALL")
+    member.run("CLUSTER", "RESET", "HARD")
+    assert get_history(member) == 0
+    member.run("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+    shards.until(lambda: get_history(member) > 0)
+    assert get_history(member) < earlier  # Its config epoch is 0 again.
+
+
 def test_files_of_a_late_copy_are_set_aside_and_reported():
     shards = start_shards(appendonly="no")
     replica = shards.nodes[D]
