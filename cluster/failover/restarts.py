@@ -144,7 +144,8 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int, *, has_coverage: boo
     absent = [node for node in _list_candidates(core) if not node.has_answered]
     absent += [node for node in hopeful if not _is_present(node) and (best is None or copies.is_ahead(core, node, best))]
     is_waiting = _should_wait_for_absent(core, absent, best, now_ms)
-    _name_successor(core, None if is_waiting else best, now_ms)
+    is_estimate = best is not None and is_loading(best)  # Withdrawing a mistaken name would cost a whole lease.
+    _name_successor(core, None if is_waiting or is_estimate else best, now_ms)
     is_outside_set = recovery.lacks_data and not sync_queries.is_in_sync(core, core.myself)
     return is_waiting or best is not None or now_ms < recovery.named_until_ms or is_outside_set
 
@@ -170,27 +171,25 @@ def _advance_clock(core: ClusterCore, now_ms: int) -> None:
     was_suspended = now_ms - recovery.checked_ms > max(timeout_ms, _SUSPENSION_MIN_MS)
     recovery.checked_ms = now_ms
     answers = sum(voter is core.myself or (voter.has_answered and not voter.is_down) for voter in core.list_voters())
-    successor = None if recovery.successor is None else core.members.get(recovery.successor)
     if core.loading or was_suspended or answers < quorum(core.voter_count):
         recovery.since_ms = now_ms
         recovery.turn_since_ms = now_ms
         recovery.passed_over.clear()
-    elif successor is not None and is_loading(successor):
-        recovery.turn_since_ms = now_ms
-    elif successor is not None and now_ms - recovery.turn_since_ms > max_wait_ms(timeout_ms):
-        recovery.passed_over.add(successor.id)
+    elif recovery.successor is not None and now_ms - recovery.turn_since_ms > max_wait_ms(timeout_ms):
+        recovery.passed_over.add(recovery.successor)
 
 
 def _should_wait_for_absent(core: ClusterCore, absent: list[Member], best: Member | None, now_ms: int) -> bool:
     """Return whether to go on waiting for the `absent` nodes, which may have a better copy than the `best` reachable one.
 
-    The more is at stake, the longer the wait. Only the time up to the last answer of a majority counts.
+    The more is at stake, the longer the wait. It runs from their last answer to the last answer of a majority.
     """
     if not absent:
         return False
     recovery = core.recovery
     timeout_ms = core.settings.node_timeout_ms
-    waited_ms = (lease.majority_acked_ms(core) if lease.is_needed(core) else now_ms) - recovery.since_ms
+    since_ms = max(recovery.since_ms, *(node.acked_ping_ms for node in absent))
+    waited_ms = (lease.majority_acked_ms(core) if lease.is_needed(core) else now_ms) - since_ms
     # Nodes that are absent together are flagged moments apart. In between, the slots would seem to be covered.
     silent_owners = [owner for owner in core.list_owners() if owner is not core.myself and not owner.has_answered]
     may_be_running = any(not node.is_failed for node in absent + silent_owners)

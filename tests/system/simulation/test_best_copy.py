@@ -157,6 +157,35 @@ def test_replica_that_has_lost_its_data_since_its_report_is_not_named():
     shard.assert_keeps([1, 2], primary, late)
 
 
+def test_primary_serves_at_once_if_a_loading_replica_has_overestimated_its_file():
+    shard = Restarts()
+    primary, (replica,) = shard.primary, shard.replicas
+    primary.kill()
+    replica.kill()
+    replica.writes.append(4)
+    replica.load_ms = T
+    shard.world.revive_nodes([primary, replica])
+    shard.world.run(T - 100)
+    replica.writes.pop()
+    shard.world.run_until(lambda: primary.cluster.served_slots[0], T // 2)
+
+
+def test_replica_that_crashes_after_a_long_load_is_still_awaited():
+    shard = Restarts()
+    primary, (replica,) = shard.primary, shard.replicas
+    primary.kill()
+    replica.kill()
+    primary.writes.pop()
+    replica.load_ms = 2 * LIMIT_MS
+    shard.world.revive_nodes([primary, replica])
+    shard.world.run(LIMIT_MS + T)
+    replica.kill()
+    shard.world.run(2 * T)
+    replica.load_ms = 0
+    replica.start()
+    shard.assert_keeps([1, 2, 3], primary, replica)
+
+
 def test_history_number_grows_although_the_clock_is_set_back():
     shard = Restarts()
     primary = shard.primary

@@ -419,20 +419,12 @@ def restart_shard_with_unequal_files(load_ms: int):
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_named_replica_takes_over_if_it_has_loaded_before_the_name_lapses(fault):
-    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(700)
+@pytest.mark.parametrize("load_ms", [700, LONG_MS])
+def test_loading_replica_waits_for_its_restarted_primary_if_that_fails_again(load_ms, fault):
+    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(load_ms)
     containers.world.run(500)
     getattr(primary, fault)()
-    containers.world.run(700 + 2 * TIMEOUT_MS)
-    containers.assert_recovers(outdated, sibling)
-
-
-@pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_loading_replica_waits_for_its_restarted_primary_if_that_fails_again(fault):
-    containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(LONG_MS)
-    containers.world.run(500)
-    getattr(primary, fault)()
-    containers.world.run(LONG_MS + 2 * TIMEOUT_MS)
+    containers.world.run(load_ms + 2 * TIMEOUT_MS)
     assert describe_outage(outdated) == describe_outage(sibling) == (Reason.LACKS_DATA, [primary.id])
     primary.resume()
     containers.world.revive_nodes([primary])
