@@ -54,7 +54,7 @@ class AccessPlan(Struct, frozen=True):
         secret: The launcher's secret, or "" if those options need none.
         lines: What the user is told of the switch.
         is_urgent: Whether the switch must precede the rest of the planning, because the stored options would not do for
-            logging in or for starting a missing node.
+            logging in for starting a missing node, or for replicating.
     """
 
     nodes: Sequence[NodeAccess]
@@ -107,7 +107,9 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
         lines += logins.describe_user_changes(node.users, access.users)
     if any(node.peer_login != access.peer_login for node in nodes):
         lines.append("The nodes change the login that they use for each other.")
-    if any((node.users, node.peer_login) != (access.users, access.peer_login) for node in nodes):
+    is_switching = any((node.users, node.peer_login) != (access.users, access.peer_login) for node in nodes)
+    rejects_peers = any(logins.explain_rejection(node.users, node.peer_login, ()) for node in nodes)
+    if is_switching or (rejects_peers and len(setup.children) > 1):
         _check_logins(cluster, access)
 
     has_rejected_login = any(
@@ -115,7 +117,7 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     )
     is_complete = len(nodes) == len(setup.children) and len({node.peer_login for node in nodes}) == 1
     stored_login = _choose_peer_login(setup.settings, setup.manifest.options, setup.secret)
-    is_settled = is_complete and nodes[0].peer_login == stored_login
+    is_settled = is_complete and nodes[0].peer_login == stored_login and not rejects_peers
     is_urgent = has_rejected_tls or has_rejected_login or (bool(lines) and not is_settled)
     switched_options = merge_options(kept_options, switched)
     return AccessPlan(nodes, access, switched_options, options, secret, list(dict.fromkeys(lines)), is_urgent)

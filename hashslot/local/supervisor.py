@@ -30,6 +30,7 @@ STOP_TIMEOUT_S = 60.0
 CAN_WATCH_PARENT = sys.platform != "win32"
 """On Windows, a process keeps its parent's ID after the parent has exited."""
 MINIMAL_PYTHON_ARGS = ("-S", "-c", "from hashslot.local.supervisor import main; main()")
+_LAST_SHUTDOWN_LINE = "ready to exit, bye bye..."
 _ERROR_SHUTDOWN_LINE = "Shutting down after an error..."
 """What a node logs after a fatal error."""
 _POLL_INTERVAL_S = 0.05
@@ -151,6 +152,8 @@ class SupervisedProcess:
         for index, line in enumerate(own_lines):
             if index and line.endswith(_ERROR_SHUTDOWN_LINE):
                 return f"Its log says: {own_lines[index - 1]}"
+        if lines and not own_lines and lines[-1].endswith(_LAST_SHUTDOWN_LINE):  # That is its predecessor's.
+            return f"It has written nothing to {self.log_path}. Check that it can open its logfile."
         return f"Last log line: {lines[-1]}" if lines else ""
 
 

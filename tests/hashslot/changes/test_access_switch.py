@@ -183,6 +183,26 @@ def test_password_that_was_changed_on_the_nodes_is_named_and_can_be_stored(clust
     cluster.reboot()
 
 
+def test_password_is_not_stored_with_a_masterauth_that_the_nodes_reject_and_both_can_be_repaired(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", "--masterauth", "old", password="old")
+    call_all(cluster, "CONFIG", "SET", "requirepass", "new")
+    cluster.access["password"] = "new"
+    cluster.execute(cluster.port, "CLIENT", "KILL", "TYPE", "replica")
+    stored = cluster.read_stored()
+    assert "--setting masterauth=PASSWORD" in run("restart", "--requirepass", "new", "--yes", status=1)
+    assert cluster.read_stored() == stored
+    run("restart", "--requirepass", "new", "--masterauth", "new", "--yes")
+    cluster.reboot()
+
+
+def test_restart_repairs_a_masterauth_that_keeps_the_replica_from_syncing(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", "--masterauth", "old", password="old")
+    call_all(cluster, "CONFIG", "SET", "masterauth", "wrong")
+    cluster.execute(cluster.port, "CLIENT", "KILL", "TYPE", "replica")
+    run("restart", "--masterauth", "old", "--yes")
+    cluster.assert_complete()
+
+
 def test_restart_starts_the_missing_nodes_for_which_a_synchronous_primary_waits(cluster, tmp_path):
     cluster.start(*PAIR, "--sync", "--dir", tmp_path / "data", "--appendfsync", "no", password="old")
     cluster.kill(cluster.port + 1)

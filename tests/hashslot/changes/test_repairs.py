@@ -72,6 +72,12 @@ def test_value_that_a_node_lowers_by_itself_is_taken_back_after_the_first_node(c
     cluster.assert_complete()
 
 
+def test_node_that_cannot_open_its_log_is_not_quoted_with_its_predecessors_last_line(cluster):
+    cluster.start("--shards", 1, "--replicas", 1)
+    output = run("restart", "--logfile", "missing/node.log", "--yes", status=1)
+    assert "can open its logfile" in output and "bye bye" not in output
+
+
 def test_hostnames_are_announced_before_they_are_preferred(cluster):
     cluster.start("--shards", 1, "--replicas", 1)
     hostname, preference = ("--cluster-announce-hostname", "localhost"), ("--cluster-preferred-endpoint-type", "hostname")
