@@ -103,6 +103,8 @@ def describe_user_changes(old: Mapping[str, str], new: Mapping[str, str]) -> Ite
         if name not in old:
             continue
         before, after = parse_rules(old[name]), parse_rules(rules)
+        if "+" in old[name] and "+" not in rules:
+            yield f"Warning: {name} can then run no command. The new rules replace all previous ones, so repeat those."
         if after.is_open and not before.is_open:
             yield f"Warning: anyone can then log in as {name}, without a password."
         elif before.is_open and not after.is_open:

@@ -7,8 +7,8 @@ from collections.abc import Collection, Mapping, Sequence
 from hashslot.local.cluster_dir import make_input_paths_absolute, remove_options
 from hashslot.local.node_options import format_arguments
 from hashslot.local.shared_files import refuse_streams
+from hashslot.local.up_line import split_options
 from hashslot.node.settings.config import BY_NAME
-from hashslot.node.settings.config_file import split_config_line
 
 
 def merge_options(stored: Sequence[str], settings: Mapping[str, str]) -> list[str]:
@@ -27,26 +27,9 @@ def merge_options(stored: Sequence[str], settings: Mapping[str, str]) -> list[st
 
 def list_users(options: Sequence[str]) -> set[str]:
     """Return the names of the users that the `--user` arguments among `options` define."""
-    return {name for option in _split_options(options) if (name := _find_user_name(option))}
+    return {option.user for option in split_options(options) if option.user}
 
 
 def remove_users(options: Sequence[str], names: Collection[str]) -> list[str]:
     """Return `options` without the `--user` arguments that define one of `names`."""
-    return [argument for option in _split_options(options) if _find_user_name(option) not in names for argument in option]
-
-
-def _split_options(arguments: Sequence[str]) -> list[list[str]]:
-    """Split the command-line `arguments` into options, each with its values."""
-    options: list[list[str]] = []
-    for argument in arguments:
-        if argument.startswith("--") or not options:
-            options.append([])
-        options[-1].append(argument)
-    return options
-
-
-def _find_user_name(option: Sequence[str]) -> str:
-    """Return the name of the user that `option` defines, or "" if it is another option."""
-    flag, _, line = " ".join(option).partition(" ")
-    tokens = split_config_line(line) or line.split()
-    return tokens[0] if tokens and flag.lower() == "--user" else ""
+    return [argument for option in split_options(options) if option.user not in names for argument in option.arguments]

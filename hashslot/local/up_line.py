@@ -52,21 +52,22 @@ class LineMerge(Struct, frozen=True):
     replaced: list[str]
 
 
-class _Option(Struct, frozen=True):
+class NodeOption(Struct, frozen=True):
     """One node option. `name` is the main name of its setting, or "user NAME", because each user is an option of its own."""
 
     name: str
     values: list[str]
     arguments: list[str]
 
+    @property
+    def user(self) -> str:
+        """The name of the user that the option defines, or "" if it is another option."""
+        return self.name.partition(" ")[2]
 
-def merge_line(line: UpLine, remembered: UpLine | None, stored: UpLine) -> LineMerge:
-    """Apply what has changed in `line` since the `remembered` one to the `stored` options and size.
 
-    `remembered` is None for a directory of version 0.6 or earlier.
-    """
-    remembered = remembered or _guess_last_line(line, stored)
-    given, last, current = (list(_split_options(each.options)) for each in (line, remembered, stored))
+def merge_line(line: UpLine, remembered: UpLine, stored: UpLine) -> LineMerge:
+    """Apply what has changed in `line` since the `remembered` one to the `stored` options and size."""
+    given, last, current = (list(split_options(each.options)) for each in (line, remembered, stored))
     names = list(dict.fromkeys(option.name for option in given))
     changed = {name for name in names if _list_values(given, name) != _list_values(last, name)}
     differing = [name for name in names if _list_values(given, name) != _list_values(current, name)]
@@ -110,29 +111,33 @@ def _format_names(names: Sequence[str]) -> str:
     return ", ".join(f"--{name}" for name in names)
 
 
-def _guess_last_line(line: UpLine, stored: UpLine) -> UpLine:
-    """Return the part of `line` that counts as repeated if the last line is unknown.
+def guess_last_line(line: UpLine, inherited: Sequence[str]) -> UpLine:
+    """Return what to compare `line` with in a directory of version 0.6 or earlier, which had stored the `inherited` options.
 
-    That is every option that `restart` or `scale` may have changed since. Applying it could evict keys or revive a login,
-    whereas keeping the stored value leaves the cluster as it last ran. That `restart` could also drop users.
+    Every option that its `restart` or `scale` may have changed counts as repeated. Applying it could evict keys or revive a
+    login, whereas keeping the stored value leaves the cluster as it last ran. That `restart` could also drop users.
     """
-    settings = {option.name.partition(" ")[0] for option in _split_options(stored.options)} - _FIXED_IN_0_6
-    repeated = [option for option in _split_options(line.options) if option.name.partition(" ")[0] in settings]
-    return UpLine(_join_options(repeated), line.nodes, line.shards, line.replicas)
+    if line == UpLine():
+        return line
+    earlier = list(split_options(inherited))
+    fixed = [option for option in earlier if option.name in _FIXED_IN_0_6]
+    settings = {option.name.partition(" ")[0] for option in earlier} - _FIXED_IN_0_6
+    repeated = [option for option in split_options(line.options) if option.name.partition(" ")[0] in settings]
+    return UpLine(_join_options(fixed + repeated), line.nodes, line.shards, line.replicas)
 
 
-def _replace_password(user: _Option, password: str) -> _Option:
+def _replace_password(user: NodeOption, password: str) -> NodeOption:
     """Return the rule `user` with `password` as its only one, as CONFIG SET requirepass leaves the default user.
 
     A `restart` that rotates the password stores such a rule, which would otherwise override any later `requirepass`.
     """
     rules = ["resetpass", f"#{sha256(to_bytes(password)).hexdigest()}" if password else "nopass"]
     if len(user.arguments) > 2:
-        return _Option(user.name, user.values + rules, user.arguments + rules)
-    return _Option(user.name, user.values + rules, [*user.arguments[:-1], " ".join([user.arguments[-1], *rules])])
+        return NodeOption(user.name, user.values + rules, user.arguments + rules)
+    return NodeOption(user.name, user.values + rules, [*user.arguments[:-1], " ".join([user.arguments[-1], *rules])])
 
 
-def _split_options(arguments: Sequence[str]) -> Iterator[_Option]:
+def split_options(arguments: Sequence[str]) -> Iterator[NodeOption]:
     """Yield the options in the command-line `arguments`, as a node reads them."""
     start = 0
     for end in range(1, len(arguments) + 1):
@@ -141,9 +146,10 @@ def _split_options(arguments: Sequence[str]) -> Iterator[_Option]:
         name, *values = split_config_line(format_options_as_config(arguments[start:end])) or [""]
         name = name.lower()
         if name == "user" and values:
-            values = " ".join(values).split()
+            rules = " ".join(values)
+            values = split_config_line(rules) or rules.split()
             name = " ".join([name, *values[:1]])
-        yield _Option(BY_NAME[name].name if name in BY_NAME else name, values, list(arguments[start:end]))
+        yield NodeOption(BY_NAME[name].name if name in BY_NAME else name, values, list(arguments[start:end]))
         start = end
 
 
@@ -152,11 +158,11 @@ def _starts_option(previous: Sequence[str], argument: str) -> bool:
     return "\n" in format_options_as_config([*previous, argument])
 
 
-def _list_values(options: Sequence[_Option], name: str) -> list[list[str]]:
+def _list_values(options: Sequence[NodeOption], name: str) -> list[list[str]]:
     """Return the values of each of the `options` that has `name`."""
     return [option.values for option in options if option.name == name]
 
 
-def _join_options(options: Sequence[_Option], without: Collection[str] = ()) -> tuple[str, ...]:
+def _join_options(options: Sequence[NodeOption], without: Collection[str] = ()) -> tuple[str, ...]:
     """Return the command-line arguments of `options`, `without` those of these names."""
     return tuple(chain.from_iterable(option.arguments for option in options if option.name not in without))

@@ -195,6 +195,20 @@ def test_password_is_not_stored_with_a_masterauth_that_the_nodes_reject_and_both
     cluster.reboot()
 
 
+def test_original_line_does_not_revive_a_password_that_was_rotated_in_a_directory_of_0_6(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", password="old")
+    manifest = json.loads(cluster.read_stored())
+    del manifest["last_line"]
+    (cluster.directory / "cluster.json").write_text(json.dumps(manifest))
+    assert "can then run no command" in run("restart", "--setting", "user=default on >old >new", "--dry-run")
+    run("restart", "--requirepass", "new", "--yes")
+    cluster.access["password"] = "new"
+    for line in ((), (*PAIR, "--requirepass", "old")):
+        run("down")
+        run("up", "--detach", "--dir", cluster.directory, *line)
+        assert list_accepted(cluster, ":old", ":new") == [":new"]
+
+
 def test_restart_repairs_a_masterauth_that_keeps_the_replica_from_syncing(cluster, tmp_path):
     cluster.start(*PAIR, "--dir", tmp_path / "data", "--masterauth", "old", password="old")
     call_all(cluster, "CONFIG", "SET", "masterauth", "wrong")

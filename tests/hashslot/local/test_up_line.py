@@ -5,7 +5,7 @@ from hashlib import sha256
 
 import pytest
 
-from hashslot.local.up_line import UpLine, describe_merge, merge_line
+from hashslot.local.up_line import UpLine, describe_merge, guess_last_line, merge_line
 from hashslot.node.runtime.configuration import read_config
 
 
@@ -14,7 +14,7 @@ def parse(text, **sizes):
 
 
 def merge(line, last, stored):
-    return merge_line(parse(line), None if last is None else parse(last), parse(stored))
+    return merge_line(parse(line), parse(last), parse(stored))
 
 
 @pytest.mark.parametrize(
@@ -71,6 +71,7 @@ def test_only_a_changed_size_is_asked_for():
 
 def test_without_a_remembered_line_whatever_a_restart_may_have_changed_stays():
     line = parse("--maxmemory 4mb --user 'gone on' --requirepass new --hz 5", shards=3)
-    result = merge_line(line, None, parse("--maxmemory 1gb --user 'a on' --requirepass old", shards=2))
+    stored = parse("--maxmemory 1gb --user 'a on' --requirepass old", shards=2)
+    result = merge_line(line, guess_last_line(line, stored.options), stored)
     assert result.wanted == parse("--maxmemory 1gb --user 'a on' --requirepass new --hz 5")
     assert (result.kept, result.remembered) == (["maxmemory", "user gone", "shards"], line)
