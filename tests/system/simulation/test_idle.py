@@ -76,7 +76,13 @@ def test_steady_nodes_ping_often_only_among_voters_and_within_a_shard():
     pings = Counter((sender, receiver) for sender, receiver, ping in sent if ping.type is MessageType.PING)
     assert len(pings) == 30 and sum(is_watched(*pair) for pair in pings) == 12
     assert all(15 <= count <= 17 if is_watched(*pair) else 3 <= count <= 6 for pair, count in pings.items())
-    assert 0 < sum(bool(ping.gossip) for _, _, ping in sent) <= 2 * 2 * 6
+    with_gossip = [(sender.id, receiver.id, ping.type) for sender, receiver, ping in sent if ping.gossip]
+    requests = [(sender, receiver) for sender, receiver, kind in with_gossip if kind is MessageType.PING]
+    answers = Counter((sender, receiver) for sender, receiver, kind in with_gossip if kind is MessageType.PONG)
+    assert 0 < len(requests) <= 2 * 6
+    expected = Counter((receiver, sender) for sender, receiver in requests)
+    # A heartbeat that crosses a request is answered with gossip too.
+    assert expected <= answers <= expected + Counter(requests)
 
 
 def test_redis_nodes_always_get_gossip():
