@@ -15,6 +15,7 @@ from hashslot.simulation.scripted_cluster import TICK_MS, ScriptedCluster
 from tests.system.simulation.scale import measure
 
 T = 2000
+COPY_STATUS_BYTES = 40
 
 
 def test_failure_is_detected_everywhere_in_time_with_few_messages() -> None:
@@ -22,7 +23,7 @@ def test_failure_is_detected_everywhere_in_time_with_few_messages() -> None:
     print(result)
     assert result.messages * result.timeout_ms / 1000 <= 2 * PING_BUDGET, "each ping is counted with its pong"
     assert result.entries <= 5
-    assert result.size <= result.messages * (HEADER_BYTES + 5 * GOSSIP_ENTRY_BYTES + 64)
+    assert result.size <= result.messages * (HEADER_BYTES + 5 * GOSSIP_ENTRY_BYTES + 64 + COPY_STATUS_BYTES)
     assert result.timeout_ms <= result.killed_ms <= 2 * result.timeout_ms
     assert result.timeout_ms <= result.silent_ms <= 2 * result.timeout_ms
 
