@@ -196,6 +196,10 @@ def test_replica_outside_a_full_set_joins_it_for_a_planned_failover() -> None:
 
 def test_failover_to_a_replica_that_is_not_eligible_pauses_no_write(shard: Shard) -> None:
     shard.configure(shard.replica, sync_eligible=False)
+    member = shard.primary.cluster.members[shard.replica.id]
+    for _ in range(TIMEOUT_MS):  # In small steps, to stop before the replica hears of its removal.
+        if member.sync.is_eligible:
+            shard.world.run(1)
     shard.fail_over(shard.replica)  # It has not been removed yet, so its primary must refuse.
     shard.world.run(500)
     assert shard.write(shard.primary) and has_logged(shard.primary, "cannot join the in-sync set")
