@@ -81,8 +81,8 @@ def test_password_that_is_revoked_during_a_restart_stops_it(cluster, monkeypatch
     cluster.start(*PAIR, "--user", "app on >leaked +@all")
     await_return = NodeRestart.await_return
 
-    def return_and_revoke(restart):
-        await_return(restart)
+    def return_and_revoke(restart, requested):
+        await_return(restart, requested)
         call_all(cluster, "ACL", "SETUSER", "app", "resetpass", ">fresh")
 
     with monkeypatch.context() as patch:
