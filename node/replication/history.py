@@ -26,7 +26,8 @@ def build_marker(number: int) -> Args:
 
 def parse_marker(args: Args) -> int:
     """Return the number of the history that the command `args` begins, or 0 if it is no marker."""
-    return _parse_number(args[-1]) if args[:-1] == _MARKER else 0
+    is_marker = len(args) == len(_MARKER) + 1 and args[:-1] == _MARKER
+    return _parse_number(args[-1]) if is_marker else 0
 
 
 def find_highest_marker(chunks: Iterable[bytes]) -> int:
