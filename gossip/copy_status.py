@@ -13,7 +13,7 @@ _LAYOUT = Layout(f">{HISTORY_BYTES}sQ?7x")
 
 
 class CopyStatus(Struct, frozen=True):
-    """What the header's replication offset leaves out. It stays the same while a node serves or replicates."""
+    """The metadata that ranks a copy, besides the header's offset. It is constant while a node serves or replicates."""
 
     history: int = 0
     """The number of the copy's history, or 0 if it has none."""

@@ -50,7 +50,7 @@ def is_loading(member: Member) -> bool:
     return has_recovering_flag(member) and not member.is_down
 
 
-# What the primary knows -----------------------------------------------------------------------------------------------
+# The primary's view of its shard ---------------------------------------------------------------------------------------
 
 
 def on_data_lost(core: ClusterCore) -> None:

@@ -37,7 +37,7 @@ _LOGIN_SETTINGS = (
 
 
 class Access(Struct, frozen=True):
-    """Who may connect to the nodes, and how the nodes and the tools connect. `tls` is empty without TLS."""
+    """The users of the nodes, and the logins and TLS settings of nodes and tools. `tls` is empty without TLS."""
 
     users: UserRules
     peer_login: Login
@@ -52,9 +52,9 @@ class AccessPlan(Struct, frozen=True):
         switched_options: The stored options after the switch.
         options: The options after the whole restart, which have the same `access`.
         secret: The launcher's secret, or "" if those options need none.
-        lines: What the user is told of the switch.
+        lines: The lines that describe the switch in the printed plan.
         is_urgent: Whether the switch must precede the rest of the planning, because the stored options would not do for
-            logging in for starting a missing node, or for replicating.
+            logging in, for starting a missing node, or for replicating.
     """
 
     nodes: Sequence[NodeAccess]

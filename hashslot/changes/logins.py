@@ -27,7 +27,7 @@ ADMIN_COMMANDS = (
     "info", "shutdown", "acl|list", "acl|setuser", "acl|deluser", "config|get", "config|set", "cluster|info",
     "cluster|nodes", "cluster|shards", "cluster|myid", "cluster|failover", "client|kill",
 )  # fmt: skip
-"""What `hashslot restart` cannot do without."""
+"""The commands that `hashslot restart` needs."""
 
 
 def format_rules(user: User) -> str:

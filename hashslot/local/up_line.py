@@ -40,7 +40,7 @@ class LineMerge(Struct, frozen=True):
     """The result of `merge_line`.
 
     Attributes:
-        wanted: All node options that the cluster starts with, and the sizes that the line asks for anew.
+        wanted: All node options that the cluster starts with, and the sizes that have changed in the line.
         remembered: The line to compare the next one with.
         kept: The options whose stored values stay although the line has others.
         replaced: The options whose stored values the line replaces.
