@@ -357,7 +357,8 @@ class SimNode:
         """Return whether `primary` refuses to let this replica sync."""
         expected = None if self.behaves_like_redis else self.cluster.shard_primary(self.cluster.myself).shard_id
         may_lack_data = restarts.refuses_replica(primary.cluster) and not self.is_connected_to(primary)
-        return may_lack_data or roles.has_left_shard(primary.cluster, expected)
+        is_unlinked_replica = primary.following[0] is not None and not primary._host_state.is_connected
+        return may_lack_data or is_unlinked_replica or roles.has_left_shard(primary.cluster, expected)
 
     def is_connected_to(self, primary: SimNode) -> bool:
         """Return whether this replica has a connection, in synchronous mode, to `primary` in its current role."""
