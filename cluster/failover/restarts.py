@@ -10,7 +10,8 @@ invariants let the best copy win:
    may win for one node timeout after the last ping that was answered so, and until then the primary does not serve. A Redis
    or Valkey replica knows no such flag, so the primary stops answering pings instead, and is seen to fail.
 4. **There is one clock, the primary's.** It starts again whenever no election could succeed. A successor has one turn of
-   `max_wait_ms`, and `_should_wait_for_absent` says for how long a silent node is awaited.
+   `max_wait_ms`. `_should_wait_for_absent` says for how long a silent node is awaited, and `is_retrying_absent` ends that
+   wait with a new connection attempt.
 
 `challenges.py` protects the replicas of primaries that make no such decision, and `succession.py` has the winner's wait.
 """
@@ -33,6 +34,9 @@ MUTE_AFTER_MS = 1500
 _SUSPENSION_MIN_MS = 2000
 _MIN_WAIT_MS = 1000
 """Even a failed node gets this long, because it may return together with the nodes that let the clock start."""
+_RETRY_MS = 300
+"""The time for a last connection attempt: a tick until it begins, and two for the answer."""
+_RETRY_VALID_MS = 1000
 
 
 def max_wait_ms(timeout_ms: int) -> int:
@@ -145,7 +149,10 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int, *, has_coverage: boo
     absent += [node for node in hopeful if not _is_present(node) and (best is None or copies.is_ahead(core, node, best))]
     is_waiting = _should_wait_for_absent(core, absent, best, now_ms)
     is_estimate = best is not None and is_loading(best)  # Withdrawing a mistaken name would cost a whole lease.
-    _name_successor(core, None if is_waiting or is_estimate else best, now_ms)
+    successor = None if is_waiting or is_estimate else best
+    if successor is not None and successor.id != recovery.successor and is_retrying_absent(core, now_ms):
+        successor = None
+    _name_successor(core, successor, now_ms)
     is_outside_set = recovery.lacks_data and not sync_queries.is_in_sync(core, core.myself)
     return is_waiting or best is not None or now_ms < recovery.named_until_ms or is_outside_set
 
@@ -199,6 +206,23 @@ def _should_wait_for_absent(core: ClusterCore, absent: list[Member], best: Membe
         return True
     has_lost_writes = bool(_list_ahead(core))
     return (has_lost_writes or may_be_running) and waited_ms <= max_wait_ms(timeout_ms)
+
+
+def is_retrying_absent(core: ClusterCore, now_ms: int) -> bool:
+    """Reconnect to the absent nodes before this primary decides without them, and return whether they may still answer.
+
+    A connection that was opened or attempted during a partition can stay silent for seconds after its end, because TCP
+    retransmits ever more rarely. Only a new attempt shows that a node is still absent.
+    """
+    absent = [node for node in list_awaited_nodes(core) if not _is_present(node)]
+    if not absent:
+        return False
+    recovery = core.recovery
+    if now_ms - recovery.retried_ms > _RETRY_VALID_MS:
+        recovery.retried_ms = now_ms
+        for node in absent:
+            core.gossip.drop_link(node.link)
+    return now_ms - recovery.retried_ms < _RETRY_MS
 
 
 def _name_successor(core: ClusterCore, successor: Member | None, now_ms: int) -> None:

@@ -675,6 +675,38 @@ def test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first(do
     assert primary.writes == outdated.writes == ([*WRITES, 4] if does_sibling_return else WRITES)
 
 
+def restart_without_best_replica(has_outdated_sibling, timeout_ms):
+    """Restart a shard while its best replica is partitioned away. Return the world, and the shard with that replica last."""
+    containers = Containers(shards=1, replicas=2, timeout_ms=timeout_ms).found()
+    primary, sibling, best = containers.nodes
+    separate(containers, best, containers.nodes)
+    for node in containers.nodes:
+        node.kill()
+    del primary.writes[1:]
+    del sibling.writes[2 if has_outdated_sibling else 1 :]
+    for node in containers.nodes:
+        node.start()
+    return containers.world, containers.nodes
+
+
+@pytest.mark.parametrize("has_outdated_sibling", [False, True])
+@pytest.mark.parametrize("timeout_ms", range(2000, 3000, 200))  # The wait ends at different stages of a connection attempt.
+def test_best_copy_wins_if_its_partition_ends_just_before_the_wait(has_outdated_sibling, timeout_ms):
+    world, (primary, _, _) = restart_without_best_replica(has_outdated_sibling, timeout_ms)
+    started_ms = world.now_ms
+    while not primary.cluster.served_slots[0] and primary.cluster.recovery.successor is None:
+        world.run(1)
+        assert world.now_ms - started_ms < 2 * max_wait_ms(timeout_ms)
+    wait_ms = world.now_ms - started_ms
+
+    world, shard = restart_without_best_replica(has_outdated_sibling, timeout_ms)
+    world.run(wait_ms - 400)
+    world.network.heal()
+    world.run(LONG_MS)
+    assert [node.writes for node in shard] == [WRITES] * 3
+    assert shard[-1].cluster.served_slots[0]
+
+
 @pytest.mark.parametrize("delay", ["loading", "no majority"])
 def test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_chance_to_take_over(delay):
     containers = Containers(shards=2, replicas=2).found()
