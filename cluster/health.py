@@ -58,7 +58,7 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     if ok == core.ok:
         return
     if ok and is_primary:
-        if _is_in_rejoin_delay(core, now_ms) or restarts.is_retrying_absent(core, now_ms):
+        if _is_in_rejoin_delay(core, now_ms) or restarts.is_retrying_absent(core):
             return
         restarts.decide_to_serve(core, now_ms)
     core.ok = ok

@@ -214,8 +214,8 @@ class RestartRecovery(Struct):
     """When its clock last started."""
     checked_ms: int = 0
     """When it last read that clock. A running node does so on every tick."""
-    retried_ms: int = 0
-    """When it last dropped its links to the absent nodes, to reconnect before a decision."""
+    retry_tick: int | None = None
+    """The tick at which it last dropped its links to the absent nodes, to reconnect before a decision."""
     successor: NodeId | None = None
     """The node that it asks to take over."""
     turn_since_ms: int = 0

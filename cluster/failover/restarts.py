@@ -34,9 +34,9 @@ MUTE_AFTER_MS = 1500
 _SUSPENSION_MIN_MS = 2000
 _MIN_WAIT_MS = 1000
 """Even a failed node gets this long, because it may return together with the nodes that let the clock start."""
-_RETRY_MS = 300
-"""The time for a last connection attempt: a tick until it begins, and two for the answer."""
-_RETRY_VALID_MS = 1000
+_RETRY_TICKS = 3
+"""A last connection attempt takes one tick to begin, and two for the answer. Unlike time, ticks do not pass in a stall."""
+_RETRY_VALID_TICKS = 10
 
 
 def max_wait_ms(timeout_ms: int) -> int:
@@ -150,7 +150,7 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int, *, has_coverage: boo
     is_waiting = _should_wait_for_absent(core, absent, best, now_ms)
     is_estimate = best is not None and is_loading(best)  # Withdrawing a mistaken name would cost a whole lease.
     successor = None if is_waiting or is_estimate else best
-    if successor is not None and successor.id != recovery.successor and is_retrying_absent(core, now_ms):
+    if successor is not None and successor.id != recovery.successor and is_retrying_absent(core):
         successor = None
     _name_successor(core, successor, now_ms)
     is_outside_set = recovery.lacks_data and not sync_queries.is_in_sync(core, core.myself)
@@ -208,7 +208,7 @@ def _should_wait_for_absent(core: ClusterCore, absent: list[Member], best: Membe
     return (has_lost_writes or may_be_running) and waited_ms <= max_wait_ms(timeout_ms)
 
 
-def is_retrying_absent(core: ClusterCore, now_ms: int) -> bool:
+def is_retrying_absent(core: ClusterCore) -> bool:
     """Reconnect to the absent nodes before this primary decides without them, and return whether they may still answer.
 
     A connection that was opened or attempted during a partition can stay silent for seconds after its end, because TCP
@@ -218,11 +218,12 @@ def is_retrying_absent(core: ClusterCore, now_ms: int) -> bool:
     if not absent:
         return False
     recovery = core.recovery
-    if now_ms - recovery.retried_ms > _RETRY_VALID_MS:
-        recovery.retried_ms = now_ms
+    ticks = core.gossip.ticks
+    if recovery.retry_tick is None or ticks - recovery.retry_tick > _RETRY_VALID_TICKS:
+        recovery.retry_tick = ticks
         for node in absent:
             core.gossip.drop_link(node.link)
-    return now_ms - recovery.retried_ms < _RETRY_MS
+    return ticks - recovery.retry_tick < _RETRY_TICKS
 
 
 def _name_successor(core: ClusterCore, successor: Member | None, now_ms: int) -> None:

@@ -707,6 +707,22 @@ def test_best_copy_wins_if_its_partition_ends_just_before_the_wait(has_outdated_
     assert shard[-1].cluster.served_slots[0]
 
 
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_primary_that_keeps_stalling_completes_its_last_connection_attempt(has_returned):
+    world, (primary, _, best) = restart_without_best_replica(has_outdated_sibling=False, timeout_ms=TIMEOUT_MS)
+    while primary.cluster.recovery.retry_tick is None:
+        world.run(1)
+    if has_returned:
+        world.network.heal()
+    for _ in range(10):
+        primary.pause()
+        world.run(900)
+        primary.resume()
+        world.run(200)
+    assert (best if has_returned else primary).cluster.served_slots[0]
+    assert best.writes == WRITES
+
+
 @pytest.mark.parametrize("delay", ["loading", "no majority"])
 def test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_chance_to_take_over(delay):
     containers = Containers(shards=2, replicas=2).found()
