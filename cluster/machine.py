@@ -426,7 +426,7 @@ class ClusterMachine(ClusterCore):
         """
         self.offset = offset
         if replication_link is not None:
-            self.replication_link = replication_link
+            elections.update_replication_link(self, replication_link, now_ms)
         if self.routine is not None and self.routine.is_current():
             write_confirmation.check_majority(self, now_ms)
             return self.outbox.finish()

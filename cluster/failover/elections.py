@@ -28,8 +28,15 @@ from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import copies, isolated_primary, lease, lease_lengths, restarts, succession, voting
-from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
+from hashslot.cluster.failover.failover_state import (
+    DataOrigin,
+    Election,
+    ElectionStage,
+    FailoverObstacle,
+    ReplicationLinkState,
+)
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
+from hashslot.cluster.synchronous.sync_state import MAX_OFFSET
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.detector import quorum
@@ -147,21 +154,46 @@ def is_fit(core: ClusterCore, now_ms: int) -> bool:
 
 def _find_staleness(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
     """Return why this asynchronous replica's data is too old for an ordinary failover, or None if it is not."""
-    settings = core.settings
-    last_io_ms = core.replication_link.last_io_ms
-    if last_io_ms is None or not core.has_shard_data:
+    if core.replication_link.last_io_ms is None or not core.has_shard_data:
         return FailoverObstacle.NO_DATA
-    if not settings.replica_validity_factor:
+    if not core.settings.replica_validity_factor:
         return None
     if core.history.origin is DataOrigin.FILE:
         return FailoverObstacle.NOT_SYNCED
+    is_catching_up = core.offset < core.history.needed_offset
+    return FailoverObstacle.DATA_AGE if is_catching_up or _is_contact_too_old(core, now_ms) else None
+
+
+def _is_contact_too_old(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this replica last heard from its primary longer ago than `cluster-replica-validity-factor` allows."""
+    settings = core.settings
+    last_io_ms = core.replication_link.last_io_ms
+    if last_io_ms is None or not settings.replica_validity_factor:
+        return False
     if core.history.current_until_ms is not None:  # The link counts only from the moment at which it learned of its primary.
         last_io_ms = min(last_io_ms, core.history.current_until_ms)
     age_ms = now_ms - last_io_ms
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
     longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
-    return FailoverObstacle.DATA_AGE if age_ms > longest_ms else None
+    return age_ms > longest_ms
+
+
+def update_replication_link(core: ClusterCore, link: ReplicationLinkState, now_ms: int) -> None:
+    """Record the state of this replica's `link`. Data that has become too old stays so until the replica has caught up.
+
+    New contact alone proves nothing. The primary has stopped waiting for this replica, for example to import a slot, and
+    those writes may come last in a long backlog. So the replica must reach an offset that the primary reports afterwards.
+    """
+    history = core.history
+    if _is_contact_too_old(core, now_ms):
+        history.needed_offset = MAX_OFFSET
+    core.replication_link = link
+    primary = core.myself.primary
+    if link.connected and primary is not None and now_ms - primary.acked_ping_ms <= core.settings.node_timeout_ms:
+        history.needed_offset = min(history.needed_offset, primary.offset)
+    if core.offset >= history.needed_offset:
+        history.needed_offset = 0
 
 
 # Scheduling -----------------------------------------------------------------------------------------------------------

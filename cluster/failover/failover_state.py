@@ -101,6 +101,8 @@ class DataHistory(Struct):
     """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
     current_until_ms: int | None = None
     """Until this node has synced with a new primary, or at a new address: when its data was last known to be up to date."""
+    needed_offset: int = 0
+    """After this replica's data has become too old for an election: the offset from which it counts as recent again."""
     is_partial: bool = False
     """This node's files had lost data when it started, and it has neither synced nor led its shard since."""
     is_fit: bool = False

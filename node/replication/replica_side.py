@@ -144,17 +144,8 @@ class ReplicaSide(ReplicaSideFields):
             self._stalled_ms = self._core.io.monotonic_ms() - duration_ms
 
     def on_fresh_input(self) -> None:
-        """Record that new input from the primary counts as recent contact again, after this process had stalled.
-
-        In a cluster, the primary must also answer on the bus. Its host sends what was queued even after it has died,
-        and a slow replica may take any time to read that.
-        """
-        if self._stalled_ms is None:
-            return
-        cluster, now_ms = self._core.cluster, self._core.io.monotonic_ms()
-        primary = None if cluster is None else cluster.myself.primary
-        if primary is None or now_ms - primary.acked_ping_ms <= self._core.config.cluster_node_timeout:
-            self._stalled_ms = None
+        """Record that new input from the primary counts as recent contact again, after this process had stalled."""
+        self._stalled_ms = None
 
     def on_connecting(self) -> None:
         """Restart the idle timer, as an attempt to connect to the primary begins."""

@@ -193,19 +193,3 @@ def test_import_that_waits_for_a_dead_primary_without_a_limit_gives_advice_that_
     shards.advance(3000)
     assert import_key(shards, successor)
     assert query(shards, successor, "GET", "a") == b"1"
-
-
-@pytest.mark.parametrize("has_answered", [False, True])
-def test_input_after_a_stall_is_recent_only_once_the_primary_has_answered(has_answered):
-    """A dead primary's host keeps sending what was queued, and a slow replica reads that long after it has resumed."""
-    shards = Shards(enable_rehearse_command="yes", cluster_replica_validity_factor="5")
-    shards.advance(TOO_OLD_MS + 6000)
-    replica = shards.nodes[D].node
-    replica.replication.replica_side.on_stalled(TOO_OLD_MS)
-    replica.cluster.members[ME].acked_ping_ms -= TOO_OLD_MS
-    if has_answered:
-        shards.advance(3000)
-    replica.replication.replica_side.on_fresh_input()
-    partition(shards, ME)
-    shards.advance(12_000)
-    assert is_primary(shards, D) is has_answered
