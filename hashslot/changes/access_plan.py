@@ -108,8 +108,8 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     if any(node.peer_login != access.peer_login for node in nodes):
         lines.append("The nodes change the login that they use for each other.")
     is_switching = any((node.users, node.peer_login) != (access.users, access.peer_login) for node in nodes)
-    rejects_peers = any(logins.explain_rejection(node.users, node.peer_login, ()) for node in nodes)
-    if is_switching or (rejects_peers and len(setup.children) > 1):
+    rejects_replicas = setup.manifest.replicas > 0 and any(map(_rejects_peer_login, nodes))
+    if is_switching or rejects_replicas:
         _check_logins(cluster, access)
 
     has_rejected_login = any(
@@ -117,10 +117,15 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     )
     is_complete = len(nodes) == len(setup.children) and len({node.peer_login for node in nodes}) == 1
     stored_login = _choose_peer_login(setup.settings, setup.manifest.options, setup.secret)
-    is_settled = is_complete and nodes[0].peer_login == stored_login and not rejects_peers
+    is_settled = is_complete and nodes[0].peer_login == stored_login and not rejects_replicas
     is_urgent = has_rejected_tls or has_rejected_login or (bool(lines) and not is_settled)
     switched_options = merge_options(kept_options, switched)
     return AccessPlan(nodes, access, switched_options, options, secret, list(dict.fromkeys(lines)), is_urgent)
+
+
+def _rejects_peer_login(node: NodeAccess) -> bool:
+    """Return whether `node` rejects the login that it uses for other nodes. The launcher's login is not among its users."""
+    return node.peer_login[0] != CONTROL_USER and bool(logins.explain_rejection(node.users, node.peer_login, ()))
 
 
 def _renew_generated_certificate(cluster: LiveCluster, settings: Config, *, dry_run: bool) -> list[str]:

@@ -195,6 +195,14 @@ def test_password_is_not_stored_with_a_masterauth_that_the_nodes_reject_and_both
     cluster.reboot()
 
 
+def test_restart_that_refuses_a_setting_has_not_ended_the_rotation(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", "--user", "default on >old >new ~* &* +@all", password="old")
+    stored = cluster.read_stored()
+    run("restart", "--requirepass", "new", "--setting", "dbfilename=other.rdb", "--yes", status=1)
+    assert cluster.read_stored() == stored
+    assert list_accepted(cluster, ":old", ":new") == [":old", ":new"]
+
+
 def test_original_line_does_not_revive_a_password_that_was_rotated_in_a_directory_of_0_6(cluster, tmp_path):
     cluster.start(*PAIR, "--dir", tmp_path / "data", password="old")
     manifest = json.loads(cluster.read_stored())
