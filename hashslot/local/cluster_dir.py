@@ -44,7 +44,7 @@ class ClusterManifest(Struct, frozen=True):
     `tls` is whether the cluster uses TLS. `zones` is the number of availability zones or 0, and `node_zones` holds
     each node's zone by its port. A cluster that `is_temporary` has the file only for the commands that change it.
     `last_line` has what `hashslot up` was last given for each option, and is None in a file of version 0.6 or earlier.
-    Until it is set, `inherited_options` keeps the options that such a version had stored.
+    `inherited_options` keeps the options that such a version had stored.
     """
 
     nodes: int
@@ -110,7 +110,8 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
         )
         options = tuple(map(str, data.get("options", ())))  # Absent in files written before 0.1.0.
         tls = bool(data.get("tls"))
-        fields = {"inherited_options": options, **data, "options": options, "members": members, "tls": tls}
+        inherited = () if "last_line" in data else options
+        fields = {"inherited_options": inherited, **data, "options": options, "members": members, "tls": tls}
         return convert(fields, ClusterManifest, strict=False, str_keys=True)
     except KeyError as error:
         raise CorruptManifestError(f"{error} is missing") from error
@@ -135,11 +136,10 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         "tls": manifest.tls,
         **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
         **({"is_temporary": True} if manifest.is_temporary else {}),
+        **({} if manifest.last_line is None else {"last_line": to_builtins(manifest.last_line)}),
     }
-    if manifest.last_line is None:
+    if manifest.inherited_options or manifest.last_line is None:
         data["inherited_options"] = manifest.inherited_options
-    else:
-        data["last_line"] = to_builtins(manifest.last_line)
     durability = Durability.NONE if manifest.is_temporary else Durability.NEW
     write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600, durability=durability)
 

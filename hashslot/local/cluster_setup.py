@@ -42,7 +42,7 @@ from hashslot.local.probe import StatusProbe
 from hashslot.local.run_directory import CLUSTER_LOCK_FILE, write_own_record
 from hashslot.local.shared_files import refuse_streams
 from hashslot.local.target_options import fit_to_target
-from hashslot.local.up_line import UpLine, describe_merge, guess_last_line, merge_line
+from hashslot.local.up_line import UpLine, complete_last_line, describe_merge, merge_line
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.base.hidden_passwords import mask_passwords
@@ -160,7 +160,7 @@ class ClusterSetup:
     def _merge_line(self, stored: ClusterManifest) -> list[str]:
         """Replace the requested options and size with those that follow from the `stored` ones. Return notices."""
         shards = stored.nodes // (1 + stored.replicas)
-        remembered = stored.last_line or guess_last_line(self.last_line, stored.inherited_options)
+        remembered = complete_last_line(self.last_line, stored.last_line, stored.inherited_options)
         merge = merge_line(self.last_line, remembered, UpLine(stored.options, stored.nodes, shards, stored.replicas))
         wanted = merge.wanted
         self.requested = replace(

@@ -12,6 +12,7 @@ from hashlib import sha256
 from itertools import chain
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.node.settings.config import BY_NAME
 from hashslot.node.settings.config_file import format_options_as_config, split_config_line
@@ -58,6 +59,11 @@ class NodeOption(Struct, frozen=True):
     name: str
     values: list[str]
     arguments: list[str]
+
+    @property
+    def setting(self) -> str:
+        """The main name of the option's setting."""
+        return self.name.partition(" ")[0]
 
     @property
     def user(self) -> str:
@@ -111,19 +117,22 @@ def _format_names(names: Sequence[str]) -> str:
     return ", ".join(f"--{name}" for name in names)
 
 
-def guess_last_line(line: UpLine, inherited: Sequence[str]) -> UpLine:
-    """Return what to compare `line` with in a directory of version 0.6 or earlier, which had stored the `inherited` options.
+def complete_last_line(line: UpLine, last: UpLine | None, inherited: Sequence[str]) -> UpLine:
+    """Return what to compare `line` with: the `last` one, and a guess for each setting that only version 0.6 was given.
 
-    Every option that its `restart` or `scale` may have changed counts as repeated. Applying it could evict keys or revive a
-    login, whereas keeping the stored value leaves the cluster as it last ran. That `restart` could also drop users.
+    That version, or an earlier one, remembered no line and had stored the `inherited` options. Every option that its
+    `restart` or `scale` may have changed counts as repeated. Applying it could evict keys or revive a login, whereas keeping
+    the stored value leaves the cluster as it last ran. That `restart` could also drop users.
     """
-    if line == UpLine():
+    if last is None and line == UpLine():
         return line
-    earlier = list(split_options(inherited))
-    fixed = [option for option in earlier if option.name in _FIXED_IN_0_6]
-    settings = {option.name.partition(" ")[0] for option in earlier} - _FIXED_IN_0_6
-    repeated = [option for option in split_options(line.options) if option.name.partition(" ")[0] in settings]
-    return UpLine(_join_options(fixed + repeated), line.nodes, line.shards, line.replicas)
+    last = last or replace(line, options=())
+    known = {option.setting for option in split_options(last.options)}
+    earlier = [option for option in split_options(inherited) if option.setting not in known]
+    fixed = [option for option in earlier if option.setting in _FIXED_IN_0_6]
+    settings = {option.setting for option in earlier} - _FIXED_IN_0_6
+    repeated = [option for option in split_options(line.options) if option.setting in settings]
+    return replace(last, options=last.options + _join_options(fixed + repeated))
 
 
 def _replace_password(user: NodeOption, password: str) -> NodeOption:

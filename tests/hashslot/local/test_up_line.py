@@ -5,7 +5,7 @@ from hashlib import sha256
 
 import pytest
 
-from hashslot.local.up_line import UpLine, describe_merge, guess_last_line, merge_line
+from hashslot.local.up_line import UpLine, complete_last_line, describe_merge, merge_line
 from hashslot.node.runtime.configuration import read_config
 
 
@@ -72,6 +72,19 @@ def test_only_a_changed_size_is_asked_for():
 def test_without_a_remembered_line_whatever_a_restart_may_have_changed_stays():
     line = parse("--maxmemory 4mb --user 'gone on' --requirepass new --hz 5", shards=3)
     stored = parse("--maxmemory 1gb --user 'a on' --requirepass old", shards=2)
-    result = merge_line(line, guess_last_line(line, stored.options), stored)
+    result = merge_line(line, complete_last_line(line, None, stored.options), stored)
     assert result.wanted == parse("--maxmemory 1gb --user 'a on' --requirepass new --hz 5")
     assert (result.kept, result.remembered) == (["maxmemory", "user gone", "shards"], line)
+
+
+def test_shorter_first_line_does_not_make_the_original_one_count_as_changed():
+    original = parse("--maxmemory 4mb --user 'a on >old'", shards=3)
+    stored = parse("--maxmemory 1gb --user 'a on >new'", shards=3)
+    last = None
+    for line in (parse("", shards=3), original, original):
+        result = merge_line(line, complete_last_line(line, last, original.options), stored)
+        assert result.wanted.options == stored.options
+        last = result.remembered
+    line = parse("--maxmemory 8mb --user 'b on'")
+    result = merge_line(line, complete_last_line(line, last, original.options), stored)
+    assert result.wanted == parse("--user 'a on >new' --maxmemory 8mb --user 'b on'")
