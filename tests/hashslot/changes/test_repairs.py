@@ -100,7 +100,7 @@ def test_replica_that_cannot_reach_the_others_gets_its_previous_settings_back(cl
 def test_replica_that_rejects_the_tools_is_stopped_by_a_signal(cluster, monkeypatch):
     cluster.start("--shards", 1, "--replicas", 1, "--tls")
     monkeypatch.setattr("hashslot.changes.access_plan.check_certificates", lambda settings, peers: None)
-    ciphers = ("--tls-protocols", "TLSv1.2", "--tls-ciphers", "ECDHE-ECDSA-AES128-SHA")
+    ciphers = ("--tls-protocols", "TLSv1.2", "--tls-ciphers", "ECDHE-ECDSA-AES128-CCM")
     output = run("restart", *ciphers, "--yes", status=1)
     assert "TLS handshake" in output and "runs with its previous settings again" in output
     run("status", cluster.port)
