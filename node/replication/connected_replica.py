@@ -78,6 +78,7 @@ class ConnectedReplica:
         "buffered_bytes",
         "capabilities",
         "client",
+        "is_behind",
         "is_fsyncing",
         "link",
         "over_soft_since_ms",
@@ -100,6 +101,8 @@ class ConnectedReplica:
         self.link: object = None
         self.capabilities = capabilities
         self.psync_request = psync_request
+        self.is_behind = False
+        """Its PSYNC has shown that it has nothing that this node's stream lacks."""
         self.phase = ReplicaPhase.WAITING
         self.streaming = False
         self.waits_for_ack = False

@@ -296,6 +296,7 @@ class PrimarySide(PrimarySideFields):
             return False
         replid, offset = replica.psync_request
         replica.psync_request = (b"?", -1)
+        replica.is_behind = self._replication.contains_position(replid, offset)
         missed = self._replication.read_backlog(replid, offset)
         if missed is None or self._has_unsupported_commands(replica, offset):
             self._core.stats.sync_partial_err += 1
@@ -339,7 +340,9 @@ class PrimarySide(PrimarySideFields):
             replica.phase = ReplicaPhase.SENDING
             replica.progress_ms = core.io.monotonic_ms()
             if replica.psync_request is not None:
-                replica.client.send(b"+FULLRESYNC %b %d\r\n" % (replication.id.encode(), offset))
+                is_hashslot_member = replica.capabilities.node_id is not None
+                suffix = b" BEHIND" if replica.is_behind and is_hashslot_member else b""
+                replica.client.send(b"+FULLRESYNC %b %d%b\r\n" % (replication.id.encode(), offset, suffix))
             log.log(NOTICE, "Full resync with replica %s:%d from offset %d.", *replica.address, offset)
         eof_mark = random_id(core.random).encode()
         diskless, directory = core.config.repl_diskless_sync, core.config.dir

@@ -445,12 +445,13 @@ class ReplicaSide(ReplicaSideFields):
     def _may_have_unique_writes(self, offer: sync_session.FullResync) -> bool:
         """Return whether the full sync `offer` might overwrite writes that only this cluster node has.
 
-        It might if the node holds keys of its current shard, under a replication ID other than the offer's.
+        It might if the node holds keys of its current shard, under a replication ID other than the offer's, unless the
+        primary knows that this node is only behind.
         """
         cluster = self._core.cluster
         if cluster is None or cluster.history.origin is DataOrigin.FOREIGN or not len(self._core.databases[0]):
             return False
-        return offer.replid != self._replication.id
+        return offer.replid != self._replication.id and not offer.is_behind
 
     def _accepts_full_sync(self, replid: str, offset: int) -> bool:
         """Return whether this replica lets a full sync, offered at `replid` and `offset`, replace its data.

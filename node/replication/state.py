@@ -451,12 +451,16 @@ class Replication(ReplicationFields):
         """Return whether `replid` is this node's replication ID, or the one before it."""
         return replid in (self.id.encode(), self.second_id.encode())
 
+    def contains_position(self, replid: bytes, offset: int) -> bool:
+        """Return whether this node's stream includes all that a replica has which sends PSYNC `replid` `offset`."""
+        last_offset = self.offset + 1 if replid == self.id.encode() else self.second_offset
+        return self.shares_history(replid) and offset <= last_offset
+
     def read_backlog(self, replid: bytes, offset: int) -> bytes | None:
         """Return the backlog's bytes from `offset` on, to answer PSYNC `replid` `offset`, or None if a
         full sync is needed.
         """
-        known = self.shares_history(replid) and (replid == self.id.encode() or offset <= self.second_offset)
-        if not known or self.backlog is None or not self.backlog.has_offset(offset):
+        if not self.contains_position(replid, offset) or self.backlog is None or not self.backlog.has_offset(offset):
             return None
         return self.backlog.read_from(offset)
 

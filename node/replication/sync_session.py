@@ -89,6 +89,8 @@ class FullResync(Struct, frozen=True):
 
     replid: str
     offset: int
+    is_behind: bool = False
+    """A hashslot primary has all writes of this replica, and only its backlog does not reach back far enough."""
 
 
 class PartialResync(Struct, frozen=True):
@@ -320,7 +322,7 @@ class SyncSession:
         tokens = text.split() or [""]
         if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and is_replication_offset(tokens[2]):
             self.step = SyncStep.HEADER
-            events.append(FullResync(tokens[1], int(tokens[2])))
+            events.append(FullResync(tokens[1], int(tokens[2]), is_behind="BEHIND" in tokens[3:]))
         elif tokens[0] == "+CONTINUE" and self._info.replid != "?":
             self.step = SyncStep.STREAM
             events.append(PartialResync(tokens[1] if len(tokens) > 1 and len(tokens[1]) == 40 else ""))

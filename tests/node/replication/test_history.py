@@ -117,6 +117,19 @@ def test_files_of_a_late_copy_are_set_aside_and_reported():
     assert b"cluster_files_set_aside:0" in shards.pipeline(D, "INFO cluster")[0]
 
 
+def test_replica_that_is_only_behind_its_restarted_primary_sets_no_files_aside():
+    shards = start_shards(appendonly="no")
+    shards.nodes[D].run("SAVE")
+    shards.nodes[D].loop.close()
+    shards.query(ME, "SET", KEY, 2)
+    shards.nodes[ME].run("SAVE")
+    restart(shards, ME)
+    restart(shards, D)
+    shards.until(lambda: shards.nodes[D].info("master_link_status") == "up")
+    assert shards.nodes[ME].node.stats.sync_full == 1
+    assert b"cluster_files_set_aside:0" in shards.pipeline(D, "INFO cluster")[0]
+
+
 def test_marker_is_found_wherever_the_stream_is_cut_into_chunks():
     stream = b"x" * 200 + encode_request(build_marker(10**37)) + encode_request(build_marker(7))
     assert {find_highest_marker([stream[:cut], stream[cut:]]) for cut in range(len(stream))} == {10**37}
