@@ -167,7 +167,7 @@ class ClusterSetup:
             self.requested, options=list(wanted.options), nodes=wanted.nodes, shards=wanted.shards, replicas=wanted.replicas
         )
         self.last_line = merge.remembered
-        return describe_merge(merge, was_remembered=stored.last_line is not None)
+        return describe_merge(merge, was_remembered=stored.last_line is not None and not stored.inherited_options)
 
     def _remember_line(self) -> None:
         """Put the requested line into the manifest. A larger size stays new until its nodes have joined (`growth.py`)."""

@@ -61,11 +61,6 @@ class NodeOption(Struct, frozen=True):
     arguments: list[str]
 
     @property
-    def setting(self) -> str:
-        """The main name of the option's setting."""
-        return self.name.partition(" ")[0]
-
-    @property
     def user(self) -> str:
         """The name of the user that the option defines, or "" if it is another option."""
         return self.name.partition(" ")[2]
@@ -118,7 +113,7 @@ def _format_names(names: Sequence[str]) -> str:
 
 
 def complete_last_line(line: UpLine, last: UpLine | None, inherited: Sequence[str]) -> UpLine:
-    """Return what to compare `line` with: the `last` one, and a guess for each setting that only version 0.6 was given.
+    """Return what to compare `line` with: the `last` one, and a guess for each option that only version 0.6 was given.
 
     That version, or an earlier one, remembered no line and had stored the `inherited` options. Every option that its
     `restart` or `scale` may have changed counts as repeated. Applying it could evict keys or revive a login, whereas keeping
@@ -127,11 +122,12 @@ def complete_last_line(line: UpLine, last: UpLine | None, inherited: Sequence[st
     if last is None and line == UpLine():
         return line
     last = last or replace(line, options=())
-    known = {option.setting for option in split_options(last.options)}
-    earlier = [option for option in split_options(inherited) if option.setting not in known]
-    fixed = [option for option in earlier if option.setting in _FIXED_IN_0_6]
-    settings = {option.setting for option in earlier} - _FIXED_IN_0_6
-    repeated = [option for option in split_options(line.options) if option.setting in settings]
+    known = list(split_options(last.options))
+    earlier = [option for option in split_options(inherited) if not _list_values(known, option.name)]
+    fixed = [option for option in earlier if option.name in _FIXED_IN_0_6]
+    names = {option.name for option in earlier} - _FIXED_IN_0_6
+    may_lack_users = any(option.user for option in earlier) and not any(option.user for option in known)
+    repeated = [option for option in split_options(line.options) if option.name in names or (option.user and may_lack_users)]
     return replace(last, options=last.options + _join_options(fixed + repeated))
 
 

@@ -78,13 +78,13 @@ def test_without_a_remembered_line_whatever_a_restart_may_have_changed_stays():
 
 
 def test_shorter_first_line_does_not_make_the_original_one_count_as_changed():
-    original = parse("--maxmemory 4mb --user 'a on >old'", shards=3)
-    stored = parse("--maxmemory 1gb --user 'a on >new'", shards=3)
+    original = parse("--maxmemory 4mb --user 'a on >old' --user 'c on'", shards=3)
+    stored = parse("--maxmemory 1gb --user 'a on >new' --user 'c on'", shards=3)
     last = None
-    for line in (parse("", shards=3), original, original):
+    for line in (parse("", shards=3), parse("--user 'c on'"), original, original):
         result = merge_line(line, complete_last_line(line, last, original.options), stored)
         assert result.wanted.options == stored.options
         last = result.remembered
     line = parse("--maxmemory 8mb --user 'b on'")
     result = merge_line(line, complete_last_line(line, last, original.options), stored)
-    assert result.wanted == parse("--user 'a on >new' --maxmemory 8mb --user 'b on'")
+    assert result.wanted == parse("--user 'a on >new' --user 'c on' --maxmemory 8mb --user 'b on'")
