@@ -248,6 +248,7 @@ class ClusterMachine(ClusterCore):
             self.gossip.unmute(now_ms)
             primary_link.after_event(self, now_ms)
             manual_failover.allow_start_if_caught_up(self)
+            elections.update_needed_offset(self, now_ms)
             elections.advance_election(self, now_ms)
         elif self.ok and not self.history.own_number and self.myself.owns_slots:
             copies.begin_history(self, now_ms)
@@ -426,13 +427,15 @@ class ClusterMachine(ClusterCore):
         """
         self.offset = offset
         if replication_link is not None:
-            elections.update_replication_link(self, replication_link, now_ms)
+            elections.update_needed_offset(self, now_ms)  # The new state no longer shows how old the previous one was.
+            self.replication_link = replication_link
         if self.routine is not None and self.routine.is_current():
             write_confirmation.check_majority(self, now_ms)
             return self.outbox.finish()
         self.routine = None
         if replication_link is not None and replication_link.connected:
             restarts.on_stream_started(self)
+            elections.update_needed_offset(self, now_ms)
         had_data, self._had_data = self._had_data, self.myself.is_replica and self.advertised_offset > 0
         if self._had_data and not had_data:
             self.gossip.broadcast_pong(now_ms)

@@ -7,6 +7,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DataDropped, Level, RoleChanged
 from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.failover_state import (
+    NO_LINK,
     Challenge,
     DataHistory,
     DataOrigin,
@@ -253,6 +254,7 @@ def become_primary(core: ClusterCore, *, changes_shard: bool = False) -> None:
     """Turn this replica into a primary."""
     set_primary_role(core, core.myself)
     core.history = DataHistory(DataOrigin.LIVE)
+    core.replication_link = NO_LINK
     _end_previous_role(core, changes_shard=changes_shard)
     core.outbox.put(RoleChanged(None))
 

@@ -74,7 +74,6 @@ def begin_history(core: ClusterCore, now_ms: int) -> None:
     if core.data_history >> _TIME_BITS == core.myself.config_epoch:
         number = max(number, core.data_history + 1)  # The clock may have been set back.
     core.history.own_number = number
-    core.history.needed_offset = 0
     core.history.set_origin(DataOrigin.LIVE)
 
 

@@ -33,7 +33,6 @@ from hashslot.cluster.failover.failover_state import (
     Election,
     ElectionStage,
     FailoverObstacle,
-    ReplicationLinkState,
 )
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import MAX_OFFSET
@@ -167,30 +166,30 @@ def _find_staleness(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
 def _is_contact_too_old(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this replica last heard from its primary longer ago than `cluster-replica-validity-factor` allows."""
     settings = core.settings
-    last_io_ms = core.replication_link.last_io_ms
-    if last_io_ms is None or not settings.replica_validity_factor:
+    # A new link counts only from the moment at which this node learned of its primary.
+    times = [time_ms for time_ms in (core.replication_link.last_io_ms, core.history.current_until_ms) if time_ms is not None]
+    if not times or not settings.replica_validity_factor:
         return False
-    if core.history.current_until_ms is not None:  # The link counts only from the moment at which it learned of its primary.
-        last_io_ms = min(last_io_ms, core.history.current_until_ms)
-    age_ms = now_ms - last_io_ms
+    age_ms = now_ms - min(times)
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
     longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
     return age_ms > longest_ms
 
 
-def update_replication_link(core: ClusterCore, link: ReplicationLinkState, now_ms: int) -> None:
-    """Record the state of this replica's `link`. Data that has become too old stays so until the replica has caught up.
+def update_needed_offset(core: ClusterCore, now_ms: int) -> None:
+    """Make this replica's data, once it has become too old, stay so until the replica has caught up.
 
     New contact alone proves nothing. The primary has stopped waiting for this replica, for example to import a slot, and
     those writes may come last in a long backlog. So the replica must reach an offset that the primary reports afterwards.
     """
     history = core.history
-    if _is_contact_too_old(core, now_ms):
-        history.needed_offset = MAX_OFFSET
-    core.replication_link = link
     primary = core.myself.primary
-    if link.connected and primary is not None and now_ms - primary.acked_ping_ms <= core.settings.node_timeout_ms:
+    if primary is None:
+        return
+    if core.offset and core.has_shard_data and _is_contact_too_old(core, now_ms):
+        history.needed_offset = MAX_OFFSET
+    elif core.replication_link.connected and now_ms - primary.acked_ping_ms <= core.settings.node_timeout_ms:
         history.needed_offset = min(history.needed_offset, primary.offset)
     if core.offset >= history.needed_offset:
         history.needed_offset = 0

@@ -57,6 +57,19 @@ def test_replaced_primary_succeeds_its_successor_only_while_its_data_is_recent(a
     shards.until(lambda: all(node.node.cluster.ok for node in shards.nodes.values()))
 
 
+def test_replaced_primary_is_not_too_old_because_of_its_earlier_time_as_a_replica():
+    shards = start_with_replaced_primary()
+    partition(shards)
+    shards.advance(2 * TOO_OLD_MS)
+    shards.nodes[D].run("CONFIG", "SET", "masteruser", "unknown", "masterauth", "wrong")  # So that it cannot sync.
+    shards.nodes[ME].run("CLUSTER", "FAILOVER")
+    shards.until(lambda: not is_primary(shards, D))
+    shards.advance(1000)
+    partition(shards, ME)
+    shards.advance(12_000)
+    assert is_primary(shards, D)
+
+
 def start_with_two_replicas(validity_factor):
     shards = Shards(
         enable_rehearse_command="yes", cluster_replica_validity_factor=validity_factor, repl_ping_replica_period="1"

@@ -125,7 +125,9 @@ def test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway(missing_sha
     shard = Restarts()
     absent = [*shard.replicas, *shard.nodes[1 : 1 + missing_shards]]
     restart_without(shard, absent)
-    shard.world.revive_nodes(absent)
+    shard.world.revive_nodes(shard.nodes[1 : 1 + missing_shards])
+    shard.world.run(700)
+    shard.world.revive_nodes(shard.replicas)
     shard.assert_keeps([1, 2, 3], shard.primary, *shard.replicas)
 
 

@@ -349,6 +349,10 @@ DISABLED = {
     "test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first": [
         returning(restarts, "_should_wait_for_absent", False)
     ],
+    "test_best_copy_wins_if_its_partition_ends_just_before_the_wait": [returning(restarts, "is_retrying_absent", False)],
+    "test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up": [
+        returning(elections, "update_needed_offset", None)
+    ],
     "test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary": [
         returning(replica_migration, "_may_have_newest_data", False)
     ],
