@@ -28,12 +28,7 @@ from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import copies, isolated_primary, lease, lease_lengths, restarts, succession, voting
-from hashslot.cluster.failover.failover_state import (
-    DataOrigin,
-    Election,
-    ElectionStage,
-    FailoverObstacle,
-)
+from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import MAX_OFFSET
 from hashslot.cluster.voters import voter_list
@@ -160,17 +155,21 @@ def _find_staleness(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
     if core.history.origin is DataOrigin.FILE:
         return FailoverObstacle.NOT_SYNCED
     is_catching_up = core.offset < core.history.needed_offset
-    return FailoverObstacle.DATA_AGE if is_catching_up or _is_contact_too_old(core, now_ms) else None
+    contact_ms = core.history.outdated_contact_ms if is_catching_up else _get_contact_ms(core, now_ms)
+    return FailoverObstacle.DATA_AGE if _is_too_old(core, now_ms - contact_ms) else None
 
 
-def _is_contact_too_old(core: ClusterCore, now_ms: int) -> bool:
-    """Return whether this replica last heard from its primary longer ago than `cluster-replica-validity-factor` allows."""
+def _get_contact_ms(core: ClusterCore, now_ms: int) -> int:
+    """Return when this replica last heard from its primary. A link to a new primary counts only once it has synced."""
+    times = (core.replication_link.last_io_ms, core.history.current_until_ms)
+    return min((time_ms for time_ms in times if time_ms is not None), default=now_ms)
+
+
+def _is_too_old(core: ClusterCore, age_ms: int) -> bool:
+    """Return whether data of `age_ms` is older than `cluster-replica-validity-factor` allows."""
     settings = core.settings
-    # A new link counts only from the moment at which this node learned of its primary.
-    times = [time_ms for time_ms in (core.replication_link.last_io_ms, core.history.current_until_ms) if time_ms is not None]
-    if not times or not settings.replica_validity_factor:
+    if not settings.replica_validity_factor:
         return False
-    age_ms = now_ms - min(times)
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms
     longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
@@ -187,7 +186,10 @@ def update_needed_offset(core: ClusterCore, now_ms: int) -> None:
     primary = core.myself.primary
     if primary is None:
         return
-    if core.offset and core.has_shard_data and _is_contact_too_old(core, now_ms):
+    contact_ms = _get_contact_ms(core, now_ms)
+    if _is_too_old(core, now_ms - contact_ms) and core.offset and core.has_shard_data:
+        if not history.needed_offset:
+            history.outdated_contact_ms = contact_ms
         history.needed_offset = MAX_OFFSET
     elif core.replication_link.connected and now_ms - primary.acked_ping_ms <= core.settings.node_timeout_ms:
         history.needed_offset = min(history.needed_offset, primary.offset)

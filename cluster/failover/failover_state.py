@@ -103,6 +103,8 @@ class DataHistory(Struct):
     """Until this node has synced with a new primary, or at a new address: when its data was last known to be up to date."""
     needed_offset: int = 0
     """After this replica's data has become too old for an election: the offset from which it counts as recent again."""
+    outdated_contact_ms: int = 0
+    """Until it has reached that offset: the last contact with its primary that counts for the age of its data."""
     is_partial: bool = False
     """This node's files had lost data when it started, and it has neither synced nor led its shard since."""
     is_fit: bool = False

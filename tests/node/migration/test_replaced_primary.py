@@ -57,6 +57,16 @@ def test_replaced_primary_succeeds_its_successor_only_while_its_data_is_recent(a
     shards.until(lambda: all(node.node.cluster.ok for node in shards.nodes.values()))
 
 
+def test_operator_can_raise_the_validity_so_that_old_data_is_elected():
+    shards = start_with_replaced_primary()
+    shards.advance(TOO_OLD_MS)
+    partition(shards, D)
+    shards.advance(12_000)
+    assert not is_primary(shards, ME)
+    shards.nodes[ME].run("CONFIG", "SET", "cluster-replica-validity-factor", 1000)
+    shards.until(lambda: is_primary(shards, ME))
+
+
 def test_replaced_primary_is_not_too_old_because_of_its_earlier_time_as_a_replica():
     shards = start_with_replaced_primary()
     partition(shards)
