@@ -79,10 +79,8 @@ def test_slot_keeps_its_keys_if_the_targets_replica_misses_the_move_on_the_bus_a
 def test_deleted_keys_stay_deleted_if_their_slot_returns_to_a_source_that_failed_during_its_cleanup(tmp_path):
     with ClusterWithOneReplica(tmp_path, shards=3, replicated=SOURCE) as nodes:
         replica = nodes.replica
-        for first in range(0, 100_000, 10_000):
-            nodes.execute(
-                SOURCE, "MSET", *(part for number in range(first, first + 10_000) for part in (f"{{b}}{number}", 1))
-            )
+        for first in range(0, 100_000, 2000):  # Each must be committed within two node timeouts, also on a busy machine.
+            nodes.execute(SOURCE, "MSET", *(part for number in range(first, first + 2000) for part in (f"{{b}}{number}", 1)))
         with nodes.client(replica, 20) as client:
             nodes.start_move()
             until(lambda: "committed" in str(client.execute_command("CLUSTER", "HANDOVERS")), "moved", interval_s=0)

@@ -196,7 +196,8 @@ def test_shard_that_lost_its_only_copy_waits_for_a_takeover(tmp_path, chosen):
 
 def test_writes_that_a_failover_discards_can_be_read_from_the_files_set_aside(tmp_path):
     keys = [b"{%b}:%d" % (KEY, number) for number in range(30)]
-    with create_cluster(tmp_path, {"appendonly": "yes"}) as nodes:
+    # On a busy machine, the writes take longer than the default validity of the replica's data.
+    with create_cluster(tmp_path, {"appendonly": "yes", "cluster-replica-validity-factor": 0}) as nodes:
         primary, replica = find_roles(nodes)
         nodes.signal(replica, signal.SIGSTOP)
         for key in keys:  # More than the socket buffers hold.
