@@ -9,7 +9,7 @@ from random import Random
 
 from greenlet import greenlet
 
-from hashslot.cluster.failover import elections
+from hashslot.cluster.failover import elections, restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import key_slot
 from hashslot.cluster.synchronous import sync_waits
@@ -55,11 +55,13 @@ class ProgressChecker:
         world.actors.sleep(DETECTION_TIMEOUTS * world.node_timeout_s)
         unserved, excuse, detected_s = list(KEYS), "", world.now_s
         writers = [world.actors.spawn(self._write_until_served, key, unserved) for key in KEYS]
+        turns_s = 0.0
         while not world.actors.poll(lambda: not unserved, 0.5, 0.05):
+            turns_s = max(turns_s, self._measure_lost_turns_s())
             excuse = self._find_excuse(unserved)
             if excuse and not self._faults.ending_count:
                 break
-            if not excuse and world.now_s > max(began_s, self._faults.last_change_s) + limit_s:
+            if not excuse and world.now_s > max(began_s, self._faults.last_change_s) + limit_s + turns_s:
                 # A writer picks its first node at random, and may have spent all that time on a paused one.
                 unserved[:] = [key for key in unserved if not self._has_been_written(key, detected_s)]
                 if unserved:
@@ -71,6 +73,12 @@ class ProgressChecker:
         self._faults.is_frozen = False
         unserved.clear()
         return writers
+
+    def _measure_lost_turns_s(self) -> float:
+        """Return the most time that an undecided primary has given to successors which did not win in their turn."""
+        views = [view for view in map(self._get_view, self._world.list_members()) if restarts.is_undecided(view)]
+        turns_ms = [len(view.recovery.passed_over) * restarts.max_wait_ms(view.settings.node_timeout_ms) for view in views]
+        return max(turns_ms, default=0) / 1000
 
     def _has_been_written(self, key: str, since_s: float) -> bool:
         """Return whether any client's write to `key` that began after `since_s` has been acknowledged."""
@@ -91,8 +99,10 @@ class ProgressChecker:
         views = {host: self._get_view(host) for host in self._world.list_members() if host not in self._faults.paused}
         if not self._has_connected_core(views):
             return "a majority, or an eligible node of a shard"
+        # A successor that does not receive its votes asks again, and each vote keeps its primary from a majority.
+        undecided = {view.myself.id for view in views.values() if restarts.is_undecided(view)}
         if any(
-            vote.is_extended and view.members[node].lease_blocked_until_ms
+            (vote.is_extended or node in undecided) and view.members[node].lease_blocked_until_ms
             for view in views.values()
             for node, vote in view.votes.items()
         ):

@@ -597,6 +597,21 @@ def test_primary_that_loses_its_majority_just_before_its_limit_does_not_give_up(
     containers.assert_recovers(primary, containers.replica)
 
 
+@pytest.mark.parametrize("timeout_ms", [1000, 5000])
+def test_primary_serves_although_its_successor_keeps_asking_for_votes_that_do_not_reach_it(timeout_ms):
+    containers = Containers(timeout_ms=timeout_ms).found()
+    world, primary, replica = containers.world, containers.primary, containers.replica
+    connect = world.connect
+    world.connect = lambda source, effect: (source is not replica or effect.ip == primary.ip) and connect(source, effect)
+    for member in replica.cluster.gossip.members.others():
+        replica.cluster.gossip.drop_link(member.link)
+    primary.kill()
+    del primary.writes[1:]
+    primary.start()
+    world.run_until(lambda: primary.cluster.served_slots[0], 3 * max_wait_ms(timeout_ms))
+    assert any("Failover auth granted" in line for line in containers.nodes[1].logs)
+
+
 def assert_replica_takes_over(containers):
     shard = (containers.primary, containers.replica)
     containers.world.run_until(lambda: any(node.cluster.served_slots[0] for node in shard), LONG_MS)
