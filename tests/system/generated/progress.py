@@ -99,11 +99,10 @@ class ProgressChecker:
         views = {host: self._get_view(host) for host in self._world.list_members() if host not in self._faults.paused}
         if not self._has_connected_core(views):
             return "a majority, or an eligible node of a shard"
-        # A successor that does not receive its votes asks again, and each vote keeps its primary from a majority.
-        undecided = {view.myself.id for view in views.values() if restarts.is_undecided(view)}
         if any(
-            (vote.is_extended or node in undecided) and view.members[node].lease_blocked_until_ms
-            for view in views.values()
+            (vote.is_extended or self._is_vote_lost(host, node, vote.candidate, views))
+            and view.members[node].lease_blocked_until_ms
+            for host, view in views.items()
             for node, vote in view.votes.items()
         ):
             return "the outcome of a vote"
@@ -112,6 +111,13 @@ class ProgressChecker:
         if all(self._is_slot_open(key_slot(key.encode())) for key in unserved):
             return "the end of a migration"
         return ""
+
+    def _is_vote_lost(self, voter: Host, primary_id: str, candidate_id: str, views: dict[Host, ClusterMachine]) -> bool:
+        """Return whether `voter` is partitioned from the successor of an undecided primary, which then keeps asking."""
+        hosts = {host.node_id: host for host in views}
+        if primary_id not in hosts or candidate_id not in hosts:
+            return False
+        return restarts.is_undecided(views[hosts[primary_id]]) and not self._are_connected([voter, hosts[candidate_id]])
 
     def _has_connected_core(self, views: dict[Host, ClusterMachine]) -> bool:
         """Return whether a majority of the primaries and an eligible node of every shard reach each other."""
