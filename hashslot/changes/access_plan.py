@@ -108,7 +108,7 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     if any(node.peer_login != access.peer_login for node in nodes):
         lines.append("The nodes change the login that they use for each other.")
     is_switching = any((node.users, node.peer_login) != (access.users, access.peer_login) for node in nodes)
-    rejects_replicas = setup.manifest.replicas > 0 and any(map(_rejects_peer_login, nodes))
+    rejects_replicas = setup.manifest.replicas > 0 and any(_explain_rejection(node.users, node.peer_login) for node in nodes)
     if is_switching or rejects_replicas:
         _check_logins(cluster, access)
 
@@ -123,9 +123,9 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     return AccessPlan(nodes, access, switched_options, options, secret, list(dict.fromkeys(lines)), is_urgent)
 
 
-def _rejects_peer_login(node: NodeAccess) -> bool:
-    """Return whether `node` rejects the login that it uses for other nodes. The launcher's login is not among its users."""
-    return node.peer_login[0] != CONTROL_USER and bool(logins.explain_rejection(node.users, node.peer_login, ()))
+def _explain_rejection(users: UserRules, login: Login, commands: Sequence[str] = ()) -> str:
+    """Return why a node with `users` would reject `login` or `commands`, or "". It always accepts the launcher's login."""
+    return "" if login[0] == CONTROL_USER else logins.explain_rejection(users, login, commands)
 
 
 def _renew_generated_certificate(cluster: LiveCluster, settings: Config, *, dry_run: bool) -> list[str]:
@@ -223,7 +223,7 @@ def _check_logins(cluster: LiveCluster, access: Access) -> None:
     setup = cluster.setup
     needs = ((access.peer_login, logins.REPLICATION_COMMANDS), (access.admin_login, logins.ADMIN_COMMANDS))
     for login, commands in needs:
-        if login[0] != CONTROL_USER and (reason := logins.explain_rejection(access.users, login, commands)):
+        if reason := _explain_rejection(access.users, login, commands):
             raise LaunchError(
                 f"The nodes and `hashslot restart` could not log in any more, because {reason}. "
                 "Change the user, or give a login that works with --setting masteruser=USER --setting masterauth=PASSWORD."
