@@ -674,6 +674,8 @@ def test_data_keeps_its_age_when_the_primary_changes_its_address(age_ms, is_elig
         cluster.gossip.change_address(primary, replace(primary.address, port=port), NOW)
         cluster.set_offset(cluster.offset, NOW, ReplicationLinkState(False, NOW))
         assert (elections.find_data_obstacle(cluster, NOW) is None) == is_eligible
+    cluster.set_offset(cluster.offset, NOW, ReplicationLinkState(True, NOW))
+    assert (elections.find_data_obstacle(cluster, NOW) is None) == is_eligible, "input alone does not make old data recent"
     primary.acked_ping_ms = NOW
     cluster.set_offset(cluster.offset, NOW, ReplicationLinkState(True, NOW))
     mark_failed(cluster, B)

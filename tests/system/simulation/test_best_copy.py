@@ -121,12 +121,13 @@ def restart_without(shard, absent):
 
 
 @pytest.mark.parametrize("missing_shards", [1, 2])
-def test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway(missing_shards):
+@pytest.mark.parametrize("replica_delay_ms", [0, 700])
+def test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway(missing_shards, replica_delay_ms):
     shard = Restarts()
     absent = [*shard.replicas, *shard.nodes[1 : 1 + missing_shards]]
     restart_without(shard, absent)
     shard.world.revive_nodes(shard.nodes[1 : 1 + missing_shards])
-    shard.world.run(700)
+    shard.world.run(replica_delay_ms)
     shard.world.revive_nodes(shard.replicas)
     shard.assert_keeps([1, 2, 3], shard.primary, *shard.replicas)
 
