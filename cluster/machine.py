@@ -427,7 +427,7 @@ class ClusterMachine(ClusterCore):
         """
         self.offset = offset
         if replication_link is not None:
-            elections.update_needed_offset(self, now_ms)  # The new state no longer shows how old the previous one was.
+            elections.update_needed_offset(self, now_ms)  # First, because new contact hides the age of the data.
             self.replication_link = replication_link
         if self.routine is not None and self.routine.is_current():
             write_confirmation.check_majority(self, now_ms)

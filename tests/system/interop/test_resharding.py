@@ -201,7 +201,7 @@ class ReshardingCluster(ProcessCluster):
     def __init__(self, directory: Path) -> None:
         kinds = dict.fromkeys(["giver", "taker", "third", "successor", "guest", "taken"], "hashslot") | {"guest": "valkey"}
         slots = [(0, 9000), (9001, 12000), (12001, 16383)]
-        settings = {"cluster-allow-replica-migration": "no"}  # Otherwise one of the two soon leaves for `third`.
+        settings = {"cluster-allow-replica-migration": "no"}  # Otherwise a replica of `giver` leaves for `third`.
         super().__init__(directory, kinds, primary_keys=["giver", "giver", "taker"], slots=slots, settings=settings)
 
     def view(self, name: str) -> list[str]:
