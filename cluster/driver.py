@@ -121,9 +121,8 @@ class ClusterDriver:
 
     def on_stream_started(self, now_ms: int) -> list[Effect]:
         """Record that this replica has synced. That cannot wait for a tick, because the primary might restart first."""
-        self._machine.on_stream_started(self._host.get_offset())
-        needs_link = self._machine.sync.is_in_use or self._machine.history.needed_offset
-        return self.report_state(now_ms) if needs_link else []
+        self._machine.routine = None  # The machine may not have seen the link go down.
+        return self.report_state(now_ms)
 
     def on_getack_sent(self) -> None:
         """Record that the effect `RequestReplicaAcks` has been applied."""

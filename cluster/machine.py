@@ -15,6 +15,7 @@ from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceiv
 from hashslot.cluster.failover import (
     challenges,
     copies,
+    data_age,
     elections,
     isolated_primary,
     lease,
@@ -248,7 +249,6 @@ class ClusterMachine(ClusterCore):
             self.gossip.unmute(now_ms)
             primary_link.after_event(self, now_ms)
             manual_failover.allow_start_if_caught_up(self)
-            elections.update_needed_offset(self, now_ms)
             elections.advance_election(self, now_ms)
         elif self.ok and not self.history.own_number and self.myself.owns_slots:
             copies.begin_history(self, now_ms)
@@ -427,15 +427,13 @@ class ClusterMachine(ClusterCore):
         """
         self.offset = offset
         if replication_link is not None:
-            elections.update_needed_offset(self, now_ms)  # First, because new contact hides the age of the data.
-            self.replication_link = replication_link
+            data_age.on_link_reported(self, replication_link, now_ms)
         if self.routine is not None and self.routine.is_current():
             write_confirmation.check_majority(self, now_ms)
             return self.outbox.finish()
         self.routine = None
         if replication_link is not None and replication_link.connected:
             restarts.on_stream_started(self)
-            elections.update_needed_offset(self, now_ms)
         had_data, self._had_data = self._had_data, self.myself.is_replica and self.advertised_offset > 0
         if self._had_data and not had_data:
             self.gossip.broadcast_pong(now_ms)
@@ -513,12 +511,6 @@ class ClusterMachine(ClusterCore):
         if primary is not None and primary.link is not None and primary.link.opened and not primary.link.pending_pings:
             self.gossip.ping_now(primary, primary.link, now_ms, with_gossip=False)
         return self._finish_step(now_ms)
-
-    def on_stream_started(self, offset: int) -> None:
-        """Record that this replica has synced with its primary and is receiving its replication stream from `offset`."""
-        self.offset = offset
-        self.routine = None
-        restarts.on_stream_started(self)
 
     def can_accept_full_sync(self, offset: int) -> bool:
         """Return whether this replica may discard its data for a full sync from a primary at the replication `offset`.

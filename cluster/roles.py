@@ -5,7 +5,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DataDropped, Level, RoleChanged
-from hashslot.cluster.failover import lease
+from hashslot.cluster.failover import data_age, lease
 from hashslot.cluster.failover.failover_state import (
     NO_LINK,
     Challenge,
@@ -220,8 +220,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
 
 def follow_to_new_address(core: ClusterCore, primary: Member) -> None:
     """Reconnect this replica to its `primary`. The age of its data is kept, because the new link counts only from now."""
-    times = (core.history.current_until_ms, core.replication_link.last_io_ms)
-    core.history.current_until_ms = min((time_ms for time_ms in times if time_ms is not None), default=None)
+    core.history.current_until_ms = data_age.get_current_until_ms(core)
     core.start_replicating(primary)
 
 

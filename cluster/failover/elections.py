@@ -27,10 +27,9 @@ from __future__ import annotations
 from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import copies, isolated_primary, lease, lease_lengths, restarts, succession, voting
+from hashslot.cluster.failover import copies, data_age, isolated_primary, lease, lease_lengths, restarts, succession, voting
 from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
-from hashslot.cluster.synchronous.sync_state import MAX_OFFSET
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.detector import quorum
@@ -125,7 +124,7 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     """Return why this replica's data rules out a failover, or None if it does not.
 
     In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator asks for the failover,
-    it must hold its shard's data, have been up to date at some time since it started, and have heard from its primary
+    it must hold its shard's data, have synced at some time since it started, and have been up to date
     recently. `cluster-replica-validity-factor` defines "recently". A factor of 0 waives the last two conditions, and so
     does being named as a restarted primary's successor.
     """
@@ -154,47 +153,7 @@ def _find_staleness(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
         return None
     if core.history.origin is DataOrigin.FILE:
         return FailoverObstacle.NOT_SYNCED
-    is_catching_up = core.offset < core.history.needed_offset
-    contact_ms = core.history.outdated_contact_ms if is_catching_up else _get_contact_ms(core, now_ms)
-    return FailoverObstacle.DATA_AGE if _is_too_old(core, now_ms - contact_ms) else None
-
-
-def _get_contact_ms(core: ClusterCore, now_ms: int) -> int:
-    """Return when this replica last heard from its primary. A link to a new primary counts only once it has synced."""
-    times = (core.replication_link.last_io_ms, core.history.current_until_ms)
-    return min((time_ms for time_ms in times if time_ms is not None), default=now_ms)
-
-
-def _is_too_old(core: ClusterCore, age_ms: int) -> bool:
-    """Return whether data of `age_ms` is older than `cluster-replica-validity-factor` allows."""
-    settings = core.settings
-    if not settings.replica_validity_factor:
-        return False
-    if age_ms > settings.node_timeout_ms:
-        age_ms -= settings.node_timeout_ms
-    longest_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * settings.replica_validity_factor
-    return age_ms > longest_ms
-
-
-def update_needed_offset(core: ClusterCore, now_ms: int) -> None:
-    """Make this replica's data, once it has become too old, stay so until the replica has caught up.
-
-    New contact alone proves nothing. The primary has stopped waiting for this replica, for example to import a slot, and
-    those writes may come last in a long backlog. So the replica must reach an offset that the primary reports afterwards.
-    """
-    history = core.history
-    primary = core.myself.primary
-    if primary is None:
-        return
-    contact_ms = _get_contact_ms(core, now_ms)
-    if _is_too_old(core, now_ms - contact_ms) and core.offset and core.has_shard_data:
-        if not history.needed_offset:
-            history.outdated_contact_ms = contact_ms
-        history.needed_offset = MAX_OFFSET
-    elif core.replication_link.connected and now_ms - primary.acked_ping_ms <= core.settings.node_timeout_ms:
-        history.needed_offset = min(history.needed_offset, primary.offset)
-    if core.offset >= history.needed_offset:
-        history.needed_offset = 0
+    return FailoverObstacle.DATA_AGE if data_age.is_too_old(core, now_ms) else None
 
 
 # Scheduling -----------------------------------------------------------------------------------------------------------

@@ -100,11 +100,9 @@ class DataHistory(Struct):
     shared_end: int | None = None
     """The offset up to which this replica's data is known to match its primary's stream. None if all of it does."""
     current_until_ms: int | None = None
-    """Until this node has synced with a new primary, or at a new address: when its data was last known to be up to date."""
-    needed_offset: int = 0
-    """After this replica's data has become too old for an election: the offset from which it counts as recent again."""
-    outdated_contact_ms: int = 0
-    """Until it has reached that offset: the last contact with its primary that counts for the age of its data."""
+    """When its data was last known to be up to date. None if the contact on its link shows that (`data_age.py`)."""
+    needed_offset: int | None = None
+    """While its data is too old for an election: the offset from which it is recent again. None until that is known."""
     is_partial: bool = False
     """This node's files had lost data when it started, and it has neither synced nor led its shard since."""
     is_fit: bool = False

@@ -371,7 +371,6 @@ def on_stream_started(core: ClusterCore) -> None:
         history.shard = primary.shard_id
         history.synced_with = primary.id
         history.shared_end = None
-        history.current_until_ms = None
         core.sync.has_stream = True
         if history.is_partial:
             history.is_partial = False

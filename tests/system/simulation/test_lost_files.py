@@ -669,11 +669,16 @@ def test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_
     assert_replica_takes_over(containers)
 
 
-@pytest.mark.parametrize("absence", ["suspended", "partitioned"])
+@pytest.mark.parametrize("absence", ["suspended", "partitioned", "partitioned at offset 0"])
 @pytest.mark.parametrize(("is_too_old", "lag"), [(False, 1), (True, 0), (True, 1)])
 def test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up(absence, is_too_old, lag):
     """Its primary has stopped waiting for it, so the write that it lacks may be a whole imported slot."""
-    containers = Containers().found()
+    containers = Containers()
+    if absence == "partitioned at offset 0":
+        containers.start_empty(*containers.nodes)
+        containers.world.run(2 * TIMEOUT_MS)
+    else:
+        containers.found()
     world, primary, replica = containers.world, containers.primary, containers.replica
     if absence == "suspended":
         replica.pause()
@@ -681,6 +686,7 @@ def test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up(ab
         separate(containers, replica, containers.nodes)
     world.run(3 * LONG_MS if is_too_old else LONG_MS)
     assert primary.write(0, 4)
+    assert primary.write(0, 5)
     replica.lag = lag
     replica.resume()
     world.network.heal()
@@ -688,6 +694,22 @@ def test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up(ab
     primary.kill()
     world.run(LONG_MS)
     assert replica.cluster.myself.is_primary is not (is_too_old and lag > 0)
+
+
+@pytest.mark.parametrize("lag", [0, 1])
+def test_restarted_replica_is_elected_only_once_it_has_caught_up(lag):
+    """It cannot know for how long its primary has not waited for it."""
+    containers = Containers().found()
+    world, primary, replica = containers.world, containers.primary, containers.replica
+    replica.kill()
+    world.run(3 * LONG_MS)
+    assert primary.write(0, 4)
+    replica.lag = lag
+    replica.start()
+    world.run(2 * TIMEOUT_MS)
+    primary.kill()
+    world.run(LONG_MS)
+    assert replica.cluster.myself.is_primary is (lag == 0)
 
 
 @pytest.mark.parametrize("does_sibling_return", [False, True])

@@ -15,6 +15,7 @@ from hashslot.cluster import epochs, inquiry, restoring, roles
 from hashslot.cluster.failover import (
     challenges,
     copies,
+    data_age,
     elections,
     lease,
     lease_lengths,
@@ -351,7 +352,10 @@ DISABLED = {
     ],
     "test_best_copy_wins_if_its_partition_ends_just_before_the_wait": [returning(restarts, "is_retrying_absent", False)],
     "test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up": [
-        returning(elections, "update_needed_offset", None)
+        without(data_age, "on_link_reported", " and not is_too_old(core, now_ms)", "")
+    ],
+    "test_restarted_replica_is_elected_only_once_it_has_caught_up": [
+        without(data_age, "on_link_reported", "history.origin is DataOrigin.FILE", "False")
     ],
     "test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary": [
         returning(replica_migration, "_may_have_newest_data", False)
