@@ -31,7 +31,6 @@ from tests.support.tools import ROOT
 
 pytest.importorskip("hatchling", reason="pip install hatchling")
 
-pytestmark = pytest.mark.timeout(600)  # One test compiles the whole engine.
 NATIVE = "hashslot/node/native/"
 
 

@@ -118,7 +118,6 @@ def test_no_alert_is_pending_or_firing_on_a_healthy_cluster(prometheus: str) -> 
     assert list_alerts(prometheus, "") == set()
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("mode", [(), ("--sync",)], ids=["asynchronous", "synchronous"])
 def test_each_alert_fires_during_its_fault_and_ends_with_it(tmp_path: Path, mode: tuple[str, ...]) -> None:
     if os.geteuid():

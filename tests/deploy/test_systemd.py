@@ -38,7 +38,6 @@ def test_systemd_accepts_the_unit_without_a_remark(tmp_path):
     assert (result.returncode, result.stdout + result.stderr) == (0, "")
 
 
-@pytest.mark.timeout(300)  # It starts six nodes four times.
 def test_service_notifies_when_it_serves_and_survives_a_reload_a_stop_and_a_crash(tmp_path, monkeypatch):
     monkeypatch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / "run"))
     service, port = read_service(tmp_path / "state"), find_free_port_range(6)

@@ -19,7 +19,6 @@ FAILURE = {"summary": "1 of 6 runs failed.", "gaps": [], "entries": [], "runs": 
 
 
 @pytest.mark.real
-@pytest.mark.timeout(900)
 def test_gate_finds_each_broken_form_of_the_sample_and_fails_no_correct_one(tmp_path):
     judgements = measure_cells(SAMPLE, tmp_path)
     assert list(judgements) == SAMPLE

@@ -25,7 +25,6 @@ from tests.deploy.containers.compose import HOST, PORTS, ComposeCluster, six_nod
 from tests.support.containers.engine import Engine, compose_commands
 from tests.support.processes.polling import until
 
-pytestmark = pytest.mark.timeout(600)
 """The first test waits for the base image and for ours, which compiles the native engine."""
 NODE_TIMEOUT_S = 5.0  # cluster-node-timeout in docker-compose.yml
 

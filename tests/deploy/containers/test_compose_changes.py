@@ -25,7 +25,7 @@ if not IN_CI:
 from tests.deploy.containers.compose import HOST, INSTALL
 from tests.support.containers.engine import compose_commands
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.containers
 
 PAGE = "docs/containers.md"
 COMMANDS = {block.marker: block.text for block in shell_blocks(PAGE)}

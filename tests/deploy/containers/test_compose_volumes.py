@@ -25,7 +25,7 @@ if not IN_CI:
 from tests.deploy.containers.compose import HOST, INSTALL, PORTS, ComposeCluster, six_nodes
 from tests.support.containers.engine import Engine, compose_commands
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.containers
 
 STORED = ROOT / "tests/system/released/of_0_2_0_dev1/compose"
 FILES_BY_SHARD = [("nodes.conf", "dump.rdb"), ("nodes.conf",), ("dump.rdb",)]

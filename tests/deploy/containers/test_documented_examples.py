@@ -21,7 +21,7 @@ if not IN_CI:
 from hashslot import NotStarted
 from hashslot.containers import HashslotClusterContainer
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.containers
 
 
 def example(language: str) -> str:

@@ -11,7 +11,7 @@ from packaging.utils import canonicalize_name
 from hashslot.node.base.version import HASHSLOT_VERSION
 from tests.support.tools import ROOT
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.containers
 
 LIST_VERSIONS = "import importlib.metadata as m, json; print(json.dumps({d.name: d.version for d in m.distributions()}))"
 

@@ -16,7 +16,7 @@ from tests.support.containers.engine import compose_commands
 from tests.support.processes.polling import until
 from tests.support.tools import skip_or_fail
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.containers
 
 
 class Project:

@@ -13,6 +13,7 @@ import requests
 
 from tests.deploy.kubernetes.programs import find_program
 from tests.deploy.kubernetes.sandbox import Sandbox
+from tests.support.patience import scale_timeout
 from tests.support.processes.polling import until
 from tests.support.tools import ROOT
 
@@ -47,7 +48,9 @@ class ControlPlane:
         """Send one API request. The body of a PATCH is a JSON merge patch."""
         content = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content}
-        return self._session.request(method, _URL + path, json=body, headers=headers, verify=self._certificate, timeout=60)
+        return self._session.request(
+            method, _URL + path, json=body, headers=headers, verify=self._certificate, timeout=scale_timeout(60)
+        )
 
     def get(self, path: str) -> Any:
         response = self.request("GET", path)
@@ -66,7 +69,9 @@ class ControlPlane:
         """Run kubectl in the checkout, and return its output. It must succeed without a warning from the server."""
         options = [f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self._directory / 'cache'}", "--warnings-as-errors"]
         command = [find_program("kubectl"), *options, *args]
-        done = subprocess.run(command, cwd=ROOT, env={}, capture_output=True, text=True, timeout=700, check=False)
+        done = subprocess.run(
+            command, cwd=ROOT, env={}, capture_output=True, text=True, timeout=scale_timeout(700), check=False
+        )
         assert done.returncode == 0, f"{args}\n{done.stdout}{done.stderr}"
         return done.stdout
 

@@ -35,7 +35,7 @@ from tests.deploy.kubernetes.pods import SELECTOR, Pod, Pods
 from tests.deploy.kubernetes.programs import require_programs
 from tests.deploy.kubernetes.sandbox import Sandbox, entered_network, require_sandbox_tools, running_sandbox
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.containers
 
 PAGE = (ROOT / "docs" / "kubernetes.md").read_text(encoding="utf-8")
 PORT = 6379

@@ -8,7 +8,6 @@ from deploy.manual.site import build_site, convert_links, copy_pages
 from tests.support.tools import ROOT
 
 
-@pytest.mark.timeout(300)
 def test_site_builds_strictly_and_needs_no_other_host(tmp_path):
     assert build_site(tmp_path)
     index = (tmp_path / "search.json").read_text(encoding="utf-8")

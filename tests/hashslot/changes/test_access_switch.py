@@ -17,7 +17,6 @@ from tests.support.processes.server_run import client_of
 
 pytestmark = [
     pytest.mark.real,
-    pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
 ]
 PAIR = ("--shards", 1, "--replicas", 1)

@@ -19,7 +19,6 @@ from tests.support.processes.up import COMMAND, is_alive
 
 pytestmark = [
     pytest.mark.real,
-    pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
 ]
 

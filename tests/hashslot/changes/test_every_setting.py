@@ -96,7 +96,6 @@ def test_every_setting_has_a_valid_value_and_each_ordinary_one_is_not_the_defaul
 
 
 @pytest.mark.real
-@pytest.mark.timeout(1800 if SELECTION else 600)
 @pytest.mark.filterwarnings("ignore:subprocess .* is still running")
 @pytest.mark.parametrize("run", plan_runs(), ids=lambda run: run.state)
 def test_change_is_refused_or_survives_scale_and_the_original_line(run, tmp_path, tmp_path_factory, monkeypatch):

@@ -10,7 +10,6 @@ from tests.support.processes.ports import free_port
 
 pytestmark = [
     pytest.mark.real,
-    pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
 ]
 

@@ -27,7 +27,6 @@ from tests.support.processes.up import is_alive
 
 pytestmark = [
     pytest.mark.real,
-    pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
 ]
 KEYS = {f"key {number}": b"%d" % number for number in range(100)}

@@ -21,7 +21,7 @@ from tests.support.planted_faults import LOST_WRITES, PAUSE_MS, PlantedPause, lo
 from tests.support.processes.polling import until
 from tests.support.tools import INSTALL, find, skip_or_fail
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.real
 SHORT = {"warmup": "300ms", "after": "1s", "node_timeout": "15s"}
 SMALL = {"rate": 500, "keys": 1000}
 HASHSLOT = [sys.executable, "-m", "hashslot"]
@@ -145,7 +145,6 @@ def test_refusal_by_a_server_ends_the_run_with_its_reason(kind):
         run_once([{"command": "NOTHING"}], **small)
 
 
-@pytest.mark.timeout(900)
 def test_tutorials_comparison_runs_as_printed(tmp_path):
     (block,) = (each for each in shell_blocks("docs/tutorials/measure-resharding.md") if each.marker == "measure")
     subprocess.run([sys.executable, "-m", *block.text.split()], cwd=tmp_path, check=True)

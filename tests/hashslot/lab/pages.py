@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
+from tests.support.patience import DeadlineExceeded, scale_timeout
 from tests.support.tools import ROOT
 
 LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
@@ -55,15 +56,21 @@ class LabClient:
         return str(reply.get("command") or reply)
 
     def until(self, holds: Callable[[dict[str, Any]], Any], timeout_s: float = 90) -> dict[str, Any]:
-        """Return the next frame of which `holds` is true. Raises: AssertionError with the events and the last frame."""
-        deadline_s, frame = time.monotonic() + timeout_s, None
+        """Return the next frame of which `holds` is true.
+
+        Raises: DeadlineExceeded, or AssertionError if the stream ends, with the events and the last frame.
+        """
+        deadline_s, frame = time.monotonic() + scale_timeout(timeout_s), None
         for frame in filter(None, self._frames):
             self.log.extend(event["text"] for event in frame["events"])
             if holds(frame):
                 return frame
             if time.monotonic() > deadline_s:
-                break
-        raise AssertionError("\n".join([*self.log, f"The last frame: {json.dumps(frame)}"]))
+                raise DeadlineExceeded(self._describe(frame))
+        raise AssertionError(self._describe(frame))
+
+    def _describe(self, frame: dict[str, Any] | None) -> str:
+        return "\n".join([*self.log, f"The last frame: {json.dumps(frame)}"])
 
     def close(self) -> None:
         self._stream.close()

@@ -10,7 +10,7 @@ import pytest
 
 from tests.hashslot.lab.pages import check_first_screen, open_page, start_lab
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.real
 
 
 @pytest.fixture(scope="module")

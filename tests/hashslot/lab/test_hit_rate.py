@@ -81,7 +81,6 @@ def test_miss_is_followed_by_a_write_only_if_the_load_fills(fill: bool, commands
 
 
 @pytest.mark.real
-@pytest.mark.timeout(180)
 def test_full_cache_reports_hits_and_evictions_but_no_lost_writes() -> None:
     """With this policy, the nodes soon evict the lists of the checked writes too."""
     load = "uniform,keys=400,size=20kb,rate=300,reads=1,fill=yes"

@@ -17,7 +17,7 @@ from tests.support.processes.forked import fork
 from tests.support.processes.servers import start
 from tests.support.tools import ROOT
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.real
 
 
 def test_page_shows_a_kill_a_failover_and_a_slot_move(browser: Any) -> None:

@@ -15,7 +15,7 @@ from hashslot.node.access.launcher_login import CONTROL_USER
 from tests.hashslot.lab.pages import LabClient, start_lab
 from tests.support.processes.servers import start
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.real
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from tests.hashslot.lab.pages import LAPTOP, PHONE, check_first_screen, open_pag
 from tests.hashslot.lab.samples import FIRST, HEALTHY, A, B, C, make_sample
 from tests.support.tools import ROOT
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.real
 CLIENT = {"p50": 1.0, "p99": 2.0, "requests": 50, "errors": 1}
 
 

@@ -18,7 +18,6 @@ PAGE = "docs/simulation.md"
 COMMANDS = [block.text.strip() for page in SIMULATION_PAGES for block in shell_blocks(page) if block.marker == "plot"]
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("command", COMMANDS)
 def test_plot_equals_the_output_of_its_command(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)

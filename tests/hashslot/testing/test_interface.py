@@ -45,7 +45,6 @@ def test_help_documents_the_public_classes():
 
 
 @pytest.mark.real
-@pytest.mark.timeout(600)
 def test_mypy_rejects_a_misspelled_method_of_a_client_in_another_project(tmp_path):
     (tmp_path / "program.py").write_text(TYPED_PROGRAM)
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "program.py"]

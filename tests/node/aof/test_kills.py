@@ -1,6 +1,6 @@
 """kill -9 at random moments, under load and during rewrites: a restart finds every acknowledged write.
 
-`HASHSLOT_KILLS=200 pytest -s tests/node/aof/test_kills.py` runs that many rounds per policy, and prints the results.
+`HASHSLOT_KILLS=200 pytest -s --timeout 0 tests/node/aof/test_kills.py` runs that many rounds per policy, and prints results.
 """
 
 from __future__ import annotations
@@ -20,8 +20,6 @@ from tests.support.processes.servers import ServerProcess, start
 ROUNDS = int(os.environ.get("HASHSLOT_KILLS", "4"))
 WRITERS = 6
 _SEED = int(os.environ.get("HASHSLOT_FUZZ_SEED", "7"))
-
-pytestmark = pytest.mark.timeout(60 + 5 * ROUNDS)
 
 
 class CounterWriter(threading.Thread):

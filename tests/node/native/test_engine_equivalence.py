@@ -40,7 +40,6 @@ a few per command.
 """
 
 
-@pytest.mark.timeout(0 if MINUTES or "HASHSLOT_ENGINE_REQUESTS" in os.environ else 300)
 def test_both_engines_give_the_same_bytes() -> None:
     number = 0
     ends = time.monotonic() + 60 * MINUTES

@@ -16,7 +16,6 @@ ALWAYS_REFUSED = {"bf.loadchunk", "cf.loadchunk", "restore-chunk", "ft._setcatal
 """These need data, a client or a slot that the generator does not provide, so only their refusals are checked."""
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("engine", ["python", "native"])
 def test_all_copies_are_equal_after_boundary_values(engine: str) -> None:
     if engine == "native" and not NATIVE:

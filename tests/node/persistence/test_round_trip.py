@@ -20,7 +20,6 @@ SEEDS = {"python": (25, 8), "native": (20, 24)}
 """The first seed and the number of seeds for each engine."""
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("engine", SEEDS)
 def test_what_is_written_can_be_read_back(engine: str) -> None:
     if engine == "native" and not NATIVE:

@@ -26,6 +26,7 @@ from docker.errors import DockerException, ImageNotFound
 
 from tests.support.containers.cgroups import CGROUP_ROOT, enable_nesting
 from tests.support.containers.documented_commands import page_commands
+from tests.support.patience import scale_timeout
 from tests.support.processes.polling import GiveUp, until
 from tests.support.tools import ROOT
 
@@ -115,7 +116,7 @@ def _dockerd(directory: Path) -> Iterator[Engine]:
     finally:
         process.terminate()
         try:
-            process.wait(30)
+            process.wait(scale_timeout(30))
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
@@ -169,7 +170,9 @@ def build_image(engine: Engine, mark: str = "image") -> str:
     """Build an image with the command under `mark` in the manual, and return its name. Call `ensure_bases` first."""
     command = page_commands(mark)[0]
     environment = os.environ | engine.variables
-    built = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=500, check=False)
+    built = subprocess.run(
+        command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=scale_timeout(500), check=False
+    )
     assert built.returncode == 0, built.stdout + built.stderr
     return command[command.index("-t") + 1]
 

@@ -1,6 +1,7 @@
 """Faults for the middle of a `hashslot cluster` command that runs in the test process."""
 
 from tests.support.admin_tool import run
+from tests.support.patience import scale_timeout
 from tests.support.processes.polling import until
 from tests.support.processes.server_run import client_of
 
@@ -12,7 +13,7 @@ def execute(port, *request):
 
 def kill(node):
     node.process.kill()
-    node.process.wait(20)
+    node.process.wait(scale_timeout(20))
 
 
 def inject(monkeypatch, owner, name, fault):

@@ -6,6 +6,7 @@ import socket
 from typing import Any, NamedTuple
 
 from hashslot.node.protocol import resp
+from tests.support.patience import scale_timeout
 
 
 class ReplyTree(NamedTuple):
@@ -80,7 +81,7 @@ class RawConnection:
     """A blocking connection to a local server that sends bytes and parses replies into `ReplyTree` values."""
 
     def __init__(self, port: int, protocol: int = 2) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=scale_timeout(20))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._data = b""
         if protocol == 3:

@@ -11,6 +11,8 @@ from typing import Any, Self
 
 import hiredis
 
+from tests.support.patience import scale_timeout
+
 BATCH_SIZE = 500
 _CHUNK = 1 << 16
 
@@ -42,7 +44,7 @@ class PipeliningClient:
         self._who = who
         self._loading = loading
         self._allows_errors = allow_errors
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout_s)
+        self._socket = socket.create_connection(("127.0.0.1", port), scale_timeout(timeout_s))
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._reader = hiredis.Reader()
 

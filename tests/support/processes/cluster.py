@@ -28,6 +28,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from tests.support.closing import ClosedOnExit
+from tests.support.patience import scale_timeout
 from tests.support.processes.forked import ForkedProcess
 from tests.support.processes.namespaces import NamespaceHosts
 from tests.support.processes.polling import until
@@ -263,12 +264,12 @@ class ProcessCluster(ClosedOnExit):
 
     def execute(self, key: Key, *args: object) -> Any:
         """Send one request to a node on a new connection, and return the reply."""
-        with self.client(key, 20) as client:
+        with self.client(key, scale_timeout(20)) as client:
             return client.execute_command(*args)
 
     def info(self, key: Key, section: str = "replication") -> dict[str, Any]:
         """Return one INFO section of a node."""
-        with self.client(key, 5) as client:
+        with self.client(key, scale_timeout(5)) as client:
             return dict(client.info(section))
 
     def beside(self, key: Key) -> contextlib.AbstractContextManager[None]:
@@ -278,7 +279,7 @@ class ProcessCluster(ClosedOnExit):
     def seconds_until_writable(self, key: Key, written_key: bytes, timeout_s: float = 30.0) -> float:
         """Return how many seconds it takes until a node accepts a write to `written_key`."""
         began_s = time.monotonic()
-        with self.client(key, 20) as client:
+        with self.client(key, scale_timeout(20)) as client:
             until(
                 lambda: client.set(written_key, "written"), "writable", timeout_s, interval_s=0.005, details=self.log_tails
             )

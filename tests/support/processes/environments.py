@@ -16,6 +16,8 @@ import venv
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from tests.support.patience import scale_timeout
+
 CACHE = Path(os.environ.get("HASHSLOT_APPS_CACHE") or Path.home() / ".cache" / "hashslot-apps")
 INSTALL_TIMEOUT_S = 600
 
@@ -47,7 +49,7 @@ def _run(command: Sequence[str | Path], directory: Path) -> None:
     # Applications must resolve their own versions, not the ones that our tests are pinned to.
     environment = {name: value for name, value in os.environ.items() if name != "PIP_CONSTRAINT"}
     result = subprocess.run(
-        command, cwd=directory, env=environment, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S
+        command, cwd=directory, env=environment, capture_output=True, text=True, timeout=scale_timeout(INSTALL_TIMEOUT_S)
     )
     assert result.returncode == 0, f"{' '.join(map(str, command))}\n{result.stdout[-2000:]}\n{result.stderr[-3000:]}"
 

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from tests.support.patience import scale_timeout
 from tests.support.tools import ROOT, require_tool
 
 SCRIPTS_DIR = ROOT / "tests/system/clients/node"
@@ -24,7 +25,9 @@ def run_script(script: str, *arguments: str, client_flaw: str = "", tries: int =
         if os.environ.get("CI"):
             pytest.fail(text)
         pytest.skip(text)
-    done = subprocess.run([program, script, *arguments], cwd=SCRIPTS_DIR, capture_output=True, text=True, timeout=90)
+    done = subprocess.run(
+        [program, script, *arguments], cwd=SCRIPTS_DIR, capture_output=True, text=True, timeout=scale_timeout(90)
+    )
     if done.returncode and tries > 1 and client_flaw and client_flaw in done.stderr:
         *before, run = arguments[:2]
         return run_script(script, *before, f"{run}-{tries}", *arguments[2:], client_flaw=client_flaw, tries=tries - 1)

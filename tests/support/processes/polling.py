@@ -8,6 +8,8 @@ from typing import TypeVar
 
 import redis
 
+from tests.support.patience import DeadlineExceeded, scale_timeout
+
 T = TypeVar("T")
 
 
@@ -27,9 +29,14 @@ def until(
 
     A failed assertion or an error of a client or socket counts as false.
 
-    Raises: AssertionError with `what`, the last error and `details()`, after `timeout_s` or if `holds` raises `GiveUp`.
+    Raises: DeadlineExceeded after the scaled `timeout_s`, or a plain AssertionError if `holds` raises `GiveUp`. The message
+        has `what`, the last error and `details()`.
     """
     began_s, reason = time.monotonic(), ""
+
+    def describe_failure() -> str:
+        return f"not {what} after {time.monotonic() - began_s:.0f} s{reason}\n{details()}".rstrip()
+
     while True:
         try:
             if found := holds():
@@ -38,8 +45,7 @@ def until(
             reason = f": {error!r}"
         except GiveUp as error:
             reason = f": {error}"
-            break
-        if time.monotonic() - began_s > timeout_s:
-            break
+            raise AssertionError(describe_failure()) from None
+        if time.monotonic() - began_s > scale_timeout(timeout_s):
+            raise DeadlineExceeded(describe_failure())
         time.sleep(interval_s)
-    raise AssertionError(f"not {what} after {time.monotonic() - began_s:.0f} s{reason}\n{details()}".rstrip())

@@ -14,6 +14,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.support.closing import ClosedOnExit
+from tests.support.patience import scale_timeout
 from tests.support.processes.polling import until
 from tests.support.processes.servers import program
 from tests.support.tools import ROOT
@@ -54,7 +55,7 @@ class ServerRun(ClosedOnExit):
 
     def wait_for_exit(self, timeout_s: float = 20.0) -> int:
         """Wait for the server to exit and return its exit status."""
-        return self.process.wait(timeout_s)
+        return self.process.wait(scale_timeout(timeout_s))
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
         """Send the signal `number` and return the exit status."""
@@ -64,8 +65,8 @@ class ServerRun(ClosedOnExit):
     def close(self) -> None:
         if self.process.poll() is None:
             self.process.kill()
-            self.process.wait(10)
+            self.process.wait(scale_timeout(10))
 
 
 def client_of(port: int, **options: Any) -> Any:
-    return redis.Redis(port=port, socket_timeout=20, retry=Retry(NoBackoff(), 0), **options)
+    return redis.Redis(port=port, socket_timeout=scale_timeout(20), retry=Retry(NoBackoff(), 0), **options)

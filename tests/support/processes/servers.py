@@ -26,6 +26,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.support import tools
+from tests.support.patience import scale_timeout
 from tests.support.processes.forked import ForkedProcess, fork
 from tests.support.processes.polling import GiveUp, until
 from tests.support.processes.ports import free_port
@@ -118,7 +119,7 @@ class ServerProcess:
 
     def connect(self, **options: Any) -> Any:
         """Return a new redis-py client for this server."""
-        defaults = {"host": self.host, "port": self.port, "socket_timeout": 20, "password": self.password}
+        defaults = {"host": self.host, "port": self.port, "socket_timeout": scale_timeout(20), "password": self.password}
         return redis.Redis(**defaults | options)
 
     def execute(self, *args: object) -> Any:
@@ -161,7 +162,7 @@ class ServerProcess:
 
     def until_listening(self, timeout_s: float) -> None:
         """Poll the port every millisecond, until the server accepts a connection, exits or runs out of time."""
-        deadline = time.monotonic() + timeout_s
+        deadline = time.monotonic() + scale_timeout(timeout_s)
         while time.monotonic() < deadline and self.process.poll() is None:
             with socket.socket() as probe:
                 if probe.connect_ex((self.host, self.port)) == 0:
@@ -186,7 +187,7 @@ class ServerProcess:
         if self.process.poll() is None:
             self.process.send_signal(number)
         if number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT):
-            self.process.wait(30)
+            self.process.wait(scale_timeout(30))
 
     def stop(self) -> None:
         """Close the client and kill the server."""

@@ -21,6 +21,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.support.closing import ClosedOnExit
+from tests.support.patience import scale_timeout
 from tests.support.processes.forked import ForkedProcess, fork
 from tests.support.processes.polling import GiveUp, until
 from tests.support.processes.ports import find_free_port_range, is_listening
@@ -106,7 +107,7 @@ class UpProcess(ClosedOnExit):
     def connect(self, port: int = 0, **options: Any) -> Any:
         """Return a non-cluster client for the node on `port`, by default the first node."""
         options.setdefault("retry", Retry(NoBackoff(), 0))
-        return redis.Redis(port=port or self.port, socket_timeout=20, **options)
+        return redis.Redis(port=port or self.port, socket_timeout=scale_timeout(20), **options)
 
     def pid_of(self, port: int, **options: Any) -> int:
         """Return the PID that the node on `port` reports in INFO."""
@@ -117,7 +118,7 @@ class UpProcess(ClosedOnExit):
         """Send the signal to the whole process group, as Ctrl-C does, and return the exit status."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, number)
-        return self.process.wait(timeout_s)
+        return self.process.wait(scale_timeout(timeout_s))
 
     def assert_nothing_left(self, timeout_s: float = 10.0) -> None:
         """Assert that no node is running and none of the ports is in use."""
@@ -134,7 +135,7 @@ class UpProcess(ClosedOnExit):
                 self.finish(timeout_s=15)
         if self.process.poll() is None:
             self.process.kill()
-            self.process.wait(10)
+            self.process.wait(scale_timeout(10))
         for pid in pids:
             if is_alive(pid):
                 with contextlib.suppress(ProcessLookupError):

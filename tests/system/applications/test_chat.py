@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.patience import DeadlineExceeded, scale_timeout
+
 pytestmark = pytest.mark.real
 Name = Callable[[str], str]
 ROOMS = 6
@@ -25,9 +27,10 @@ def post_message(client: Any, room: str, author: str, text: str) -> str:
 def receive_messages(pubsub: Any, kind: str, count: int) -> list[dict[str, Any]]:
     """Return the next `count` messages of type `kind`. Each client call polls only one shard."""
     found: list[dict[str, Any]] = []
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + scale_timeout(20)
     while len(found) < count:
-        assert time.monotonic() < deadline, f"{len(found)} of {count}: {found[-3:]}"
+        if time.monotonic() > deadline:
+            raise DeadlineExceeded(f"{len(found)} of {count}: {found[-3:]}")
         message = pubsub.get_sharded_message(timeout=0.01)
         if message is not None and message["type"] == kind:
             found.append(message)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.system.applications.old_clients import run_with_release
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.real
 
 RELEASES = {
     "show_forgotten_endpoint": "redis==5.2.1",

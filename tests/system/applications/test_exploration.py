@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.processes.environments import ensure_python_environment, is_installed
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.real
 
 PACKAGES = ("redis==8.2.1", "rq==3.1.0", "huey==3.5.5", "limits==5.8.0")
 FINDINGS = (

@@ -34,7 +34,7 @@ from tests.support.processes.monitor_logs import record_monitor_log
 from tests.support.processes.servers import start
 from tests.support.processes.six_nodes import SixNodes
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.real
 
 HERE = Path(__file__).parent
 RUN_TIMEOUT_S = 240

@@ -4,7 +4,7 @@ import pytest
 
 from tests.system.applications.old_clients import run_with_release
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.real
 
 SCRIPT = """
 import sys, hashslot, redis

@@ -13,7 +13,7 @@ from tests.support.processes.environments import ensure_sources
 from tests.support.processes.servers import start
 from tests.system.applications.redis_py_suite import PACKAGES, VERSION, require_redis_py_tests, run_suite
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.real
 
 TESTS = {
     "scripts": (

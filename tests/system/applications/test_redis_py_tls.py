@@ -17,7 +17,7 @@ from tests.support.processes.ports import free_port
 from tests.support.processes.servers import start
 from tests.system.applications.redis_py_suite import PACKAGES, VERSION, require_redis_py_tests, run_suite
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.real
 
 
 def test_redis_py_tls_tests_that_pass_on_a_real_server_pass_on_hashslot(tmp_path: Path) -> None:

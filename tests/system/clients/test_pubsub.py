@@ -15,6 +15,7 @@ import pytest
 from redis.cluster import ClusterNode, RedisCluster
 
 from hashslot.node.protocol import resp
+from tests.support.patience import DeadlineExceeded, scale_timeout
 from tests.support.processes.polling import until
 from tests.support.processes.servers import ServerProcess, start
 from tests.support.processes.six_nodes import RUN, SixNodes
@@ -36,13 +37,13 @@ def client(request: pytest.FixtureRequest, server: ServerProcess) -> Iterator[An
 
 def next_message(pubsub: Any, timeout_s: float = 10.0) -> dict[str, Any]:
     """Return the next message, including subscription confirmations."""
-    deadline = time.monotonic() + timeout_s
+    deadline = time.monotonic() + scale_timeout(timeout_s)
     while time.monotonic() < deadline:
         message = pubsub.get_message(timeout=0.1)
         if message is not None:
             found: dict[str, Any] = message
             return found
-    raise AssertionError(f"no message in {timeout_s:.0f} s")
+    raise DeadlineExceeded("no message has arrived")
 
 
 def test_channels_and_patterns(client: Any) -> None:
@@ -193,7 +194,7 @@ def test_classic_and_sharded_pubsub_in_a_cluster(six_nodes: SixNodes, protocol: 
 def _sharded(pubsub: Any, kind: str, count: int) -> list[dict[str, Any]]:
     """Return up to `count` messages of type `kind`. Each get_sharded_message call polls only one shard."""
     found: list[dict[str, Any]] = []
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + scale_timeout(10)
     while len(found) < count and time.monotonic() < deadline:
         message = pubsub.get_sharded_message(timeout=0.01)
         if message is not None and message["type"] == kind:

@@ -9,7 +9,7 @@ from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES, run_trial
 from tests.support.processes.namespaces import missing_requirement
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.real
 
 TIMEOUT_MS = 1000
 

@@ -58,26 +58,22 @@ _DIRECTED_RESTARTS = RESTART_SEQUENCES.keys() - {"restart_repeatedly"}
 """Each of these has a stored plan, and so needs no fixed seed."""
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_operations_are_invisible_to_clients(runner: Runner, seed: int) -> None:
     require_success(runner, generate_plan(seed, native=NATIVE))
 
 
 @pytest.mark.real
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", PROCESS_SEEDS)
 def test_operations_are_invisible_to_the_clients_of_real_processes(runner: Runner, seed: int) -> None:
     require_success(runner, generate_plan(seed, native=NATIVE, processes=True))
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", OVERLAPPING_SEEDS)
 def test_overlapping_faults_lose_only_what_the_manual_allows(runner: Runner, seed: int) -> None:
     require_success(runner, generate_overlapping_plan(seed, native=NATIVE))
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", OPERATOR_SEEDS)
 def test_operator_who_follows_the_advice_loses_nothing_needlessly(runner: Runner, seed: int) -> None:
     require_success(runner, generate_operator_plan(seed, native=NATIVE))
@@ -91,7 +87,6 @@ def test_operator_plan_replays_exactly(runner: Runner) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", FIXTURE_SEEDS)
 def test_resharding_a_fixture_keeps_every_write(runner: Runner, seed: int) -> None:
     counts = require_success(runner, generate_fixture_plan(seed, native=NATIVE)).counts
@@ -99,14 +94,12 @@ def test_resharding_a_fixture_keeps_every_write(runner: Runner, seed: int) -> No
 
 
 @pytest.mark.real
-@pytest.mark.timeout(900)
 def test_faults_that_clients_meet_keep_every_write_of_a_fixture(runner: Runner) -> None:
     counts = require_success(runner, generate_fixture_plan(7532, native=NATIVE)).counts
     faults = "change_addresses drop_connections trickle unassign_slot fail_one_node delay_replication"
     assert all(counts[name] for name in faults.split())
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("sync", [False, True])
 def test_atomic_migration_survives_a_fault_at_any_step(runner: Runner, sync: bool) -> None:
     features = Features(native=NATIVE, appendfsync="always", sync=sync, node_timeout_ms=500, moving_keys=1)

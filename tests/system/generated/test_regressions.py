@@ -23,7 +23,6 @@ _ESSENTIAL_STEPS = {
 """A step does nothing on a cluster that it does not suit. These plans check nothing unless the given one has run."""
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", sorted({path.stem for path in REGRESSIONS.iterdir()} | _ESSENTIAL_STEPS.keys()))
 def test_plan_that_has_found_a_fault_passes(runner: Runner, name: str) -> None:
     counts = require_success(runner, load_plan(REGRESSIONS / f"{name}.json")).counts

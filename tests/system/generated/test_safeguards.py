@@ -123,7 +123,6 @@ _ATTEMPTS = 40
 """A change of the nodes' timing can make a fault miss its moment, so the following seeds are tried too."""
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("safeguard", REMOVALS)
 def test_plan_fails_only_without_the_safeguard(runner: Runner, safeguard: str) -> None:
     first_seed, features, clients, operations, finding = (_CASES | _OPERATOR_CASES)[safeguard]

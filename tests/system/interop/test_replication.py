@@ -17,6 +17,7 @@ import redis
 
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
+from tests.support.patience import DeadlineExceeded, scale_timeout
 from tests.support.processes.servers import ServerProcess, program, start
 from tests.system.interop.replicas import content, fill, follow
 
@@ -75,10 +76,11 @@ def test_writes_during_the_sync(pair: tuple[ServerProcess, ServerProcess]) -> No
     fill(primary.client, 20_000)
     follow(replica, primary)
     source = random.Random(5)
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + scale_timeout(30)
     rounds = 0
     while replica.info().get("master_link_status") != "up" or rounds < 20:
-        assert time.monotonic() < deadline, replica.log_text()[-2000:]
+        if time.monotonic() > deadline:
+            raise DeadlineExceeded(replica.log_text()[-2000:])
         with primary.client.pipeline(transaction=False) as pipe:
             for _ in range(50):
                 number = source.randrange(20_000)

@@ -262,7 +262,6 @@ def server_names(port: int) -> list[str]:
         return [info.get("server_name", "redis") for info in infos.values()]
 
 
-@pytest.mark.timeout(900)
 def test_every_node_is_replaced_under_load_and_back(machine: ShellSandbox) -> None:
     first = find_free_port_block()
     ours, valkeys, ours_again = (str((first + decade * STEP) // 10) for decade in range(3))

@@ -10,7 +10,7 @@ import pytest
 from tests.support.manual import blocks, read_page
 from tests.support.processes.environments import ensure_python_environment, is_installed
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.real
 
 PAGE = "docs/existing-suite.md"
 FRAMEWORKS = ("django>=5.2", "pytest-django", "fastapi", "httpx", "uvicorn")

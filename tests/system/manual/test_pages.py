@@ -21,7 +21,7 @@ from tests.support.processes.namespaces import NamespaceHosts, missing_requireme
 from tests.support.tools import skip_or_fail
 from tests.system.manual.terminal import Terminal, link_common_programs
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.real
 
 SHOP_FILES = """
 hashslot node --port 6379 --save ''

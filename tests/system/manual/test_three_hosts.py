@@ -11,7 +11,7 @@ from tests.support.processes.polling import until
 from tests.support.tools import skip_or_fail
 from tests.system.manual.terminal import Terminal, link_common_programs
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.real
 COMMANDS = {block.marker: block.text for block in shell_blocks("docs/running.md")}
 KEYS = {f"key {number}": b"%d" % number for number in range(100)}
 

@@ -16,7 +16,7 @@ import pytest
 from tests.support.processes.builds import hatchling
 from tests.support.tools import ROOT
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.real
 
 USED = """
 def test_it(redis_cluster):

@@ -15,7 +15,7 @@ import pytest
 from tests.support.manual import TUTORIALS, read_page, shell_blocks
 from tests.support.tools import ROOT
 
-pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.real
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 COMMANDS = [

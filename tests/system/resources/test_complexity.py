@@ -38,7 +38,6 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.real
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["native", "python"])
 def test_command_cost_does_not_grow_with_the_data(engine: str, directory: Path) -> None:
     if shutil.which("valgrind") is None:

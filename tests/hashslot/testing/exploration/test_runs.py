@@ -275,7 +275,6 @@ def test_misuse_is_an_error_and_leaves_nothing_behind(server, explore):
     assert redis.Redis.execute_command is method and threading.active_count() <= threads
 
 
-@pytest.mark.timeout(600)  # It restarts six nodes with TLS for most runs.
 def test_crash_of_a_synchronous_primary_with_tls(explore):
     with Cluster(sync=True, tls=True, password="secret") as cluster:
         report = explore(cluster, lambda client: client.incr("n"), is_counted_once, faults="crash-after,lost-write")
