@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from hashslot import Cluster
 from hashslot.cli.main import main
+from tests.support.patience import scale_timeout
 from tests.support.processes.polling import until
 from tests.support.processes.servers import start
 from tests.support.tools import ROOT
@@ -26,7 +27,7 @@ def launch(*arguments):
 
 def finish(process):
     """Return the exit status, stdout and stderr of `process`."""
-    output, errors = process.communicate(timeout=110)
+    output, errors = process.communicate(timeout=scale_timeout(110))
     assert "Traceback" not in errors, errors
     return process.returncode, output, errors
 
@@ -71,13 +72,14 @@ def test_existing_server_passes_with_a_restricted_user_and_keeps_only_its_own_ke
 
 def test_flushing_an_existing_cluster_is_found_when_the_run_is_interrupted():
     with Cluster(nodes=3) as cluster, cluster.get_client() as client:
-        process = launch(f"{cluster.host}:{cluster.port}", "--duration", 100, "--json")
+        process = launch(f"{cluster.host}:{cluster.port}", "--duration", 1000, "--rate", 500, "--json")
         until(lambda: client.dbsize(target_nodes=client.PRIMARIES) >= 32, "written to")
         client.flushall()
         process.send_signal(signal.SIGINT)
         status, output, errors = finish(process)
         report = json.loads(output)
-        assert status == 1 and report["violations"]["lost"] >= 16 and report["duration_s"] < 100
+        assert status == 1 and report["violations"]["lost"] >= 16
+        assert report["duration_s"] < 1000, "the signal has not ended the run"
         assert report["examples"][0]["operations"][0]["command"] == "RPUSH" and "Ctrl-C again" in errors
         assert client.dbsize(target_nodes=client.PRIMARIES) == 0
 

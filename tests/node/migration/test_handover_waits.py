@@ -107,6 +107,15 @@ def test_target_gives_up_while_the_source_has_keys(options, wait_ms):
     assert list_owners(world) == {ME}
 
 
+def test_setslot_fails_at_its_timeout_if_a_replica_does_not_acknowledge():
+    world = start_shards()
+    stall_stream(world)
+    began_ms = world.now_ms
+    (refusal,) = world.pipeline(ME, setslot("MIGRATING", B, "TIMEOUT 300"))
+    assert "Not enough good replicas to write" in refusal and 300 <= world.now_ms - began_ms < 500
+    assert not get_cluster(world, ME).slotmap.migrating
+
+
 def test_wait_without_a_timeout_outlasts_that_of_another_client():
     world = start_shards()
     world.query(ME, "SET", "b", 1)

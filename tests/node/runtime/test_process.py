@@ -16,12 +16,12 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import psutil
 import pytest
 import redis
 
+from tests.support.patience import DeadlineExceeded, scale_timeout
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
 from tests.support.processes.server_run import READY, ServerRun, client_of
@@ -154,17 +154,11 @@ def test_shutdown_command(kind: str, tmp_path: Path) -> None:
         assert run.wait_for_exit() == 0
 
 
-def test_startup_time_is_bounded(tmp_path: Path, record_property: Any) -> None:
-    """Records a single node's startup time. The asserted bound is loose enough for a busy machine."""
-    times = []
-    for _ in range(3):
-        port = free_port()
-        with ServerRun("hashslot", tmp_path, "--port", str(port)).wait_until_ready() as run:
-            times.append(time.monotonic() - run.began)
-            assert run.stop() == 0
-    record_property("start_s", round(min(times), 3))
-    print(f"a bare node was ready after {min(times):.3f} s (best of three)")
-    assert min(times) < 5
+def test_startup_takes_little_cpu_time(tmp_path: Path) -> None:
+    with ServerRun("hashslot", tmp_path, "--port", str(free_port())).wait_until_ready() as run:
+        used = psutil.Process(run.process.pid).cpu_times()
+        assert run.stop() == 0
+    assert used.user + used.system < 5
 
 
 def test_daemon(kind: str, tmp_path: Path) -> None:
@@ -371,7 +365,8 @@ def test_idle_clients_are_closed(running: tuple[ServerRun, int]) -> None:
                 assert idle.recv(1) == b""
                 break
             except TimeoutError:
-                assert time.monotonic() - began < 10
+                if time.monotonic() - began > scale_timeout(10):
+                    raise DeadlineExceeded("the idle client is still connected") from None
         assert time.monotonic() - began > 0.9
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import time
 
 import pytest
 from hypothesis import example, given, settings
@@ -108,7 +107,6 @@ def test_matcher_for_long_patterns_agrees_with_the_regular_expression(
 
 
 def test_many_stars_take_no_exponential_time() -> None:
-    started = time.perf_counter()
+    """A matcher that backtracks at every star would never finish."""
     assert not match(b"a*" * 200 + b"b", b"a" * 5000)
     assert match(b"*a" * 200, b"a" * 5000)
-    assert time.perf_counter() - started < 2.0

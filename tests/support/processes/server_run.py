@@ -29,7 +29,6 @@ class ServerRun(ClosedOnExit):
         self._output = directory / f"output-{time.monotonic_ns()}.txt"
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         with self._output.open("wb") as output:
-            self.began = time.monotonic()
             self.process = subprocess.Popen(
                 [*program(kind), *arguments],
                 cwd=directory,

@@ -196,9 +196,10 @@ def test_glide(six_nodes: SixNodes, resp: int) -> None:
             await client.set(names[0], BIG)
             assert await client.get(names[0]) == BIG
             assert await client.delete(names) == 100
-            expiry = glide.ExpirySet(glide.ExpiryType.MILLSEC, 50)
+            expiry = glide.ExpirySet(glide.ExpiryType.MILLSEC, 3_600_000)
             assert await client.set(names[0], "short", expiry=expiry) == "OK"
-            assert 0 < await client.pttl(names[0]) <= 50
+            assert 0 < await client.pttl(names[0]) <= 3_600_000
+            assert await client.pexpire(names[0], 50)
             await eventually(lambda: client.get(names[0]), None)
             with pytest.raises(glide.RequestError, match="slot"):
                 await client.custom_command(["COPY", names[0], names[1]])

@@ -39,6 +39,8 @@ class RoundOutcome:
     """The longest period in which the shard accepted no write."""
     written_s: float = 0.0
     """How long after the fault began the partitioned side acknowledged its last write."""
+    late_writes: int = 0
+    """Writes that the partitioned side acknowledged, although they were sent after the failover."""
     note: str = ""
 
 
@@ -210,10 +212,13 @@ def _partition_primary(nodes: NamespaceCluster, number: int, companions: Sequenc
         began_s = time.monotonic()
         nodes.hosts.partition(side)
         wait_for_failover(nodes, run.primary)
+        replaced_s = time.monotonic()
         time.sleep(nodes.timeout_ms / 1000 + 0.5)
+        healed_s = time.monotonic()
         nodes.hosts.heal()
         outcome = run.collect_outcome()
     delays_s = [write.end_s - began_s for write in near_writes if write.end_s > began_s]
+    outcome.late_writes = sum(replaced_s < write.start_s < healed_s for write in near_writes)
     outcome.written_s = max(delays_s, default=0.0)
     outcome.note = f"{len(delays_s)} writes acknowledged after the partition"
     return outcome

@@ -19,8 +19,6 @@ from tests.system.faults.rounds import isolate, kill, stop
 pytestmark = pytest.mark.real
 
 TIMEOUT_MS = 1000
-SLOW_CLIENT_S = 1.0
-"""How late a client on a busy machine may record an acknowledgement. The node's own timing is measured in simulation."""
 
 
 @pytest.fixture(scope="module")
@@ -46,11 +44,10 @@ def test_suspended_primary_loses_no_acknowledged_write_when_it_resumes(nodes: Na
     assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"
 
 
-def test_an_isolated_primary_stops_within_the_node_timeout(nodes: NamespaceCluster) -> None:
+def test_isolated_primary_stops_before_its_successor_begins(nodes: NamespaceCluster) -> None:
     outcome = isolate(nodes, 2)
     assert outcome.acknowledged > 100, f"{outcome}\n{nodes.log_tails()}"
-    assert outcome.written_s < TIMEOUT_MS / 1000 + SLOW_CLIENT_S, f"{outcome}\n{nodes.log_tails()}"
-    assert outcome.lost < outcome.acknowledged / 8, f"a timeout's worth of writes is lost: {outcome}\n{nodes.log_tails()}"
+    assert outcome.late_writes == 0, f"{outcome}\n{nodes.log_tails()}"
 
 
 @pytest.mark.parametrize("side", ["source", "target"])

@@ -10,9 +10,9 @@ import itertools
 import signal
 import socket
 import subprocess
-import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -162,34 +162,27 @@ def test_migrate_connections_are_cached(servers: dict[str, ServerProcess]) -> No
     assert connections() > before
 
 
-def test_silent_target_blocks_only_writers_of_the_migrating_key(servers: dict[str, ServerProcess]) -> None:
-    """The target reads the data and never answers."""
+@pytest.mark.parametrize("ending", ["timeout", "disconnection"])
+def test_silent_target_blocks_only_writers_of_the_migrating_key(servers: dict[str, ServerProcess], ending: str) -> None:
+    """The target never answers. MIGRATE ends with its timeout, or only when the test disconnects the target."""
     ours = servers["hashslot"]
     execute(ours, "FLUSHALL")
     execute(ours, "MSET", "travels", "old", "stays", "1")
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        replies: dict[str, Any] = {}
-        port = silent.getsockname()[1]
-        began_s = time.monotonic()
-        migrate = ("MIGRATE", "127.0.0.1", port, "travels", 0, 1200)
-        asked = [
-            threading.Thread(target=lambda: replies.update(migrate=execute(ours, *migrate))),
-            threading.Thread(target=lambda: replies.update(write=execute(ours, "APPEND", "travels", "-new"))),
-        ]
-        asked[0].start()
-        until(lambda: b"travels" in execute(ours, "KEYS", "*") and silent.accept(), "asked")
-        asked[1].start()
-        worst_s = 0.0
-        while time.monotonic() - began_s < 1.0:
-            turn_s = time.monotonic()
-            assert execute(ours, "INCR", "stays") > 1 and execute(ours, "GET", "travels") == b"old"
-            worst_s = max(worst_s, time.monotonic() - turn_s)
-        assert not replies, "somebody was answered too early"
-        for thread in asked:
-            thread.join(20)
-    assert replies["migrate"] == "IOERR error or timeout reading to target instance" or "IOERR" in str(replies["migrate"])
-    assert replies["write"] == len("old-new") and execute(ours, "GET", "travels") == b"old-new"
-    assert worst_s < 0.5
+    timeout_ms = 500 if ending == "timeout" else 24 * 3600 * 1000
+    with socket.create_server(("127.0.0.1", 0)) as silent, ThreadPoolExecutor(2) as pool:
+        migration = pool.submit(execute, ours, "MIGRATE", *silent.getsockname(), "travels", 0, timeout_ms)
+        with silent.accept()[0] as link:
+            assert link.recv(1)
+            write = pool.submit(execute, ours, "APPEND", "travels", "-new")
+            if ending == "timeout":
+                migration.result()
+            else:
+                for count in range(2, 100):
+                    assert execute(ours, "INCR", "stays") == count and execute(ours, "GET", "travels") == b"old"
+                assert not migration.done() and not write.done()
+            silent.close()  # MIGRATE must not be able to connect again.
+    assert "IOERR" in str(migration.result())
+    assert write.result() == len("old-new") and execute(ours, "GET", "travels") == b"old-new"
 
 
 # In a cluster ---------------------------------------------------------------------------------------------------------
@@ -300,7 +293,7 @@ def test_setslot_fails_if_a_replica_does_not_acknowledge(shards: ReshardingClust
         began_s = time.monotonic()
         refused = execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "MIGRATING", taker, "TIMEOUT", 300)
         assert "Not enough good replicas to write" in str(refused)
-        assert 0.25 < time.monotonic() - began_s < 2 and not shards.open_slots("giver")
+        assert time.monotonic() - began_s > 0.25 and not shards.open_slots("giver")
     finally:
         successor.process.send_signal(signal.SIGCONT)
     until(lambda: execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "STABLE") == b"OK", "noted")

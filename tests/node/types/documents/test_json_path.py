@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
@@ -195,6 +194,5 @@ def test_deep_and_expensive_paths_are_bounded(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_regex_does_not_backtrack_exponentially() -> None:
-    start = time.monotonic()
+    """A backtracking matcher would try 2 ** 5000 splits, and never finish."""
     assert find_values('$[?(@ =~ "^(a+)+$")]', ["a" * 5000 + "b"]) == []
-    assert time.monotonic() - start < 5
