@@ -4,16 +4,13 @@
 
 Subcommands:
     report              measure and rewrite every table of the report, in up to an hour
-    apps                real libraries, application mixes, value sizes, latency and whole clusters
-    complexity          the cost of operations on small and very large collections
+    apps                real libraries, application mixes, value sizes and whole clusters
     elements            memory per element
-    pauses              how long large requests, large datasets, migrations and background jobs delay other clients
-    states              the overhead of watched keys, blocked clients and subscribers
+    pauses              how long large requests, large datasets and migrations delay other clients
     tls                 the overhead of encryption
     eviction            the hit rate of a full cache
     maxmemory           keys held under a limit, growth per type, and JSON documents
     persistence         the cost of snapshots and append-only files
-    profile GET -P 16   where time goes inside the Python engine
 
 Only ratios within one run are meaningful, because processes are not pinned and the machine's speed varies.
 """
@@ -28,7 +25,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import click
 from rich.console import Console
@@ -42,9 +38,7 @@ from tests.bench import (
     pauses,
     persistence,
     report,
-    states,
 )
-from tests.bench import complexity as costs
 from tests.bench.comparison import MODES, BenchPlan
 from tests.bench.errors import BenchError
 from tests.bench.pauses_plan import PausePlan
@@ -206,7 +200,7 @@ def apps(
     baseline: Path | None,
     previous: Path | None,
 ) -> None:
-    """Measure real libraries, application mixes, every command, value sizes, latency and whole clusters."""
+    """Measure real libraries, application mixes, every command, value sizes and whole clusters."""
     selected = _parse_names(only, [*map(str.upper, applications.WORKLOADS), *sorted(applications.COMMANDS)])
     mode_names = [name.lower() for name in _parse_names(modes, [mode.upper() for mode in MODES])]
     caption = ""
@@ -243,38 +237,6 @@ def rewrite_report(sections: Sequence[str]) -> None:
 
 
 @main.command()
-@click.argument("command", type=click.Choice(list(REQUESTS), case_sensitive=False), default="GET")
-@click.option("-P", "--pipeline", type=click.IntRange(1), default=16, show_default=True, help="Pipeline depth.")
-@click.option("--seconds", default=2.0, show_default=True, help="Approximate duration in seconds.")
-@click.option("--functions", is_flag=True, help="Also list functions by their own time (cProfile).")
-@_add_format_options
-def profile(command: str, pipeline: int, seconds: float, functions: bool, form: str) -> None:
-    """Measure the time per request in each layer of the Python engine: parse, execute, encode and connection."""
-    from tests.bench import layers  # Imports the node, which the other benchmarks run as a separate process.
-
-    measured: dict[str, Any] = layers.measure(command.upper(), pipeline, seconds)
-    _print_results(form, measured, [layers.build_table(measured)])
-    if functions:
-        click.echo(layers.profile_functions(command.upper(), pipeline))
-
-
-@main.command()
-@click.option("--sizes", "listed", default="1000,100000,1000000", show_default=True, help="Number of elements.")
-@click.option(
-    "--requests", "count", type=click.IntRange(20), default=4000, show_default=True, help="Number of requests per operation."
-)
-@_servers_option("redis,hashslot")
-@_add_format_options
-def complexity(listed: str, count: int, servers: str, form: str) -> None:
-    """Measure the cost of operations on collections of different sizes."""
-    sizes = _parse_numbers(listed)
-    with _show_progress() as show_status:
-        kinds = _parse_servers(servers)
-        results = costs.measure(kinds, sizes, count, show_status)
-    _print_results(form, costs.as_json(results), [costs.build_table(results, [kind.name for kind in kinds], sizes)])
-
-
-@main.command()
 @click.option(
     "--elements", "count", type=click.IntRange(10_000), default=500_000, show_default=True, help="Total number of elements."
 )
@@ -306,23 +268,6 @@ def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
 main.add_command(memory_targets.main, "maxmemory")
 
 
-@main.command("states")
-@click.option(
-    "--rounds",
-    "count",
-    type=click.IntRange(1),
-    default=3,
-    show_default=True,
-    help="Number of rounds; the median is reported.",
-)
-@_add_format_options
-def states_of_node(count: int, form: str) -> None:
-    """Measure the cost of requests while other clients are watching, blocked or subscribed."""
-    with _show_progress() as show_status:
-        results = states.measure(prepare_hashslot(), count, show_status)
-    _print_results(form, states.as_json(results), [states.build_table(results)])
-
-
 @main.command("tls")
 @click.option(
     "--rounds",
@@ -346,12 +291,11 @@ def encrypted_requests(count: int, servers: str, form: str) -> None:
 @click.option("--parts", default=",".join(pauses.PARTS), show_default=True, help="The parts to measure.")
 @click.option("--only", default="", help="Measure only these cases of memory, migration and discard, such as hash,stream.")
 @click.option("--share", type=click.FloatRange(0, min_open=True), default=1.0, show_default=True, help="Scale every size.")
-@click.option("--rounds", type=click.IntRange(1), default=3, show_default=True, help="Rounds of the background part.")
 @click.option("--cpu", is_flag=True, help="Measure a PING in the server's CPU time, not in elapsed time (Linux only).")
 @click.option("--servers", default="", help="Servers for requests [redis,hashslot] and memory [hashslot,valkey].")
 @_add_format_options
-def measure_pauses(parts: str, only: str, share: float, rounds: int, cpu: bool, servers: str, form: str) -> None:
-    """Measure how long other clients wait. The exit status is 1 if migration or background misses its limit."""
+def measure_pauses(parts: str, only: str, share: float, cpu: bool, servers: str, form: str) -> None:
+    """Measure how long other clients wait. The exit status is 1 if migration misses its limit."""
     names = [name.lower() for name in _parse_names(parts, [name.upper() for name in pauses.PARTS])]
     if not names:
         raise click.UsageError(f"--parts is empty. Choose from {', '.join(pauses.PARTS)}.")
@@ -367,7 +311,7 @@ def measure_pauses(parts: str, only: str, share: float, rounds: int, cpu: bool, 
         try:
             with _show_progress(name) as show_status:
                 kinds = _parse_servers(servers or part.servers)
-                for row in part.measure(PausePlan(kinds, cases, share, rounds, cpu, show_status)):
+                for row in part.measure(PausePlan(kinds, cases, share, cpu, show_status)):
                     rows.append(row)
         finally:  # An interrupted run prints what it has measured.
             if rows:

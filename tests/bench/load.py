@@ -43,16 +43,6 @@ Results = dict[tuple[Case, str], Runs]
 """Runs by (case, server name)."""
 
 
-@dataclass(frozen=True)
-class LoadResult:
-    """The result of one run of redis-benchmark: throughput, the server's CPU time per request, and latency."""
-
-    rps: float
-    cpu_us: float
-    p50_us: float
-    p99_us: float
-
-
 def find_redis_benchmark() -> str:
     program = shutil.which("redis-benchmark")
     if program is None:
@@ -63,15 +53,7 @@ def find_redis_benchmark() -> str:
 def run(
     server: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = ()
 ) -> tuple[float, float]:
-    """Call `run_benchmark`, and return only requests per second and the server's CPU microseconds per request."""
-    result = run_benchmark(server, request, pipeline, share, more)
-    return result.rps, result.cpu_us
-
-
-def run_benchmark(
-    server: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = (), clients: int = CLIENTS
-) -> LoadResult:
-    """Run redis-benchmark once.
+    """Run redis-benchmark once, and return the requests per second and the server's CPU microseconds per request.
 
     `share` scales the number of requests, and `more` holds extra redis-benchmark options. If the server has a replica,
     the time includes its catching up.
@@ -84,7 +66,7 @@ def run_benchmark(
     count = max(1, int(default_count * share) // request.weight // pipeline) * pipeline
     if request.pops_from is not None:
         fill(server, *request.pops_from, count)
-    line = [program, "-h", "127.0.0.1", "-p", str(server.port), "-c", str(clients), "-r", str(request.keys)]
+    line = [program, "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS), "-r", str(request.keys)]
     line += ["-n", str(count), "-P", str(pipeline), "--csv", *more, *request.args]
     server.wait_until_replicated()
     errors, cpu_s = server.count_error_replies(), server.read_cpu_s()
@@ -98,8 +80,7 @@ def run_benchmark(
     if server.count_error_replies() != errors:
         raise BenchError(f"{label}: there were error replies")
     *_, row = csv.DictReader(line for line in done.stdout.splitlines() if line.startswith('"'))
-    p50_us, p99_us = (float(row[f"{name}_latency_ms"]) * 1000 for name in ("p50", "p99"))
-    return LoadResult(float(row["rps"]), cpu_s / count * 1e6, p50_us, p99_us)
+    return float(row["rps"]), cpu_s / count * 1e6
 
 
 def measure(

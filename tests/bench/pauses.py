@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from tests.bench import (
-    pauses_background,
     pauses_discard,
     pauses_event_loop,
     pauses_memory,
@@ -35,7 +34,6 @@ PARTS = {
     ),
     "event-loop": PausePart("Event-loop iterations under load, CPU ms", pauses_event_loop.measure_rows),
     "migration": PausePart("Longest pause while one large value migrates, ms", pauses_migration.measure_rows, LARGE_VALUES),
-    "background": PausePart("Four background jobs at the same time", pauses_background.measure_rows),
     "discard": PausePart("Discarding the keys of lost slots", pauses_discard.measure_rows, pauses_discard.CASES),
 }
 

@@ -17,7 +17,6 @@ class PausePlan:
     kinds: Sequence[ServerProgram]
     cases: Sequence[str]
     share: float
-    rounds: int
     uses_cpu_time: bool
     show_status: Callable[[str], None]
 

@@ -16,7 +16,7 @@ SIZES = {"200 B": (200, KEYS, 2), "1 KiB": (1024, KEYS, 3), "16 KiB": (16384, 10
 """The size of a value, the number of keys, and the weight of a request (`BenchRequest`)."""
 
 
-def prepare_strings(servers: list[BenchServer], label: str) -> list[BenchRequest]:
+def _prepare_strings(servers: list[BenchServer], label: str) -> list[BenchRequest]:
     """Replace each server's data with strings of the size `label`, and return the GET and SET that use them."""
     size, keys, weight = SIZES[label]
     value = "v" * size
@@ -37,12 +37,12 @@ def measure(plan: BenchPlan) -> Comparison:
     results = Comparison()
     with start_servers(plan.kinds) as servers:
         for label in SIZES:
-            for request in prepare_strings(servers, label):
+            for request in _prepare_strings(servers, label):
                 plan.show_status(request.name)
                 for server in plan.take_turns(servers):
-                    run = load.run_benchmark(server, request, PIPELINE, plan.share)
-                    results.add(request.name, CPU, server.kind.name, run.cpu_us)
-                    results.add(request.name, THROUGHPUT, server.kind.name, run.rps)
+                    rps, cpu_us = load.run(server, request, PIPELINE, plan.share)
+                    results.add(request.name, CPU, server.kind.name, cpu_us)
+                    results.add(request.name, THROUGHPUT, server.kind.name, rps)
         for server in servers:
             require(server.info("stats")["keyspace_misses"] == "0", f"{server.kind.name}: GET missed keys")
     return results

@@ -194,7 +194,7 @@ def build_requests() -> dict[str, list[bytes]]:
         for command in parent.subcommands.values() or [parent]:
             name = command.name.upper()
             idle = command.group in _DATA_INDEPENDENT_GROUPS or name in _LINEAR_COMMANDS or name.endswith("|HELP")
-            # The cost of these follows an index and its matches. tests/bench/search_scale.py measures how it grows.
+            # The cost of these follows an index and its matches.
             idle |= name.startswith("FT.")
             if command.name in explicit:
                 found[name] = explicit[command.name]

@@ -2,7 +2,7 @@
 
     with ProcessCluster(tmp_path, ["hashslot", "redis", "valkey", "valkey"]) as cluster:  # node 3 replicates node 0
         cluster.kill(0)
-        cluster.seconds_until_writable(3, key_in_shard(0))
+        cluster.until_writable(3, key_in_shard(0))
 
 To test what `hashslot up` itself does, use `UpProcess`.
 """
@@ -14,7 +14,6 @@ import random
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
@@ -276,14 +275,12 @@ class ProcessCluster(ClosedOnExit):
         """Return a context in which the calling thread is on the host of a node, so that no partition separates them."""
         return contextlib.nullcontext()
 
-    def seconds_until_writable(self, key: Key, written_key: bytes, timeout_s: float = 30.0) -> float:
-        """Return how many seconds it takes until a node accepts a write to `written_key`."""
-        began_s = time.monotonic()
+    def until_writable(self, key: Key, written_key: bytes, timeout_s: float = 30.0) -> None:
+        """Wait until a node accepts a write to `written_key`."""
         with self.client(key, scale_timeout(20)) as client:
             until(
                 lambda: client.set(written_key, "written"), "writable", timeout_s, interval_s=0.005, details=self.log_tails
             )
-        return time.monotonic() - began_s
 
     # Cluster state ----------------------------------------------------------------------------------------------------
 

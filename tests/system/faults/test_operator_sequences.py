@@ -177,7 +177,7 @@ def test_mode_starts_again_after_the_primaries_were_replaced_while_it_was_off(tm
         until(lambda: all(nodes.info(key)["sync_state"] == "active" for key in successors), "active", 20)
         nodes.settings["sync-eligible"] = "yes"
         nodes.restart(*successors)
-        nodes.seconds_until_writable(successors[0], KEY)
+        nodes.until_writable(successors[0], KEY)
 
 
 def test_replica_that_was_down_when_the_mode_ended_syncs_and_takes_over(tmp_path):
@@ -198,8 +198,8 @@ def test_replica_that_was_down_when_the_mode_ended_syncs_and_takes_over(tmp_path
 def test_former_timeout_neither_stops_a_primary_nor_blocks_its_failover(tmp_path, mode):
     with create_cluster(tmp_path, mode) as nodes:
         nodes.kill(1)
-        nodes.seconds_until_writable(4, key_in_shard(1))
-        nodes.seconds_until_writable(PRIMARY, KEY + b"other")
+        nodes.until_writable(4, key_in_shard(1))
+        nodes.until_writable(PRIMARY, KEY + b"other")
         configure(nodes, "cluster-node-timeout", 600_000)
         nodes.execute(PRIMARY, "BLPOP", KEY, 3)  # Its last pings become older than the next timeout.
         configure(nodes, "cluster-node-timeout", 2000)
@@ -213,7 +213,7 @@ def test_forgotten_primary_serves_no_stale_read(tmp_path):
     with create_cluster(tmp_path) as nodes:
         nodes.execute(PRIMARY, "SET", KEY, "old")
         nodes.signal(PRIMARY, signal.SIGSTOP)
-        nodes.seconds_until_writable(REPLICA, KEY)
+        nodes.until_writable(REPLICA, KEY)
         for key in nodes.all[1:]:
             nodes.execute(key, "CLUSTER", "FORGET", nodes.ids[PRIMARY])
         nodes.kill(REPLICA)

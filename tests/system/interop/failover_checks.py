@@ -38,7 +38,7 @@ def role(cluster: ProcessCluster, at: int) -> str:
 def check_failover(cluster: ProcessCluster, dead: int, successor: int, shard: int) -> None:
     """Kill the node `dead`, wait until `successor` accepts writes, then restart it and check that it becomes a replica."""
     cluster.nodes[dead].kill(signal.SIGKILL)
-    cluster.seconds_until_writable(successor, key_in_shard(shard, 1))
+    cluster.until_writable(successor, key_in_shard(shard, 1))
     back = cluster.restart(dead)
     until(lambda: back.info().get("master_link_status") == "up", f"{back.kind} replicates its successor", 30)
     assert back.info()["master_port"] == cluster.nodes[successor].port
@@ -50,5 +50,5 @@ def check_manual_failover(cluster: ProcessCluster, replica: int, shard: int, *ho
     client = cluster.nodes[replica].client
     assert client.execute_command("CLUSTER", "FAILOVER", *how) == b"OK"
     until(lambda: role(cluster, replica) == "master", f"{cluster.nodes[replica].kind} master", 10)
-    cluster.seconds_until_writable(replica, key_in_shard(shard, 2))
+    cluster.until_writable(replica, key_in_shard(shard, 2))
     cluster.until_healthy(30)

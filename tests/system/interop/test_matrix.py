@@ -67,7 +67,7 @@ def test_valkey_takes_over_from_a_redis_server_by_our_votes(tmp_path: Path) -> N
     with ProcessCluster(tmp_path, ["redis", "hashslot", "hashslot", "valkey"], timeout_ms=1000) as cluster:
         keys = fill_shard(cluster, 0, 0)
         cluster.nodes[0].kill(signal.SIGKILL)
-        cluster.seconds_until_writable(3, key_in_shard(0, 1))
+        cluster.until_writable(3, key_in_shard(0, 1))
         granted = f"Failover auth granted to {cluster.ids[3]}"
         assert all(granted in cluster.nodes[voter].log_text() for voter in (1, 2))
         assert count_missing(cluster, 3, keys[2:]) == 0
