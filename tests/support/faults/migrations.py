@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import Any
 
 from tests.support.processes.cluster import ProcessCluster
@@ -19,6 +20,7 @@ _ORDER = (
     "failover-granted",
     "success",
 )
+_ENDED = (b"success", b"failed", b"cancelled", b"occurring-on-primary")
 
 
 def start_migration(nodes: ProcessCluster, source: int, target: int, slot: int) -> None:
@@ -43,3 +45,16 @@ def wait_for_phase(nodes: ProcessCluster, source: int, phase: str, interval_s: f
             if state not in _ORDER or _ORDER.index(state) >= _ORDER.index(phase):
                 return state
             time.sleep(interval_s)
+
+
+def find_agreed_owner(nodes: ProcessCluster, members: Sequence[int], slot: int) -> str | None:
+    """Return the ID of the owner of `slot`, or None unless all `members` name the same single one and run no job."""
+    for node in members:
+        with nodes.client(node) as client:
+            if any(state not in _ENDED for state in list_job_states(client)):
+                return None
+    owners = set()
+    for node in members:
+        found = [entry[2][2].decode() for entry in nodes.execute(node, "CLUSTER", "SLOTS") if entry[0] <= slot <= entry[1]]
+        owners.add(found[0] if len(found) == 1 else None)
+    return owners.pop() if len(owners) == 1 else None

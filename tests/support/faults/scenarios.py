@@ -1,39 +1,58 @@
-"""The faults of the table in docs/durability.md. Each is a function that acts on a `Trial`."""
+"""Faults on real processes. Each is a function that acts on a `Trial`."""
 
 from __future__ import annotations
 
 import signal
+import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
+from hashslot.client.replies import Address, ReplyReader, encode_requests
 from hashslot.cluster.slots import key_slot
-from tests.support.faults.migrations import start_migration, wait_for_phase
+from tests.support.faults.migrations import find_agreed_owner, start_migration, wait_for_phase
 from tests.support.faults.trial import FaultScenario, Trial
-from tests.support.processes.cluster import NODES, PRIMARIES, WAIT_S, tag_of
+from tests.support.patience import scale_timeout
+from tests.support.processes.cluster import NODES, PRIMARIES, WAIT_S, key_in_shard, tag_of
 from tests.support.processes.polling import until
 
 SCENARIOS: dict[str, FaultScenario] = {}
+"""The rows of the table in docs/durability.md."""
+SCENARIOS_WITHOUT_AOF: dict[str, FaultScenario] = {}
 
 _BULK_MEGABYTES = 20
 """More than the socket buffers between two nodes hold."""
+_QUEUED_WRITES = 5000
+_FLOOD_DEPTH = 500
 _Injector = Callable[[Trial], None]
 
 
 def _scenario(description: str, **needs: Any) -> Callable[[_Injector], _Injector]:
-    """Return a decorator that adds a function to `SCENARIOS`. The arguments are those of `FaultScenario`."""
+    """Return a decorator that registers a function as a scenario. The arguments are those of `FaultScenario`."""
 
     def register(inject: _Injector) -> _Injector:
-        SCENARIOS[inject.__name__.replace("_", "-")] = FaultScenario(inject, description, **needs)
+        scenario = FaultScenario(inject, description, **needs)
+        scenarios = SCENARIOS if scenario.has_aof else SCENARIOS_WITHOUT_AOF
+        scenarios[inject.__name__.replace("_", "-")] = scenario
         return inject
 
     return register
+
+
+def _wait_for_takeover(trial: Trial) -> None:
+    """Wait until the replica has acknowledged a write that was sent after this call."""
+    began_s = time.monotonic()
+    until(lambda: trial.workload.last_ack_s[trial.replica] > began_s, "replaced", WAIT_S)
 
 
 # Kills and pauses -----------------------------------------------------------------------------------------------------
 
 
 @_scenario("The primary is killed")
+@_scenario("The primary is killed", has_aof=False)
 def kill_primary(trial: Trial) -> None:
     trial.nodes.kill(trial.primary)
     trial.workload.wait_for_writes()
@@ -46,6 +65,7 @@ def kill_replica(trial: Trial) -> None:
 
 
 @_scenario("The primary is killed and restarts at once")
+@_scenario("The primary is killed and restarts at once", has_aof=False)
 def restart_primary(trial: Trial) -> None:
     trial.nodes.kill(trial.primary)
 
@@ -58,9 +78,72 @@ def kill_all(trial: Trial) -> None:
 @_scenario("The primary is paused until it has been replaced")
 def pause_primary(trial: Trial) -> None:
     trial.nodes.signal(trial.primary, signal.SIGSTOP)
-    paused_s = time.monotonic()
-    until(lambda: trial.workload.last_ack_s[trial.replica] > paused_s, "replaced", WAIT_S)
+    _wait_for_takeover(trial)
     trial.nodes.signal(trial.primary, signal.SIGCONT)
+
+
+@_scenario("The same, and it finds thousands of queued writes when it resumes", has_aof=False)
+def pause_primary_with_queued_writes(trial: Trial) -> None:
+    with trial.workload.connect(trial.primary, scale_timeout(30)) as queue:
+        assert list(queue.send([("PING",)])) == [b"PONG"]
+        trial.nodes.signal(trial.primary, signal.SIGSTOP)
+        queued = trial.workload.send_writes(queue, 0, _QUEUED_WRITES, b"")
+        assert not queue.error, queue.error
+        _wait_for_takeover(trial)
+        trial.nodes.signal(trial.primary, signal.SIGCONT)
+        list(queued)  # This records the replies in the history.
+        assert "timed out" not in str(queue.error), "the resumed node has neither answered nor closed the connection"
+
+
+def _increment_until_disconnected(address: Address, key: bytes) -> int:
+    """Send pipelines of INCR `key` until the connection ends, and return the highest value that was acknowledged."""
+    requests = encode_requests([("INCR", key)]) * _FLOOD_DEPTH
+    reader = ReplyReader()
+    highest = 0
+    with socket.create_connection(address, WAIT_S) as connection, suppress(OSError):
+        while True:
+            connection.sendall(requests)
+            while (replies := reader.take(_FLOOD_DEPTH)) is None:
+                reader.feed(connection.recv(1 << 16))
+            highest = _find_last_count(replies, highest)
+    return _find_last_count(reader.take_all(), highest)
+
+
+def _find_last_count(replies: Sequence[object], default: int) -> int:
+    return next((reply for reply in reversed(replies) if isinstance(reply, int)), default)
+
+
+@_scenario("The primary is killed while a client has hundreds of writes in flight", has_aof=False)
+def kill_flooded_primary(trial: Trial) -> None:
+    """That client increments a counter, because recording each write in the history would slow it down."""
+    key = key_in_shard(0)
+    with ThreadPoolExecutor(1) as pool:
+        increments = pool.submit(_increment_until_disconnected, trial.nodes.addresses[trial.primary], key)
+        try:
+            trial.workload.wait_for_writes(500)
+        finally:
+            trial.nodes.kill(trial.primary)  # This also ends the increments.
+    _wait_for_takeover(trial)
+    kept = int(trial.nodes.execute(trial.replica, "GET", key) or 0)
+    assert 0 < increments.result() <= kept, f"{increments.result()} increments were acknowledged, and {kept} are kept"
+
+
+@_scenario("The primary is killed while the other voters run only in short bursts", has_aof=False)
+def stuttering_voters(trial: Trial) -> None:
+    nodes = trial.nodes
+    voters = [nodes.primary_of(shard) for shard in range(1, PRIMARIES)]
+    timeout_s = nodes.timeout_ms / 1000
+
+    def is_replaced_after_a_pause() -> bool:
+        for voter in voters:
+            nodes.signal(voter, signal.SIGSTOP)
+        time.sleep(0.85 * timeout_s)
+        for voter in voters:
+            nodes.signal(voter, signal.SIGCONT)
+        return bool(nodes.info(trial.replica)["role"] == "master")
+
+    nodes.kill(trial.primary)
+    until(is_replaced_after_a_pause, "replaced", WAIT_S, interval_s=0.2 * timeout_s)
 
 
 # A replica that is behind ---------------------------------------------------------------------------------------------
@@ -209,15 +292,66 @@ def kill_all_in_handover(trial: Trial) -> None:
     trial.nodes.kill(*trial.nodes.all)
 
 
+def _kill_side_of_migration(trial: Trial, side: str, phase: str) -> None:
+    """Kill the source or the target in `phase`, and start it after its replacement. Both shards must agree on the owner."""
+    nodes = trial.nodes
+    target = nodes.primary_of(1)
+    victim = trial.primary if side == "source" else target
+    _migrate(trial, target, phase)
+    nodes.kill(victim)
+    until(lambda: nodes.info((victim + PRIMARIES) % NODES)["role"] == "master", "replaced", WAIT_S)
+    nodes.start(victim)
+    members = [*nodes.nodes_of(0), *nodes.nodes_of(1)]
+    until(lambda: find_agreed_owner(nodes, members, key_slot(tag_of(0))), "agreed on one owner", WAIT_S)
+
+
+SCENARIOS_WITHOUT_AOF |= {
+    f"kill-{side}-{phase}": FaultScenario(
+        partial(_kill_side_of_migration, side=side, phase=phase),
+        f"The {side} of a migration is killed when the source's job has the state {phase}",
+        megabytes=2,
+        has_aof=False,
+    )
+    for side in ("source", "target")
+    for phase in ("snapshotting", "replicating", "failover-paused", "failover-granted", "success")
+}
+
+
 # Partitions and full disks --------------------------------------------------------------------------------------------
 
 
 @_scenario("The primary is partitioned from all nodes, but not from its clients", loses_by_default=True, needs_hosts=True)
 def isolated_primary(trial: Trial) -> None:
     trial.hosts.partition([trial.primary])
-    partitioned_s = time.monotonic()
-    until(lambda: trial.workload.last_ack_s[trial.replica] > partitioned_s, "replaced", WAIT_S)
+    _wait_for_takeover(trial)
     trial.hosts.heal()
+
+
+def _partition_minority(trial: Trial, minority: Sequence[int]) -> None:
+    """Partition `minority`, which has the primary. That must stop acknowledging writes before its successor begins."""
+    trial.hosts.partition(minority)
+    _wait_for_takeover(trial)
+    successor_wrote_s = trial.workload.last_ack_s[trial.replica]
+    time.sleep(trial.nodes.timeout_ms / 1000)
+    assert trial.workload.last_ack_s[trial.primary] < successor_wrote_s, "both nodes acknowledge writes"
+    trial.hosts.heal()
+
+
+@_scenario("The primary is partitioned alone", loses_by_default=True, needs_hosts=True, has_aof=False)
+def minority_of_one(trial: Trial) -> None:
+    _partition_minority(trial, [trial.primary])
+
+
+@_scenario("The same, together with another shard's replica", loses_by_default=True, needs_hosts=True, has_aof=False)
+def minority_of_two(trial: Trial) -> None:
+    _partition_minority(trial, [trial.primary, (trial.nodes.primary_of(1) + PRIMARIES) % NODES])
+
+
+@_scenario("All that the primary sends is delayed for two node timeouts", needs_hosts=True, has_aof=False)
+def delayed_primary(trial: Trial) -> None:
+    trial.hosts.add_delay(trial.primary, delay_ms=trial.nodes.timeout_ms * 15 // 100)
+    time.sleep(2 * trial.nodes.timeout_ms / 1000)
+    trial.hosts.remove_delay(trial.primary)
 
 
 @_scenario("The primary is partitioned from its replica only, then killed", loses_by_default=True, needs_hosts=True)

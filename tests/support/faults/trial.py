@@ -1,4 +1,4 @@
-"""One run of a scenario: a new cluster with the AOF on, steady writes to its first shard, the fault, and the count."""
+"""One run of a scenario: a new cluster, steady writes to its first shard, the fault, and the count."""
 
 from __future__ import annotations
 
@@ -40,11 +40,12 @@ class FaultScenario:
 
     Attributes:
         inject: Injects them. Nodes that are down when it returns are then started.
-        description: Its row in the table.
+        description: Its row in the table, which has only the scenarios with an AOF.
         loses_by_default: Asynchronous replication can lose writes in it, as Valkey's does.
         megabytes: How much data the shard has beforehand.
         needs_hosts: It disturbs the network, so each node needs a network namespace.
         needs_disks: The nodes of the first shard keep their files on a `SmallDisk`.
+        has_aof: The nodes have `appendonly yes`. Otherwise a killed node restarts empty.
     """
 
     inject: Callable[[Trial], None]
@@ -53,6 +54,7 @@ class FaultScenario:
     megabytes: int = 0
     needs_hosts: bool = False
     needs_disks: bool = False
+    has_aof: bool = True
 
 
 @dataclass(frozen=True)
@@ -115,7 +117,7 @@ def run_trial(scenario: FaultScenario, mode: ReplicationMode, directory: Path, t
 
     Raises: AssertionError if the cluster does not return to full health and accept writes, without an operator's help.
     """
-    settings = {"appendonly": "yes", **mode.settings}
+    settings = {"appendonly": "yes" if scenario.has_aof else "no", **mode.settings}
     with contextlib.ExitStack() as stack:
         nodes: ProcessCluster
         if scenario.needs_hosts:

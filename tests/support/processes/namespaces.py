@@ -138,14 +138,13 @@ class NamespaceHosts(ClosedOnExit):
         if not self._tc(*where, "tbf", "rate", f"{mbit_per_s}mbit", "burst", "128kb", "latency", "20ms"):
             raise OSError("tc: tbf is not available")
 
-    def add_delay(self, host: int, *, delay_ms: int) -> str:
-        """Delay all packets that `host` sends. Return the method used: netem, or a rate limit if the kernel lacks netem."""
+    def add_delay(self, host: int, *, delay_ms: int) -> None:
+        """Delay all packets that `host` sends, with netem, or with a rate limit if the kernel lacks netem."""
         where = ["-n", self.name(host), "qdisc", "replace", "dev", "eth0", "root"]
         if self._tc(*where, "netem", "delay", f"{delay_ms}ms", f"{delay_ms // 4}ms"):
-            return "netem"
+            return
         if not self._tc(*where, "tbf", "rate", "2mbit", "burst", "4kb", "latency", f"{delay_ms}ms"):
             raise OSError("tc: neither netem nor tbf is available")
-        return "tbf"
 
     def remove_delay(self, host: int) -> None:
         """Undo `add_delay`."""

@@ -1,11 +1,11 @@
-"""Every fault scenario on real processes. `python -m tests.bench.durability` also measures them, and runs them on Valkey."""
+"""Every fault scenario on real processes. `python -m tests.bench.durability` measures those with an AOF, also on Valkey."""
 
 import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.faults.scenarios import SCENARIOS
+from tests.support.faults.scenarios import SCENARIOS, SCENARIOS_WITHOUT_AOF
 from tests.support.faults.trial import MODES, run_trial
 from tests.support.processes.namespaces import missing_requirement
 
@@ -14,11 +14,15 @@ pytestmark = pytest.mark.real
 TIMEOUT_MS = 1000
 
 
+def check_requirements(scenario):
+    if (scenario.needs_hosts or scenario.needs_disks) and (reason := missing_requirement()):
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
+
+
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(name, tmp_path):
     scenario = SCENARIOS[name]
-    if (scenario.needs_hosts or scenario.needs_disks) and (reason := missing_requirement()):
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
+    check_requirements(scenario)
 
     def run(mode):
         (tmp_path / mode).mkdir()
@@ -28,3 +32,11 @@ def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(
         default, synchronous = pool.map(run, ["default", "sync"])
     assert synchronous.lost == 0, f"synchronous mode: {synchronous}\n{synchronous.logs}"
     assert default.lost == 0 or scenario.loses_by_default, f"default mode: {default}\n{default.logs}"
+
+
+@pytest.mark.parametrize("name", SCENARIOS_WITHOUT_AOF)
+def test_cluster_without_an_aof_recovers_by_itself_and_keeps_its_writes(name, tmp_path):
+    scenario = SCENARIOS_WITHOUT_AOF[name]
+    check_requirements(scenario)
+    outcome = run_trial(scenario, MODES["default"], tmp_path, TIMEOUT_MS)
+    assert outcome.lost == 0 or scenario.loses_by_default, f"{outcome}\n{outcome.logs}"
