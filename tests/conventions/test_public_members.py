@@ -14,8 +14,10 @@ from tests.support import public_classes
 from tests.support.public_classes import SECTIONS, list_documented_members, list_public_members, load_class
 from tests.support.tools import ROOT
 
-FROZEN = set(json.loads((ROOT / "tests/system/released/of_0_5_0/interface.json").read_text(encoding="utf-8"))["python"])
-"""The last release that froze undocumented members. It has those of all earlier ones."""
+_ADDITIONS = json.loads((ROOT / "tests/system/released/interface.json").read_text(encoding="utf-8"))
+_VERSIONS = list(_ADDITIONS)
+FROZEN = {name for version in _VERSIONS[: _VERSIONS.index("0.5.0") + 1] for name in _ADDITIONS[version]["python"]}
+"""The names up to the last release that froze undocumented members."""
 
 
 @pytest.mark.parametrize("name", SECTIONS)

@@ -3,15 +3,16 @@
 import importlib
 import inspect
 import json
+from pathlib import Path
 
 import click
 import pytest
 from _pytest.fixtures import FixtureFunctionMarker, getfixturemarker
 
 from tests.support.public_classes import is_ours, list_public_members
-from tests.system.released.versions import get_directory, list_versions_since
 
-VERSIONS = list_versions_since("0.2.0.dev1")
+RELEASED_PATH = Path(__file__).with_name("interface.json")
+"""The names that each version has added, by kind. The oldest version comes first."""
 CONTAINERS_MODULE = "hashslot.containers"
 MODULES = (
     "hashslot",
@@ -19,8 +20,11 @@ MODULES = (
     "hashslot.cluster",
     CONTAINERS_MODULE,
     "hashslot.directed",
+    "hashslot.experiment",
     "hashslot.factories",
     "hashslot.links",
+    "hashslot.plan",
+    "hashslot.plan.report",
     "hashslot.plugin",
     "hashslot.running",
     "hashslot.servers",
@@ -93,9 +97,18 @@ def _list_parameters(name, function):
         yield f"{name}({keyword})"
 
 
-def load_released(version):
-    """Return what the functions above listed in `version`."""
-    return json.loads((get_directory(version) / "interface.json").read_text(encoding="utf-8"))
+def load_additions():
+    """Return the contents of `RELEASED_PATH`."""
+    return json.loads(RELEASED_PATH.read_text(encoding="utf-8"))
+
+
+def load_released():
+    """Return the set of released names of each kind, from all versions."""
+    released = {}
+    for additions in load_additions().values():
+        for kind, names in additions.items():
+            released.setdefault(kind, set()).update(names)
+    return released
 
 
 def find_missing_entries(released, module_name):

@@ -1,6 +1,6 @@
 """Freeze the names of the checkout as a release: `python -m tests.system.released.record X.Y.Z`.
 
-Of the Python interface, only what the API reference documents is frozen. Earlier releases keep their own lists.
+Of the Python interface, only what the API reference documents is frozen. The names of earlier releases stay frozen.
 """
 
 import importlib
@@ -45,7 +45,7 @@ def list_environment_variables():
 
 
 def collect_interface():
-    """Return the contents of an `interface.json`."""
+    """Return the present names of each kind."""
     names = {
         "flags": interface.list_flags(main),
         "commands": interface.list_commands([*GROUPS, *TEST_ONLY_GROUPS]),
@@ -58,15 +58,30 @@ def collect_interface():
     return {kind: sorted(set(entries)) for kind, entries in names.items()}
 
 
+def add_new_names(version):
+    """Add the names that no earlier version has released to `interface.json`."""
+    additions = interface.load_additions()
+    released = interface.load_released()
+    additions[version] = {
+        kind: sorted(set(names) - released.get(kind, set())) for kind, names in collect_interface().items()
+    }
+    _write_json(interface.RELEASED_PATH, additions)
+
+
 def record(version):
-    """Write the `interface.json` and `json_fields.json` of `version`. Raises: FileExistsError if it is already frozen."""
+    """Freeze the names and the JSON fields of `version`. Raises: FileExistsError if it is already frozen."""
+    if version in interface.load_additions():
+        raise FileExistsError(f"{version} is already frozen in {interface.RELEASED_PATH}.")
     with tempfile.TemporaryDirectory() as scratch:
         fields = collect_fields(Path(scratch), find_free_port_range(4))
-    files = {"interface.json": collect_interface(), "json_fields.json": fields}
     directory = get_directory(version)
     directory.mkdir()
-    for name, contents in files.items():
-        (directory / name).write_text(json.dumps(contents, indent=0) + "\n", encoding="utf-8")
+    _write_json(directory / "json_fields.json", fields)
+    add_new_names(version)
+
+
+def _write_json(path, contents):
+    path.write_text(json.dumps(contents, indent=0) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

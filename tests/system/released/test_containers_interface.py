@@ -1,15 +1,12 @@
 """The released names of `hashslot.containers` still exist. It needs Testcontainers, so this is no quick test."""
 
-import pytest
-
 from tests.support.tools import require_library
 from tests.system.released import interface, record
 
 
-@pytest.mark.parametrize("version", interface.VERSIONS)
-def test_python_names_members_and_parameters_still_exist(version):
+def test_python_names_members_and_parameters_still_exist():
     require_library("testcontainers", "testcontainers")
-    assert interface.find_missing_entries(interface.load_released(version), interface.CONTAINERS_MODULE) == []
+    assert interface.find_missing_entries(interface.load_released(), interface.CONTAINERS_MODULE) == []
 
 
 def test_next_release_freezes_only_documented_members():

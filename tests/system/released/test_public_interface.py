@@ -1,7 +1,7 @@
 """Every released flag, Redis command, setting, environment variable, pytest option, fixture and Python name still exists.
 
-Each `interface.json` is what the functions of `interface.py` listed in its version. The environment variables are those of
-its manual.
+`interface.json` has what the functions of `interface.py` listed in any version. The environment variables are those of the
+manuals.
 """
 
 import ast
@@ -17,30 +17,34 @@ from tests.system.released import interface
 from tests.system.released.versions import list_versions_since
 
 
-@pytest.fixture(scope="module", params=interface.VERSIONS)
-def released(request):
-    return interface.load_released(request.param)
+@pytest.fixture(scope="module")
+def released():
+    return interface.load_released()
 
 
 def test_command_line_flags_still_exist(released):
-    assert set(released["flags"]) <= set(interface.list_flags(main))
+    assert released["flags"] <= set(interface.list_flags(main))
 
 
 def test_commands_still_exist(released):
-    assert set(released["commands"]) <= set(interface.list_commands([*GROUPS, *TEST_ONLY_GROUPS]))
+    assert released["commands"] <= set(interface.list_commands([*GROUPS, *TEST_ONLY_GROUPS]))
 
 
 def test_settings_still_exist(released):
-    assert set(released["settings"]) <= set(BY_NAME)
+    assert released["settings"] <= set(BY_NAME)
 
 
 def test_pytest_options_still_exist(released):
-    assert set(released["pytest_options"]) <= set(interface.list_pytest_options())
+    assert released["pytest_options"] <= set(interface.list_pytest_options())
 
 
-def test_every_module_is_recorded():
-    recorded = {entry.partition(":")[0] for entry in interface.load_released("0.5.0")["python"]}
-    assert recorded == {*interface.MODULES, "hashslot.plan", "hashslot.plan.report"}
+def test_every_version_is_recorded():
+    assert list(interface.load_additions()) == list_versions_since("0.2.0.dev1")
+
+
+def test_every_module_is_recorded(released):
+    recorded = {entry.partition(":")[0] for entry in released["python"]}
+    assert recorded == set(interface.MODULES)
 
 
 @pytest.mark.parametrize("module_name", [name for name in interface.MODULES if name != interface.CONTAINERS_MODULE])
@@ -48,30 +52,14 @@ def test_python_names_members_and_parameters_still_exist(released, module_name):
     assert interface.find_missing_entries(released, module_name) == []
 
 
-@pytest.mark.parametrize("version", list_versions_since("0.2.0"))
-def test_python_names_of_the_planner_still_exist(version):
-    assert interface.find_missing_entries(interface.load_released(version), "hashslot.plan") == []
+def test_fixtures_still_exist(released):
+    assert released["fixtures"] <= set(interface.list_fixtures())
 
 
-@pytest.mark.parametrize("version", list_versions_since("0.4.0"))
-def test_members_of_the_planners_report_still_exist(version):
-    assert interface.find_missing_entries(interface.load_released(version), "hashslot.plan.report") == []
-
-
-@pytest.mark.parametrize("version", list_versions_since("0.6.0"))
-def test_python_names_of_experiments_still_exist(version):
-    assert interface.find_missing_entries(interface.load_released(version), "hashslot.experiment") == []
-
-
-@pytest.mark.parametrize("version", list_versions_since("0.4.0"))
-def test_fixtures_still_exist(version):
-    assert set(interface.load_released(version)["fixtures"]) <= set(interface.list_fixtures())
-
-
-def test_environment_variables_are_still_named_in_the_code():
+def test_environment_variables_are_still_named_in_the_code(released):
     sources = [
         Source(path) for directory in ("hashslot", "node/native", "deploy") for path in (ROOT / directory).rglob("*.py")
     ]
-    for name in {name for version in interface.VERSIONS for name in interface.load_released(version).get("environment", ())}:
+    for name in released["environment"]:
         nodes = (node for source in sources if name in source.text for node in ast.walk(source.tree))
         assert any(isinstance(node, ast.Constant) and node.value == name for node in nodes), name
