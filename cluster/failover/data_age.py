@@ -3,8 +3,9 @@
 Redis counts from the last contact with the primary. New contact alone proves nothing, however. A primary stops waiting for
 a replica whose data is too old, for example to import a slot, and those writes may come last in a long backlog.
 
-So data that is too old stays so until the replica has reached an offset that its primary has reported on the bus. Data from
-before this process started has an unknown age, and counts as too old.
+So data that is too old stays so until the replica has reached an offset that its primary has reported on the bus, or until a
+full sync has replaced it. Data from before this process started has an unknown age, and counts as too old. The primary, in
+turn, waits for every replica that has a link to it (`write_confirmation.list_present_and_future_candidates`).
 """
 
 from __future__ import annotations
@@ -18,6 +19,11 @@ _LONG_AGO_MS = -(2**62)
 def is_too_old(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this replica's data is older than `cluster-replica-validity-factor` allows."""
     return _has_expired(core, get_current_until_ms(core), now_ms)
+
+
+def is_unknown(core: ClusterCore) -> bool:
+    """Return whether this replica's data is from before its start, and has not been up to date since."""
+    return core.history.origin is DataOrigin.FILE or core.history.current_until_ms == _LONG_AGO_MS
 
 
 def get_current_until_ms(core: ClusterCore) -> int | None:
@@ -37,8 +43,8 @@ def on_link_reported(core: ClusterCore, link: ReplicationLinkState, now_ms: int)
     core.replication_link = link
     if link.connected and history.origin is DataOrigin.FILE:
         history.current_until_ms = _LONG_AGO_MS
-    elif link.connected and history.origin is DataOrigin.FOREIGN:
-        history.current_until_ms = None  # A full sync has just replaced the data.
+    if link.full_sync_ms is not None and history.current_until_ms is not None:
+        history.current_until_ms = max(history.current_until_ms, link.full_sync_ms)
     if link.connected or was_streaming:
         _note_needed_offset(core, now_ms)
     has_caught_up = history.needed_offset is not None and core.offset >= history.needed_offset

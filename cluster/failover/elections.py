@@ -124,7 +124,7 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     """Return why this replica's data rules out a failover, or None if it does not.
 
     In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator asks for the failover,
-    it must hold its shard's data, have synced at some time since it started, and have been up to date
+    it must hold its shard's data, have been up to date at some time since it started, and have been so
     recently. `cluster-replica-validity-factor` defines "recently". A factor of 0 waives the last two conditions, and so
     does being named as a restarted primary's successor.
     """
@@ -137,7 +137,7 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     if core.manual_failover.can_start or (is_named and core.history.synced_with is None):
         return None
     obstacle = _find_staleness(core, now_ms)
-    return None if is_named and obstacle is FailoverObstacle.DATA_AGE else obstacle
+    return None if is_named and obstacle is not FailoverObstacle.NO_DATA else obstacle
 
 
 def is_fit(core: ClusterCore, now_ms: int) -> bool:
@@ -151,7 +151,7 @@ def _find_staleness(core: ClusterCore, now_ms: int) -> FailoverObstacle | None:
         return FailoverObstacle.NO_DATA
     if not core.settings.replica_validity_factor:
         return None
-    if core.history.origin is DataOrigin.FILE:
+    if data_age.is_unknown(core):
         return FailoverObstacle.NOT_SYNCED
     return FailoverObstacle.DATA_AGE if data_age.is_too_old(core, now_ms) else None
 

@@ -41,7 +41,7 @@ While the replicas answer in time, the caller may take over the requests (`deleg
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from hashslot.cluster import idle
 from hashslot.cluster.core import ClusterCore
@@ -74,11 +74,12 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     return _select_electable(core, core.myself.replicas, now_ms)
 
 
-def list_present_and_future_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
+def list_present_and_future_candidates(core: ClusterCore, now_ms: int, linked: Container[Member] = ()) -> list[Member]:
     """Return the failover candidates, and the other nodes of this shard that can become candidates.
 
     A node that was suspended or partitioned during a failover is not this node's replica yet. When it returns, it can be
-    elected with the data and the slots that it had.
+    elected with the data and the slots that it had. The `linked` members have a replication link to this node, so their data
+    can be recent however long they have been flagged as FAIL.
     """
     myself = core.myself
     peers = [
@@ -86,7 +87,7 @@ def list_present_and_future_candidates(core: ClusterCore, now_ms: int) -> list[M
         for member in core.gossip.members.others()
         if member.primary is myself or (member.shard_id == myself.shard_id and not _has_left_with_shard_id(member))
     ]
-    return _select_electable(core, peers, now_ms)
+    return _select_electable(core, peers, now_ms, linked)
 
 
 def _has_left_with_shard_id(member: Member) -> bool:
@@ -94,19 +95,22 @@ def _has_left_with_shard_id(member: Member) -> bool:
     return member.is_primary and member.lacks_numbers and not member.is_down
 
 
-def _select_electable(core: ClusterCore, members: Iterable[Member], now_ms: int) -> list[Member]:
+def _select_electable(
+    core: ClusterCore, members: Iterable[Member], now_ms: int, linked: Container[Member] = ()
+) -> list[Member]:
     """Return the `members` of this shard that may fail over, and whose data may be recent enough for that."""
     settings = core.settings
     excluded = HANDSHAKE | NOFAILOVER
     max_data_age_ms = (
         settings.node_timeout_ms * (settings.replica_validity_factor + 1) + settings.repl_ping_replica_period_s * 1000
     )
-    return [
-        member
-        for member in members
-        if not member.flags & excluded
-        and not (member.is_failed and settings.replica_validity_factor and now_ms - member.fail_since_ms > max_data_age_ms)
-    ]
+
+    def is_too_old(member: Member) -> bool:
+        if not member.is_failed or not settings.replica_validity_factor or member in linked:
+            return False
+        return now_ms - member.fail_since_ms > max_data_age_ms
+
+    return [member for member in members if not member.flags & excluded and not is_too_old(member)]
 
 
 def is_needed(core: ClusterCore, now_ms: int) -> bool:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from hashslot.cluster import events, roles
 from hashslot.cluster.driver import ClusterDriver, Transition
 from hashslot.cluster.failover import restarts
-from hashslot.cluster.failover.failover_state import ChallengeStage, ReplicationLinkState
+from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedState
@@ -73,7 +73,8 @@ class _SimHostState:
         node = self._node
         if node.following[0] is None:
             return None
-        return ReplicationLinkState(self.is_connected, None if node.reports_stale_data else node.link_heard_ms)
+        last_io_ms = None if node.reports_stale_data else node.link_heard_ms
+        return ReplicationLinkState(self.is_connected, last_io_ms, node.last_full_sync_ms)
 
     def get_wall_ahead_ms(self) -> int:
         """Return the wall clock minus the monotonic clock."""
@@ -132,6 +133,7 @@ class SimNode:
         self.current_full_sync: tuple[NodeId | None, int] = (None, 0)
         """The primary that is sending a full sync, and the time at which the sync started."""
         self.link_heard_ms: int | None = None
+        self.last_full_sync_ms: int | None = None
         self.role_changes = 0
         self.sync_connection: tuple[SimNode, int, int] | None = None
         """In synchronous mode: the primary that this replica is connected to, with its `incarnation` and `role_changes`."""
@@ -177,7 +179,7 @@ class SimNode:
         self.running = True
         self.following = (None, "")
         self.loaded_ms = now_ms
-        self.link_heard_ms = self.sync_connection = None
+        self.link_heard_ms = self.last_full_sync_ms = self.sync_connection = None
         self.has_lost_data = self.has_lost_data or not self.durable
         if self.durable and self.writes:
             self._load_data_file(now_ms)
@@ -334,6 +336,8 @@ class SimNode:
         if primary_writes[: len(self.writes)] == self.writes:
             if not self.connect_to_primary(primary, is_full=False):
                 return False
+            if not self.writes and self.cluster.history.origin is not DataOrigin.LIVE:
+                self.last_full_sync_ms = self.now_ms  # A real replica without data cannot continue a stream.
             self.writes = primary_writes[: max(len(self.writes), len(primary_writes) - self.lag)]
             return True
         if restarts.refuses_replica(primary.cluster):
@@ -350,6 +354,7 @@ class SimNode:
         if self.world.now_ms - self.current_full_sync[1] < self.full_sync_ms:
             return False
         self.current_full_sync = (None, 0)
+        self.last_full_sync_ms = self.now_ms
         self.writes = list(primary_writes)
         return True
 
@@ -554,7 +559,7 @@ class SimNode:
     def change_role(self, effect: events.RoleChanged) -> None:
         """Start following the primary that `effect` names, or stop following one."""
         self.following = (effect.primary, effect.address.ip if effect.address else "")
-        self.sync_connection = None
+        self.last_full_sync_ms = self.sync_connection = None
         self.role_changes += 1
 
     def _persist(self, lasting: bool) -> None:

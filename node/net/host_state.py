@@ -45,7 +45,7 @@ class NodeHostState:
         replica_side = self._replication.replica_side
         if replica_side is None:
             return None
-        return ReplicationLinkState(replica_side.is_connected, replica_side.last_contact_ms)
+        return ReplicationLinkState(replica_side.is_connected, replica_side.last_contact_ms, replica_side.full_sync_ms)
 
     def get_wall_ahead_ms(self) -> int:
         """Return the wall clock minus the monotonic clock."""

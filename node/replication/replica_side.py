@@ -100,6 +100,8 @@ class ReplicaSide(ReplicaSideFields):
         self._lacks_database = False
         """Whether the primary has used a database that this node lacks, since the last sync."""
         self.last_io_ms = core.io.monotonic_ms()
+        self.full_sync_ms: int | None = None
+        """When the latest full sync from this primary ended and its stream began, or None."""
         self._stalled_ms: int | None = None
         """When a stall began after which the primary has sent nothing new, or None."""
         self._down_since_ms: int | None = None if not self._has_history else core.io.monotonic_ms()
@@ -514,7 +516,7 @@ class ReplicaSide(ReplicaSideFields):
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         if self.is_syncing:
             self._extra_acks_left = _EXTRA_ACKS
-            self.last_io_ms = core.io.monotonic_ms()
+            self.last_io_ms = self.full_sync_ms = core.io.monotonic_ms()
             self._start_streaming()
 
     def _start_streaming(self) -> None:

@@ -9,6 +9,7 @@ import pytest
 from hashslot.cluster.failover.write_confirmation import list_present_and_future_candidates
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import BUS_PORT_OFFSET
 from tests.support.fakes.machines import ME, C, D
 from tests.support.simulated.shards import PORTS, E, Shards
 from tests.support.simulated.world import IP
@@ -172,6 +173,39 @@ def import_key(shards, target):
     query(shards, C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target)
     shards.advance(11_000)
     return shards.nodes[C].node.cluster.slotmap.owner_of(slot) == target
+
+
+def test_import_waits_for_a_replica_that_has_a_link_although_it_failed_long_ago():
+    shards = Shards(enable_rehearse_command="yes", cluster_replica_validity_factor="1", repl_ping_replica_period="1")
+    shards.advance(3000)
+    shards.query(C, "SET", "a", 1)
+    settings = shards.nodes[D].settings
+    kill(shards, D)
+    shards.advance(TOO_OLD_MS)
+    shards.network.unreachable.add(PORTS[D] + BUS_PORT_OFFSET)  # So that it stays flagged as FAIL.
+    replica = shards.nodes[D] = shards.node(PORTS[D], **settings)
+    shards.until(lambda: replica.info("master_link_status") == "up")
+    replica.run("REHEARSE", "LAG", 1)
+    assert not import_key(shards, ME)
+    replica.run("REHEARSE", "LAG", 0)
+    shards.advance(3000)
+    assert import_key(shards, ME)
+
+
+def test_restarted_replica_is_elected_right_after_a_full_sync_during_which_its_primary_wrote():
+    shards = Shards()
+    shards.advance(3000)
+    primary, settings = shards.nodes[ME], shards.nodes[D].settings
+    for number in range(4000):
+        primary.run("SET", f"{{b}}{number}", shards.random.randbytes(1000))
+    kill(shards, D)
+    replica = shards.nodes[D] = shards.node(PORTS[D], **settings)
+    while replica.info("master_link_status") != "up":
+        primary.run("INCR", "b")
+        shards.step()
+    assert replica.node.replication.offset < replica.node.cluster.members[ME].offset
+    kill(shards, ME)
+    shards.until(lambda: is_primary(shards, D))
 
 
 @pytest.mark.parametrize("stand_in", ["no member", "never fails over"])

@@ -140,7 +140,7 @@ DISABLED = {
     "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
     "test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart": [returning(elections, "find_data_obstacle", None)],
     "test_shard_waits_for_its_owner_instead_of_electing_a_node_with_an_outdated_file": [
-        without(elections, "_find_staleness", "core.history.origin is DataOrigin.FILE", "False")
+        without(elections, "_find_staleness", "data_age.is_unknown(core)", "False")
     ],
     "test_best_replica_replaces_a_primary_that_restarts_empty": [
         returning(restarts, "should_wait_for_replica", False),
