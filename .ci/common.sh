@@ -1,4 +1,4 @@
-# The environment and the functions of every tier. `.ci/run` sources this in the repository's root, and then the tier's file.
+# The environment and the functions of every script. `.ci/run` sources this in the repository's root, and then the script.
 # shellcheck shell=bash
 
 export CI=true # A test whose tool is missing fails instead of being skipped.
@@ -99,26 +99,23 @@ install_project() {
 
 # Tests ----------------------------------------------------------------------------------------------------------------
 
-# Run the pytest command line $1. Tests of real processes depend on the machine's load, so if the failures are in at most
-# three files, those are retried once. A test that passes only on the retry is reported as flaky and must be fixed.
+# Run the pytest command line $1. If every failure is a timeout of real processes (tests/support/retries.py), those files
+# are retried once. A test that passes only on the retry is reported as flaky and must be fixed.
 run_tests() {
-  local own failed files status=0
+  local own files
   own=$(mktemp -d "$scratch/XXX") # Short, because the paths of Unix sockets are limited.
   echo "$1"
-  bash -c "$1 -o cache_dir=$own/cache --basetemp=$own/t" || status=$?
-  [ "$status" != 0 ] || return 0
-  # With any status but 1, pytest has stopped early, and a retry would leave out the tests that it has not reached.
-  [ "$status" = 1 ] && [ -f "$own/cache/v/cache/lastfailed" ] || exit 1
-  failed=$(python3 -c 'import json, sys; print(*json.load(sys.stdin), sep="\n")' <"$own/cache/v/cache/lastfailed")
-  mapfile -t files < <(sed 's/::.*//' <<<"$failed" | sort -u)
-  [ -n "$failed" ] && [ "${#files[@]}" -le 3 ] || exit 1
-  step "Retrying the files with failed tests"
+  bash -c "$1 -o cache_dir=$own/cache --basetemp=$own/t --timeouts-to=$own/timeouts" && return
+  [ -s "$own/timeouts" ] || exit 1
+  mapfile -t files < <(sed 's/::.*//' "$own/timeouts" | sort -u)
+  step "Retrying the files whose tests have timed out"
   .venv/bin/python -m pytest ${tier_option-} -p no:cacheprovider --basetemp="$own/t" "${files[@]}"
-  sed 's/^/FLAKY, passed only on the retry: /' <<<"$failed" | tee -a "$flaky_report"
+  sed 's/^/FLAKY, passed only on the retry: /' "$own/timeouts" | tee -a "$flaky_report"
 }
 
-# Run the tests that tests/support/tiers.py assigns to the tier $1. The remaining arguments are options for pytest.
+# Run the tests that tests/support/tiers.py selects for $1, with one worker for each core, so that no two clusters share
+# one. The remaining arguments are options for pytest.
 run_tier() {
   local tier_option="--tier=$1"
-  run_tests ".venv/bin/python -m pytest $tier_option ${*:2} tests"
+  run_tests ".venv/bin/python -m pytest $tier_option -n $(nproc) ${*:2} tests"
 }

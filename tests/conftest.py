@@ -17,6 +17,7 @@ from hashslot.node.native.choice import ENGINE, NATIVE
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 from tests.support import tiers
 from tests.support.certificates import good
+from tests.support.patience import scale_timeout
 from tests.support.processes.six_nodes import six_nodes
 from tests.support.scheduling import UnitScheduling, get_start_rank
 from tests.support.seeds import FUZZ_SEED, ORACLE_SEED
@@ -24,25 +25,29 @@ from tests.support.simulated.world import INSTALLATION
 
 __all__ = ["good", "six_nodes"]
 
+pytest_plugins = ["tests.support.determinism"]
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the option with which CI selects tests."""
-    parser.addoption("--tier", choices=tiers.TIERS, help="Run only the tests of this tier of CI (tests/support/tiers.py).")
+    parser.addoption("--tier", choices=tiers.NAMES, help="Run only the tests of this script of CI (tests/support/tiers.py).")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """With `--tier`, do not import the files that have no test of that tier."""
     tier = config.getoption("tier")
-    if tier is None or not collection_path.is_relative_to(config.rootpath):
+    if tier is None or collection_path.suffix != ".py" or not collection_path.is_relative_to(config.rootpath):
         return None
     path = collection_path.relative_to(config.rootpath).as_posix()
-    return None if tiers.find_tier(path) == tier or tiers.list_entries(tier, path) else True
+    return None if tiers.may_select_from(tier, path) else True
 
 
-def pytest_configure() -> None:
-    """Refuse to run if the compiled native engine is older than its sources."""
+def pytest_configure(config: pytest.Config) -> None:
+    """Refuse to run if the compiled native engine is older than its sources, and prepare the process."""
     if NATIVE and is_outdated():
         raise pytest.UsageError("the native engine is older than its sources: python deploy/build_native.py")
+    if config.option.timeout is None:
+        config.option.timeout = scale_timeout(float(config.getini("timeout")))
     # The servers that tests start must not record themselves in the user's home.
     os.environ.setdefault("HASHSLOT_RUN_DIR", os.path.join(tempfile.gettempdir(), f"hashslot.test.{os.getuid()}"))
     gc.set_threshold(20_000, 10, 10)
@@ -103,14 +108,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def _select_tier(config: pytest.Config, items: list[pytest.Item], tier: str) -> None:
     """Remove the `items` that are not in `tier`.
 
-    Raises: UsageError if the tier names a test that its file does not have, as after a renaming.
+    Raises: UsageError if tiers.py names a test that its file does not have, as after a renaming.
     """
     for path in {item.nodeid.partition("::")[0] for item in items}:
-        for entry in tiers.list_entries(tier, path):
+        for entry in tiers.list_named_tests(path):
             if not any(tiers.is_within(item.nodeid, entry) for item in items):
                 raise pytest.UsageError(f"There is no test {entry}. Correct its entry in tests/support/tiers.py.")
-    config.hook.pytest_deselected(items=[item for item in items if tiers.find_tier(item.nodeid) != tier])
-    items[:] = [item for item in items if tiers.find_tier(item.nodeid) == tier]
+    selected = {item for item in items if tiers.is_selected(tier, item.nodeid, is_real=tiers.is_marked_real(item))}
+    config.hook.pytest_deselected(items=[item for item in items if item not in selected])
+    items[:] = [item for item in items if item in selected]
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

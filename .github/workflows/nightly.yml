@@ -22,7 +22,7 @@ jobs:
       - id: list
         shell: bash  # With pipefail.
         run: |
-          groups=$(.ci/run --list | jq -Rnc '["short", (inputs | split(" ")[0])]')
+          groups=$(.ci/run --list | jq -Rnc '[inputs | split(" ")[0]] - ["sample"]')
           echo "groups=$groups" >>"$GITHUB_OUTPUT"
 
   group:
@@ -41,7 +41,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        kind: ["", --overlapping, --processes, --fixture]
+        kind: ["", --overlapping, --operator, --processes, --fixture]
     uses: ./.github/workflows/debian.yml
     with:
       command: .ci/play_new_seeds --minutes 60 ${{ matrix.kind }}

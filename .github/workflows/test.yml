@@ -11,7 +11,7 @@ permissions:
 
 jobs:
   short:
-    name: The short tier
+    name: The first tier and the sample
     uses: ./.github/workflows/debian.yml
     with:
       command: .ci/run

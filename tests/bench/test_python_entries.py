@@ -23,7 +23,10 @@ from tests.support.processes.ports import free_port
 from tests.support.processes.profiled_node import spawn_profiled, take_entries
 from tests.support.processes.servers import ServerProcess, spawn_locally
 
-pytestmark = pytest.mark.skipif(not NATIVE or sys.platform != "linux", reason="the native engine does not own the sockets")
+pytestmark = [
+    pytest.mark.real,
+    pytest.mark.skipif(not NATIVE or sys.platform != "linux", reason="the native engine does not own the sockets"),
+]
 
 STEPS = 170
 FIXED_ENTRIES = 40

@@ -314,6 +314,7 @@ def test_invalid_environment_exits_with_status_2(capsys: pytest.CaptureFixture[s
     assert error.startswith("hashslot: this container's host name") and error.count("\n") == 1
 
 
+@pytest.mark.real
 def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
     base = free_base()
     listed = " ".join(f"node-{index}:{base + index}" for index in range(6))

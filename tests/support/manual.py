@@ -29,7 +29,7 @@ MOVED_PAGES = ["docs/access.md", "docs/simulation-scenarios.md"]
 RUN_ELSEWHERE = {
     "README.md": {
         "start": "tests/system/packaging/test_readme.py",
-        "test": ".ci/short",
+        "test": ".ci/first",
         "compose": "tests/deploy/containers/compose.py",
         "measure": "tests/hashslot/experiments/test_runner.py",
     },

@@ -8,10 +8,13 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import pytest
 import redis
 from redis.cluster import RedisCluster
 
 from tests.support.processes.up import COMMAND, UpProcess
+
+pytestmark = pytest.mark.real
 
 
 def create_printed_client(cluster: UpProcess, password: str = "") -> Any:

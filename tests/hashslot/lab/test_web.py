@@ -45,6 +45,7 @@ def headers(site: LabHttpServer, **more: str) -> dict[str, str]:
     return {**PAGE_HEADERS, "X-Lab-Token": site.token or "none", **more}
 
 
+@pytest.mark.real
 def test_page_frames_and_posts_are_served(site: LabHttpServer) -> None:
     status, page = send_request(site, "GET", "/", {})
     assert status == 200 and b"hashslot lab" in page
@@ -52,6 +53,7 @@ def test_page_frames_and_posts_are_served(site: LabHttpServer) -> None:
     assert send_request(site, "GET", "/frames", headers(site))[0] == 200
 
 
+@pytest.mark.real
 def test_cross_origin_requests_are_rejected(site: LabHttpServer) -> None:
     """A cross-origin page can send our header only after a CORS preflight, which this server rejects."""
     assert send_request(site, "POST", "/ask", {"Content-Type": "text/plain"}, b"{}")[0] == 403
@@ -59,6 +61,7 @@ def test_cross_origin_requests_are_rejected(site: LabHttpServer) -> None:
     assert send_request(site, "OPTIONS", "/ask", {"Origin": "http://other.example"})[0] == 501
 
 
+@pytest.mark.real
 def test_unknown_host_header_is_rejected(site: LabHttpServer) -> None:
     status, body = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
     assert (status, body) == (
@@ -68,11 +71,13 @@ def test_unknown_host_header_is_rejected(site: LabHttpServer) -> None:
         assert send_request(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(("body", "status"), [(b"[]", 400), (b"{", 400), (b"\xff", 400), (b" " * 100_001, 413)])
 def test_malformed_or_oversized_post_is_rejected(site: LabHttpServer, body: bytes, status: int) -> None:
     assert send_request(site, "POST", "/ask", headers(site), body)[0] == status
 
 
+@pytest.mark.real
 def test_only_the_page_files_are_served(site: LabHttpServer) -> None:
     assert [send_request(site, "GET", path, headers(site))[0] for path in ("/../web.py", "/lab")] == [404] * 2
 
@@ -88,6 +93,7 @@ def read_frames(site: LabHttpServer, count: int, between: Any) -> list[dict[str,
     return frames
 
 
+@pytest.mark.real
 def test_frames_are_streamed_as_json_lines(site: LabHttpServer) -> None:
     later = [{"t": 1.0}, {"t": 2.0}]
     assert read_frames(site, 3, lambda: [site.frames.publish(one) for one in later]) == [{"t": 0.0}, *later]

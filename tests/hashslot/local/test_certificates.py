@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from hashslot.local.certificates import CA_FILE, CERT_FILE, ensure_certificates
+
+pytestmark = pytest.mark.real
 
 
 def test_certificates_are_reused_until_the_hosts_change(tmp_path: Path) -> None:

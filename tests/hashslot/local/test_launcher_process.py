@@ -12,6 +12,8 @@ from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.local_cluster import LocalCluster
 from hashslot.local.messages import LaunchOptions
 
+pytestmark = pytest.mark.real
+
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGSTOP")
 def test_cancelled_command_does_not_leave_its_reply_for_the_next():

@@ -49,6 +49,7 @@ def test_added_node_without_a_process_is_not_a_member(launcher):
     assert [child.is_removed for child in launcher.children] == [False, True]
 
 
+@pytest.mark.real
 def test_restart_is_tried_again_until_it_succeeds(launcher):
     (child,) = launcher.children
     launcher.start_node(child)
@@ -60,6 +61,7 @@ def test_restart_is_tried_again_until_it_succeeds(launcher):
     assert launcher.wait_until_usable(print)
 
 
+@pytest.mark.real
 def test_second_command_learns_of_the_refusal_and_does_not_cancel_a_restart(launcher):
     launcher.finish_start()
     launcher.children[0].restart_at = 1.0

@@ -279,6 +279,7 @@ def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
     assert run_report(names["scenario"]).rows()[0] == report.rows()[0]
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("words", "expected"),
     [

@@ -6,6 +6,8 @@ import redis
 from hashslot import Cluster, Server
 from tests.support.processes.polling import until
 
+pytestmark = pytest.mark.real
+
 
 def call(servers, *request, node=0):
     with redis.Redis(*servers.node(node).address, protocol=2) as client:

@@ -18,6 +18,7 @@ def test_every_rename_command_line_of_the_fixture_reaches_the_node() -> None:
     assert read_config(arguments).renamed_commands == [("keys", "k2"), ("flushall", ""), ("del", "drop")]
 
 
+@pytest.mark.real
 def test_cluster_is_loaded_and_reset_although_commands_are_renamed_or_disabled() -> None:
     renames = ["KEYS K2", *(f'{name} ""' for name in ("FLUSHALL", "FLUSHDB", "CONFIG", "SAVE", "DEL", "DEBUG", "SHUTDOWN"))]
     with (

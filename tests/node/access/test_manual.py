@@ -6,11 +6,14 @@ import re
 import shlex
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from hashslot.cli.main import main
 from tests.support.processes.servers import start
 from tests.support.tools import ROOT
+
+pytestmark = pytest.mark.real
 
 
 def test_documented_example_produces_the_documented_output(tmp_path: Path) -> None:

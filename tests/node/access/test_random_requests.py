@@ -5,12 +5,16 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+import pytest
+
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol.registry import Flag
 from tests.support.oracle.oracle import SEED
 from tests.support.oracle.random_acl import generate_request, generate_user_rules
 from tests.support.oracle.replies import RawConnection
 from tests.support.processes.servers import start
+
+pytestmark = pytest.mark.real
 
 USERS = 40
 REQUESTS = 100

@@ -27,6 +27,7 @@ def run_hashslot(*args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
 
 
+@pytest.mark.real
 def test_revoked_permissions_apply_immediately_to_natively_served_clients(tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as server:
         admin, plain = server.connect(), server.connect()
@@ -45,6 +46,7 @@ def test_revoked_permissions_apply_immediately_to_natively_served_clients(tmp_pa
         assert plain.get("k2") == b"2"
 
 
+@pytest.mark.real
 def test_users_survive_a_restart(tmp_path: Path) -> None:
     file = tmp_path / "node.conf"
     file.write_text("# of the shop\nuser shop on >pa55 ~shop:* +@read\nrequirepass secret\n")
@@ -60,6 +62,7 @@ def test_users_survive_a_restart(tmp_path: Path) -> None:
         assert server.connect(username="shop", password="pa55").set("shop:1", 1)
 
 
+@pytest.mark.real
 def test_invalid_acl_file_prevents_startup(tmp_path: Path) -> None:
     (tmp_path / "users.acl").write_text("user ann on\nuser bob +@nothing\n")
     done = run_hashslot("node", "--port", "0", "--dir", str(tmp_path), "--aclfile", "users.acl")
@@ -67,6 +70,7 @@ def test_invalid_acl_file_prevents_startup(tmp_path: Path) -> None:
     assert "users.acl:2: Error in applying operation '+@nothing': Unknown command or category name in ACL" in done.stderr
 
 
+@pytest.mark.real
 def test_relative_aclfile_path_is_resolved_from_the_working_directory(tmp_path: Path) -> None:
     (tmp_path / "users.acl").write_text("user ann on >pa55 ~a* +@all\n")
     with UpProcess("--aclfile", os.path.relpath(tmp_path / "users.acl", ROOT), nodes=2) as cluster:
@@ -105,6 +109,7 @@ def run_cluster_tool(cluster: UpProcess, *args: str) -> str:
     return done.stdout
 
 
+@pytest.mark.real
 def test_cluster_works_with_the_default_user_disabled(cluster: UpProcess) -> None:
     """Covers full sync, atomic and key-by-key slot migration, and a failover."""
     with pytest.raises(redis.AuthenticationError):

@@ -515,6 +515,7 @@ def test_command_info_metadata(redis: Harness) -> None:
     assert documented[b"group"] == b"module"
 
 
+@pytest.mark.real
 def test_json_libraries_are_imported_only_on_first_use() -> None:
     script = (
         "import sys; from tests.support.harness import Harness; node = Harness(); node.run('SET', 'a', 'b')\n"

@@ -205,6 +205,7 @@ def test_collector_sees_little_of_the_data_and_still_collects_cycles() -> None:
     assert cycles > 18_000
 
 
+@pytest.mark.real
 @pytest.mark.skipif(not NATIVE, reason="these tests already run on the Python engine")
 def test_python_engine_passes_these_tests_too() -> None:
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-k", "not collector", __file__]

@@ -17,7 +17,10 @@ from hashslot.node.native.choice import NATIVE
 from hashslot.node.protocol.resp import encode_request
 from tests.support.processes.servers import start
 
-pytestmark = pytest.mark.skipif(not NATIVE or sys.platform != "linux", reason="the native engine does not own the sockets")
+pytestmark = [
+    pytest.mark.real,
+    pytest.mark.skipif(not NATIVE or sys.platform != "linux", reason="the native engine does not own the sockets"),
+]
 GETACK = "REPLCONF GETACK *"
 EMPTY_RDB = b"REDIS0009\xff" + bytes(8)
 

@@ -11,6 +11,8 @@ import pytest
 from hashslot.node.net import accepting
 from hashslot.node.net.sockets import bind_socket
 
+pytestmark = pytest.mark.real
+
 
 class Greeter(asyncio.Protocol):
     def connection_made(self, transport):

@@ -8,9 +8,13 @@ import ssl
 from random import Random
 from unittest.mock import Mock
 
+import pytest
+
 from hashslot.node.net.encryption import TlsSession, TlsTransport
 from hashslot.node.net.handshakes import HandshakeTracker
 from tests.support.certificates import CertificateSet
+
+pytestmark = pytest.mark.real
 
 SIZE = 8 << 20
 

@@ -15,6 +15,8 @@ from hashslot.node.net.server import new_event_loop
 from hashslot.node.settings.config import Config
 from tests.support.harness import Harness
 
+pytestmark = pytest.mark.real
+
 SNAPSHOT_BYTES = 8 << 20
 """More than the sockets hold."""
 

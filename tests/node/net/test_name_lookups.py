@@ -42,6 +42,7 @@ async def connect(factory, host, port, timeout_s):
     return await outcome.get()
 
 
+@pytest.mark.real
 def test_reconnections_share_one_lookup_and_a_live_name_connects_to_its_second_address(asked):
     async def reconnect():
         factory = TransportFactory(Config(), asyncio.get_running_loop(), lambda: 1, lambda host, port: False)

@@ -20,7 +20,7 @@ from tests.support.engines.connections import ServedNode, core
 from tests.support.processes.polling import until
 from tests.support.processes.servers import start
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the engine owns sockets only on Linux")
+pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="the engine owns sockets only on Linux")]
 
 
 def listen(served: ServedNode, host: str) -> socket.socket:

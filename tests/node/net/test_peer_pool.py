@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import hiredis
+import pytest
 from msgspec.structs import replace
 
 from hashslot.node.net.peer_pool import PeerPool
@@ -12,6 +13,8 @@ from hashslot.node.net.transports import TransportFactory
 from hashslot.node.state.node_io import PeerFailure
 from tests.support.fakes.machines import B, three_shard_machine
 from tests.support.harness import Harness
+
+pytestmark = pytest.mark.real
 
 _REPLIES = {b"AUTH": b"+OK\r\n", b"GET": b"$2\r\nok\r\n", b"FAIL": b"-ERR no\r\n", b"COUNT": b":1\r\n", b"HANG": b""}
 

@@ -26,6 +26,7 @@ def good(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
     return create_certificates(tmp_path_factory.mktemp("papers"))
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, new_event_loop], ids=["asyncio", "uvloop"])
 @pytest.mark.parametrize("end", ["reset", "closed"])
 @pytest.mark.parametrize("encrypted", [False, True])
@@ -49,6 +50,7 @@ def test_data_from_a_killed_primary_is_applied_even_if_an_ack_fails(
         runner.run(asyncio.wait_for(scenario(), 20))
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_replica_being_promoted_can_read_what_has_arrived(encrypted: bool, good: CertificateSet) -> None:
     async def scenario() -> None:

@@ -24,6 +24,7 @@ def run(scenario, new_loop=new_event_loop):
         runner.run(asyncio.wait_for(scenario(), 20))
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, new_event_loop], ids=["asyncio", "uvloop"])
 def test_stream_left_in_the_send_queue_of_a_killed_primary_is_applied(new_loop):
     async def scenario():

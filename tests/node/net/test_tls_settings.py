@@ -49,6 +49,7 @@ def odd(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
     return made
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("name", "value", "expected"),
     [
@@ -81,6 +82,7 @@ def test_invalid_setting_is_rejected_with_its_cause(odd: CertificateSet, name: s
     assert str(caught.value).startswith(expected.replace("{}", str(odd.directory)))
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("changes", "version", "cipher"),
     [
@@ -121,6 +123,7 @@ def handshake_in_memory(
     return connects
 
 
+@pytest.mark.real
 def test_ca_directory_is_trusted(good: CertificateSet, tmp_path: Path) -> None:
     made = create_tls_contexts(
         create_tls_config(
@@ -130,11 +133,13 @@ def test_ca_directory_is_trusted(good: CertificateSet, tmp_path: Path) -> None:
     assert handshake_in_memory(made.nodes, made.outbound).version() == "TLSv1.3"
 
 
+@pytest.mark.real
 def test_ca_directory_without_hashed_names_is_rejected_if_there_is_no_other_ca(odd: CertificateSet) -> None:
     with pytest.raises(TlsError, match="folder has no certificates with hashed names"):
         create_tls_contexts(create_tls_config(odd, tls_ca_cert_file="", tls_ca_cert_dir="{}/folder"))
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("setting", "name"), [("tls_cert_file", "node.crt"), ("tls_key_file", "node.key"), ("tls_ca_cert_file", "ca.crt")]
 )
@@ -159,6 +164,7 @@ def test_pem_file_from_any_editor_loads_or_is_rejected_with_the_cause(
             create_tls_contexts(config)
 
 
+@pytest.mark.real
 def test_encrypted_key_needs_the_right_password(good: CertificateSet, tmp_path: Path) -> None:
     good.write_encrypted_key(tmp_path / "locked.key", "secret")
     changes = {"tls_key_file": str(tmp_path / "locked.key"), "tls_key_file_pass": "secret"}
@@ -167,11 +173,13 @@ def test_encrypted_key_needs_the_right_password(good: CertificateSet, tmp_path: 
         create_tls_contexts(create_tls_config(good, **{**changes, "tls_key_file_pass": "wrong"}))
 
 
+@pytest.mark.real
 def test_expired_certificate_does_not_prevent_startup(odd: CertificateSet, caplog: pytest.LogCaptureFixture) -> None:
     create_tls_contexts(create_tls_config(odd, tls_cert_file="{}/old.crt"), lenient=True)
     assert "old.crt has expired: renew it" in caplog.text
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("changes", "warning"),
     [
@@ -190,6 +198,7 @@ def test_setup_that_works_with_some_peers_is_accepted_outside_a_cluster(
     assert [warning in message for message in warnings] == ([True] if warning else [])
 
 
+@pytest.mark.real
 def test_server_certificate_needs_a_client_certificate_for_the_bus(odd: CertificateSet) -> None:
     with pytest.raises(TlsError, match="clientAuth, which the cluster bus needs; set tls-client-cert-file"):
         create_tls_contexts(create_tls_config(odd, tls_cert_file="{}/servers.crt"))
@@ -201,6 +210,7 @@ def test_server_certificate_needs_a_client_certificate_for_the_bus(odd: Certific
 CAN_SET_SUITES = hasattr(ssl.SSLContext, "set_ciphersuites") or cipher_suites._find_openssl_function() is not None
 
 
+@pytest.mark.real
 @pytest.mark.skipif(not CAN_SET_SUITES, reason="OpenSSL is linked into this Python")
 @pytest.mark.parametrize("suite", ALL_SUITES.split(":"))
 def test_client_gets_the_only_configured_cipher_suite(good: CertificateSet, suite: str) -> None:
@@ -210,6 +220,7 @@ def test_client_gets_the_only_configured_cipher_suite(good: CertificateSet, suit
     assert handshake_in_memory(made.clients, client).cipher()[0] == suite
 
 
+@pytest.mark.real
 @pytest.mark.skipif(hasattr(ssl.SSLContext, "set_ciphersuites"), reason="this Python can always set the suites")
 def test_restriction_of_the_suites_is_never_ignored(good: CertificateSet, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cipher_suites, "_find_openssl_function", lambda: None)
@@ -219,6 +230,7 @@ def test_restriction_of_the_suites_is_never_ignored(good: CertificateSet, monkey
         create_tls_contexts(create_tls_config(good, tls_ciphersuites="TLS_AES_256_GCM_SHA384"))
 
 
+@pytest.mark.real
 def test_client_session_cannot_be_resumed_on_the_bus(good: CertificateSet) -> None:
     """A peer that resumes a session presents no certificate."""
     made = create_tls_contexts(create_tls_config(good, tls_auth_clients="no", tls_protocols="TLSv1.2"))
@@ -252,6 +264,7 @@ def test_bus_protected_mode_requires_tls_cluster(caplog: pytest.LogCaptureFixtur
     assert "'cluster-bus-port-protected-mode no'" in validate_bus_protection(config)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("trust", [[], ["-addtrust", "serverAuth", "-addtrust", "clientAuth", "-setalias", "node"]])
 def test_trusted_certificate_files_are_accepted(good: CertificateSet, trust: list[str], tmp_path: Path) -> None:
     for name in ("node", "ca"):

@@ -9,6 +9,8 @@ import pytest
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.settings.config import Config
 
+pytestmark = pytest.mark.real
+
 uvloop = pytest.importorskip("uvloop")
 TIMEOUT_S = 0.05
 

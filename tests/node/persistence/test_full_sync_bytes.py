@@ -15,6 +15,8 @@ from hashslot.node.types.hash import Hash
 from tests.support.processes.servers import ServerProcess
 from tests.support.rdb_files import start_real
 
+pytestmark = pytest.mark.real
+
 REPLID = "0123456789abcdef0123456789abcdef01234567"
 
 

@@ -116,6 +116,7 @@ def test_every_encoding_is_read(name: str) -> None:
     assert plain(restore(samples.seal(body))) == expected
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("name", [*OLD, *NEW])
 def test_real_servers_decode_every_encoding_alike(real: ServerProcess, name: str) -> None:
     body, expected = (OLD | NEW)[name]
@@ -198,6 +199,7 @@ def put(client: Any, key: bytes, value: Any) -> None:
         client.sadd(key, *value.members())
 
 
+@pytest.mark.real
 def test_dump_and_restore_match_real_servers(real: ServerProcess) -> None:
     client = real.client
     client.config_set("rdbcompression", "no")

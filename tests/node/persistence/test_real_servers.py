@@ -21,6 +21,8 @@ from tests.support.generators import rdb_samples as samples
 from tests.support.processes.servers import ServerProcess
 from tests.support.rdb_files import start_real
 
+pytestmark = pytest.mark.real
+
 VALUES: list[object] = [*samples.texts(), *samples.EDGE_INTS, *samples.hashes()]
 PLAIN_VERSION = {"redis": b"\x0a\x00", "valkey": b"\x50\x00"}
 

@@ -107,6 +107,7 @@ def test_macos_connection_that_was_reset_before_its_options_were_set_is_no_error
         set_nagle(sock, False)
 
 
+@pytest.mark.real
 def test_macos_port_that_can_be_bound_beside_another_program_is_used_with_a_warning(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
@@ -179,6 +180,7 @@ def test_with_parent_is_refused_where_the_parent_cannot_be_watched(monkeypatch):
     assert result.exit_code == 2 and "--with-parent is not available on Windows" in result.output
 
 
+@pytest.mark.real
 def test_openssl_is_found_in_gits_installation_or_the_error_says_how_to_get_it(monkeypatch, tmp_path):
     openssl = shutil.which("openssl")
     for directory in ("cmd", "usr/bin"):

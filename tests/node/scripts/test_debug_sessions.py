@@ -22,7 +22,7 @@ from tests.support.processes.ports import free_port
 from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import skip_or_fail
 
-pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="scripts are debugged in a fork")
+pytestmark = [pytest.mark.real, pytest.mark.skipif(not hasattr(os, "fork"), reason="scripts are debugged in a fork")]
 
 SCRIPT = b"redis.call('set', KEYS[1], ARGV[1])\nredis.call('publish', 'news', 'x')\nreturn redis.call('get', KEYS[1])"
 DEBUGGER_INPUT = "s\nprint\nlist\nrestart\ns\nbreak 3\nc\nc\n"

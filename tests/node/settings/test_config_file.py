@@ -72,6 +72,7 @@ BAD_LINES = [
 ]  # fmt: skip
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("line", BAD_LINES)
 def test_invalid_line_gives_the_same_error_as_redis(line: str, tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
@@ -92,6 +93,7 @@ GOOD_LINES = [
 ]  # fmt: skip
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("line", GOOD_LINES)
 def test_valid_line_is_accepted_as_by_redis(line: str, tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
@@ -114,6 +116,7 @@ COMMAND_LINES = [
 ]  # fmt: skip
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("args", COMMAND_LINES, ids=" ".join)
 def test_command_lines_are_joined_as_redis_joins_them(args: list[str], tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
@@ -157,6 +160,7 @@ def test_include_cycle_is_rejected(tmp_path: Path) -> None:
         ConfigLoader(Config(str(tmp_path))).load_text("include a\n")
 
 
+@pytest.mark.real
 def test_an_error_in_an_included_file_names_its_own_line(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("\n\nport x\n")
     (tmp_path / "node.conf").write_text("include a\n")

@@ -64,6 +64,7 @@ def test_unsupported_module_or_argument_stops_startup(tmp_path, line, reason):
         read_config(["--include-shared", str(tmp_path / "redis.conf")])
 
 
+@pytest.mark.real
 def test_settings_are_the_default_options_also_on_the_fast_path(tmp_path):
     with start("hashslot", tmp_path) as server:
         server.client.response_callbacks.clear()

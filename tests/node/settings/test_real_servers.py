@@ -174,12 +174,14 @@ def names(redis70: Client) -> list[str]:
     return sorted(name.decode() if isinstance(name, bytes) else name for name in values)
 
 
+@pytest.mark.real
 def test_every_name_of_the_real_servers_is_known(names: list[str], valkey91: Client) -> None:
     newer = [name.decode() if isinstance(name, bytes) else name for name in valkey91.execute_command("CONFIG", "GET", "*")]
     assert len(names) > 180 and len(newer) > 220
     assert [name for name in (*names, *newer) if name not in BY_NAME] == []
 
 
+@pytest.mark.real
 def test_defaults_are_printed_as_redis_prints_them(names: list[str], redis70: Client) -> None:
     config = Config()
     values = redis70.execute_command("CONFIG", "GET", "*")
@@ -197,6 +199,7 @@ VALKEY_ONLY_TOUCHES = {"rdma-bind", "hash-seed", "slot-migration-max-failover-re
 VALKEY_ONLY_TOUCHES |= {"cluster-announce-human-nodename"}  # Valkey 9.1.0 accepts spaces, which break nodes.conf.
 
 
+@pytest.mark.real
 def test_valkey_settings_accept_and_reject_the_same_values_as_valkey(names: list[str], valkey91: Client) -> None:
     config = Config()
     values = valkey91.execute_command("CONFIG", "GET", "*")
@@ -215,6 +218,7 @@ def test_valkey_settings_accept_and_reject_the_same_values_as_valkey(names: list
     assert different == [], "\n" + "\n".join(map(str, different))
 
 
+@pytest.mark.real
 def test_every_setting_accepts_and_rejects_the_same_values_as_redis(names: list[str], redis70: Client) -> None:
     config = Config()
     config.load("enable-protected-configs", ["yes"])
@@ -242,6 +246,7 @@ def test_every_setting_accepts_and_rejects_the_same_values_as_redis(names: list[
     assert tried > 5000
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     "args",
     [
@@ -273,6 +278,7 @@ def test_config_set_of_several_settings_matches_redis(args: list[str], redis70: 
         assert set_and_get_on_server(redis70, name, "").rpartition("-> ")[2] == config.format_value(name)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     "patterns",
     [
@@ -288,6 +294,7 @@ def test_config_get_patterns_match_the_same_names_as_redis(patterns: list[str], 
     assert mine - {name for name in BY_NAME if name not in names and name not in patterns} == theirs
 
 
+@pytest.mark.real
 def test_text_settings_accept_any_bytes(redis70: Client) -> None:
     raw = b"\xff\x00 a\xc3\xa9"
     config = Config()
@@ -303,6 +310,7 @@ def test_names_are_unique() -> None:
     assert len(every) == len(set(every)) == len(BY_NAME)
 
 
+@pytest.mark.real
 def test_every_name_of_redis_8_is_known_and_its_migration_settings_take_the_same_values(tmp_path) -> None:
     with start("redis8", tmp_path) as server:
         assert {name.decode() for name in server.client.execute_command("CONFIG", "GET", "*")} <= BY_NAME.keys()

@@ -70,6 +70,7 @@ def sorted_tail(text: str) -> tuple[list[str], list[str]]:
     return lines[:at], sorted(line for line in lines[at + 1 :] if line)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("changes", CHANGES, ids=lambda changes: ",".join(changes) or "none")
 def test_rewritten_file_matches_redis(changes: dict[str, str], tmp_path: Path) -> None:
     theirs, mine = tmp_path / "theirs.conf", tmp_path / "mine.conf"

@@ -108,6 +108,7 @@ def test_system_redis_conf_loads(tmp_path: Path) -> None:
     assert read_config([str(tmp_path / "redis.conf"), "--dir", str(tmp_path)]).port == 6379
 
 
+@pytest.mark.real
 def test_file_rewritten_by_redis_loads(tmp_path: Path) -> None:
     """CONFIG REWRITE adds lines that people do not write, such as the default user with its password hash."""
     program = shutil.which("redis-server")

@@ -32,6 +32,7 @@ def keys_matched_by_redis(keys: Client, pattern: bytes) -> list[bytes]:
     return sorted(text for text in keys.keys(pattern) if pattern != b"*" or text)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     "pattern",
     [
@@ -47,6 +48,7 @@ def test_unusual_patterns_match_as_in_redis(pattern: bytes, keys: Client) -> Non
     assert sorted(text for text in TEXTS if match(pattern, text)) == keys_matched_by_redis(keys, pattern)
 
 
+@pytest.mark.real
 @settings(deadline=None, max_examples=300)
 @given(pattern=PATTERNS)
 @example(pattern=b"*a*b*")

@@ -48,6 +48,7 @@ def run_for_status(client: Client, *words: str) -> str:
     return "ok"
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("text", ODD_TEXTS, ids=lambda text: repr(text)[:20])
 def test_floats_are_parsed_as_by_redis(text: str, redis70: Client) -> None:
     redis70.delete("float", "zset")
@@ -106,6 +107,7 @@ def our_sum(left: str, right: str) -> str | bytes:
     return "increment would produce NaN or Infinity" if total is None else format_long_double(total)
 
 
+@pytest.mark.real
 def test_long_double_sums_match_redis(redis70: Client) -> None:
     rnd = random.Random(FUZZ_SEED)
     for _ in range(1500):
@@ -134,6 +136,7 @@ def random_double(rnd: random.Random) -> float:
     return float(rnd.choice(words.split()))
 
 
+@pytest.mark.real
 def test_scores_are_printed_as_the_servers_print_them(redis70: Client, valkey91: Client) -> None:
     rnd = random.Random(FUZZ_SEED)
     for _ in range(1500):
@@ -144,6 +147,7 @@ def test_scores_are_printed_as_the_servers_print_them(redis70: Client, valkey91:
             assert server.eval(script, 0) == [printed], f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {value!r}"
 
 
+@pytest.mark.real
 def test_double_digits_match_valkey_even_if_a_shorter_form_exists(valkey91: Client) -> None:
     values = [952.19144, 4.818666325738723, 0.04616966723504368, 8.961304128790565e232, 92773519163127.38, 5e-324, 4.52e-136]
     for value in values:
@@ -152,12 +156,14 @@ def test_double_digits_match_valkey_even_if_a_shorter_form_exists(valkey91: Clie
     assert format_double(952.19144) == b"952.1914399999999"
 
 
+@pytest.mark.real
 def test_minus_zero_keeps_its_sign(redis70: Client, valkey91: Client) -> None:
     for server, printed in ((redis70, format_double_17g(-0.0)), (valkey91, format_double(-0.0))):
         server.execute_command("ZADD", "skiplist", "-0.0", "m" * 100)  # a small set would store the integer 0
         assert server.eval("return {redis.call('ZRANGE', 'skiplist', 0, -1, 'WITHSCORES')[2]}", 0) == [printed]
 
 
+@pytest.mark.real
 def test_integers_are_parsed_as_by_redis(redis70: Client) -> None:
     texts = [
         "",

@@ -16,6 +16,8 @@ from tests.support.processes.polling import until
 from tests.support.processes.servers import start
 from tests.support.processes.up import UpProcess
 
+pytestmark = pytest.mark.real
+
 LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
 
 

@@ -1,7 +1,6 @@
 """Every fault scenario on real processes. `python -m tests.bench.durability` measures those with an AOF, also on Valkey."""
 
 import os
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -19,19 +18,14 @@ def check_requirements(scenario):
         (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
 
 
+@pytest.mark.parametrize("mode", ["default", "sync"])
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(name, tmp_path):
+def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(name, mode, tmp_path):
     scenario = SCENARIOS[name]
     check_requirements(scenario)
-
-    def run(mode):
-        (tmp_path / mode).mkdir()
-        return run_trial(scenario, MODES[mode], tmp_path / mode, TIMEOUT_MS)
-
-    with ThreadPoolExecutor(2) as pool:  # A trial mostly waits for timeouts.
-        default, synchronous = pool.map(run, ["default", "sync"])
-    assert synchronous.lost == 0, f"synchronous mode: {synchronous}\n{synchronous.logs}"
-    assert default.lost == 0 or scenario.loses_by_default, f"default mode: {default}\n{default.logs}"
+    outcome = run_trial(scenario, MODES[mode], tmp_path, TIMEOUT_MS)
+    may_lose = mode == "default" and scenario.loses_by_default
+    assert outcome.lost == 0 or may_lose, f"{outcome}\n{outcome.logs}"
 
 
 @pytest.mark.parametrize("name", SCENARIOS_WITHOUT_AOF)

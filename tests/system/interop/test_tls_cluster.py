@@ -23,6 +23,8 @@ from tests.support.processes.ports import free_port
 from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import ROOT
 
+pytestmark = pytest.mark.real
+
 
 class TlsMember:
     """A cluster member and its TLS port."""

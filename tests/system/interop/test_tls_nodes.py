@@ -25,6 +25,8 @@ from tests.support.certificates import CertificateSet, create_certificates
 from tests.support.processes.ports import free_port
 from tests.support.processes.servers import ServerProcess, start
 
+pytestmark = pytest.mark.real
+
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> Iterator[tuple[ServerProcess, int]]:

@@ -13,6 +13,11 @@ from tests.support.processes.servers import ServerProcess, start
 from tests.system.oracle.reference_servers import ReferenceServers
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark each test of this directory as one that uses real servers."""
+    item.add_marker(pytest.mark.real)
+
+
 @pytest.fixture(scope="session")
 def servers() -> Iterator[ReferenceServers]:
     """The real servers, shared by all tests of the session."""

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.real
+
 STORED = Path(__file__).with_name("of_0_5_0") / "exploration"
 ENTRIES = (STORED / "accepted.txt").read_text(encoding="utf-8").splitlines()[1:]
 ALL_OCCURRED = f"Accepted findings in accepted.txt: {len(ENTRIES)} occurred, 0 gone, and 0 not fully checked."

@@ -8,6 +8,8 @@ from tests.support.processes.ports import find_free_port_range
 from tests.system.released.json_fields import collect_fields
 from tests.system.released.versions import get_directory, list_versions_since
 
+pytestmark = pytest.mark.real
+
 
 @pytest.fixture(scope="module")
 def current(tmp_path_factory):

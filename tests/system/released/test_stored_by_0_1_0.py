@@ -75,6 +75,7 @@ def test_old_cluster_json_loads(tmp_path: Path) -> None:
     assert not members.recreated_dirs and sum(one.slot_count for one in members.local) == 16384
 
 
+@pytest.mark.real
 def test_old_cluster_directory_starts_with_its_data(tmp_path: Path) -> None:
     directory = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
     with UpProcess("--dir", str(directory), nodes=4, port=19307):

@@ -15,6 +15,8 @@ import redis
 from tests.support.processes.up import UpProcess
 from tests.system.released.contents import SEARCH_AND_SERIES_QUERIES
 
+pytestmark = pytest.mark.real
+
 STORED = Path(__file__).with_name("of_0_2_0")
 PORTS = range(19337, 19341)
 

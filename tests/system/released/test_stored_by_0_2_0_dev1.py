@@ -10,11 +10,14 @@ were left out, so the data can only come from the AOF.
 import shutil
 from pathlib import Path
 
+import pytest
 import redis
 
 from tests.support.processes.up import UpProcess
 from tests.system.released.contents import CLUSTER
 from tests.system.released.recordings import check_replay
+
+pytestmark = pytest.mark.real
 
 STORED = Path(__file__).with_name("of_0_2_0_dev1")
 

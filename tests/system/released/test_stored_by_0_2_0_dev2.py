@@ -29,6 +29,7 @@ def test_nodes_conf_with_synchronous_state_is_written_back_unchanged(port):
     assert b" sync " in data and format_nodes_conf(parse_nodes_conf(data)) == data
 
 
+@pytest.mark.real
 def test_synchronous_cluster_starts_with_its_data_roles_and_in_sync_set(tmp_path):
     directory = shutil.copytree(STORED / "cluster", tmp_path / "cluster")
     with UpProcess("--dir", str(directory), nodes=4, port=19327):
@@ -44,6 +45,7 @@ def test_synchronous_cluster_starts_with_its_data_roles_and_in_sync_set(tmp_path
             assert info["sync_epoch"] >= 2, "the stored sync epoch was forgotten"
 
 
+@pytest.mark.real
 def test_lab_recording_replays_every_frame_of_its_experiment():
     frames = check_replay(STORED / "lab.jsonl")
     assert len(frames) == 63 and frames[0]["experiment"] is None

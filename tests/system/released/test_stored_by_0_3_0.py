@@ -66,6 +66,7 @@ def outcomes(tmp_path_factory):
         return {name: pool.submit(check_directory, name, parent / name) for name in DIRECTORIES}
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("name", DIRECTORIES)
 def test_cluster_serves_every_key_from_one_owner(outcomes, name):
     outcomes[name].result()
@@ -107,5 +108,6 @@ def run_alone(*args):
         return run(*args)
 
 
+@pytest.mark.real
 def test_lab_recording_replays_every_frame():
     assert len(check_replay(STORED / "lab.jsonl")) == 5

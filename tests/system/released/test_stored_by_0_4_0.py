@@ -89,6 +89,7 @@ def test_stored_handover_numbers_are_read(port):
     assert read_handover_numbers(STORED / "cluster", port) == HANDOVER_NUMBERS
 
 
+@pytest.mark.real
 def test_cluster_serves_every_key_restores_its_discarded_set_and_migrates_again(tmp_path):
     directory = shutil.copytree(STORED / "cluster", tmp_path / "cluster")
     written_later = {f"{{{tag}}}:new": "moved" for tag in MIGRATED_TAGS}

@@ -37,6 +37,8 @@ from tests.support.processes.ports import free_port
 from tests.support.processes.up import UpProcess
 from tests.system.released.replies import connect, read_contents, send_all
 
+pytestmark = pytest.mark.real
+
 STORED = Path(__file__).with_name("of_0_5_0")
 CONTENTS = json.loads((STORED / "contents.json").read_text(encoding="utf-8"))
 WITH_NEW_KEY = CONTENTS | {repr(b"{b}new"): repr(("string", -1, [b"upgraded"]))}

@@ -18,6 +18,8 @@ import pytest
 from hashslot.node.native.choice import NATIVE
 from tests.support.processes.servers import start
 
+pytestmark = pytest.mark.real
+
 MIB = 1 << 20
 WRITES = int(os.environ.get("HASHSLOT_WRITES", "30000"))
 
