@@ -18,11 +18,10 @@ from msgspec.structs import replace
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.checks import Problem, find_problems
-from hashslot.admin.planning.discarded import DiscardedListing
+from hashslot.admin.planning.checks import find_problems
 from hashslot.admin.planning.observed import ObservedCluster
-from hashslot.admin.planning.verdict import judge_cluster
-from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.admin.planning.verdict import list_obstacles
+from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
@@ -226,20 +225,18 @@ def get_host_port(child: ChildNode) -> HostPort:
 
 
 def wait_until_healthy(remote: RemoteCluster) -> None:
-    """Wait until the nodes agree and the cluster is healthy. There is no limit during a sync.
-
-    Discarded keys do not count, and nor does a lack of memory or of replicas, which the command may be about to repair.
+    """Wait until `list_obstacles` finds nothing in the cluster. There is no limit during a sync.
 
     Raises: AdminError that names the first remaining problem.
     """
     with suppress(AdminError):
         remote.wait_until(
-            lambda observed: all_nodes_agree(observed) and not _list_obstacles(observed),
+            lambda observed: not list_obstacles(observed),
             "a healthy cluster",
             is_progressing=lambda observed: any(member.is_receiving_data for member in observed.reachable_nodes),
         )
         return
-    obstacles = _list_obstacles(remote.refresh())
+    obstacles = list_obstacles(remote.refresh())
     problem = obstacles[0].text if obstacles else "its nodes do not agree"
     raise AdminError(f"the cluster is not healthy: {problem}. See `hashslot cluster check {remote.seed}`")
 
@@ -250,17 +247,3 @@ def warn_of_refused_writes(observed: ObservedCluster) -> bool:
     for problem in problems:
         display.print_line(f"Warning: {problem.text}: {problem.advice}.")
     return bool(problems)
-
-
-def _list_obstacles(observed: ObservedCluster) -> list[Problem]:
-    """Return the problems that keep a command from changing the `observed` cluster."""
-    causes = judge_cluster(observed, find_problems(observed), DiscardedListing((), {})).causes
-    return [problem for problem in causes if problem.kind != "writes-refused" or not _lacks_capacity(observed, problem)]
-
-
-def _lacks_capacity(observed: ObservedCluster, refused_writes: Problem) -> bool:
-    """Return whether the primary with `refused_writes` is full, or has too few replicas even after all have caught up."""
-    primary = observed.members[refused_writes.nodes[0]]
-    if primary.write_error == "NOREPLICAS":
-        return all(replica.sync_state != "catching-up" for replica in observed.replicas_of(primary.id))
-    return primary.write_error == "OOM"

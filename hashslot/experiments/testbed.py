@@ -17,7 +17,7 @@ from hashslot.client.replies import NodeReplyError, Request
 from hashslot.cluster.slots import key_slot
 from hashslot.experiments.run_plan import ExperimentPlan
 from hashslot.experiments.schedule import MOVING_ACTIONS, PlannedStep
-from hashslot.lab.definitions import compute_step_timeout_s, is_healthy, is_replaced
+from hashslot.lab.definitions import compute_step_timeout_s, is_replaced
 from hashslot.lab.load import RequestSampler
 from hashslot.lab.own_nodes import ActionError
 from hashslot.lab.session import LabParts
@@ -253,8 +253,8 @@ class ExperimentCluster:
 
         def is_ready() -> bool:
             """Return whether the latest poll shows that."""
-            frame = self._monitor.frame
-            return is_healthy(frame, self._nodes.is_synchronous) and not any(node["lag"] for node in frame["nodes"])
+            has_lag = any(node["lag"] for node in self._monitor.frame["nodes"])
+            return not has_lag and self._monitor.is_ready(self._nodes.is_synchronous)
 
         if not await self._poll_until(is_ready, self._step_timeout_s):
             raise ActionError("the new cluster has not become healthy. On a busy machine, raise node-timeout.")

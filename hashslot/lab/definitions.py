@@ -30,17 +30,3 @@ def choose_hot_slot(start: int, end: int) -> int:
 def is_replaced(frame: Frame, primary: str) -> bool:
     """Return whether the node with ID `primary` has no slots in `frame`, and all slots are served."""
     return not frame["unserved"] and not any(node["slots"] for node in frame["nodes"] if node["id"] == primary)
-
-
-def is_healthy(frame: Frame, is_synchronous: bool) -> bool:
-    """Return whether all slots are served in `frame`, and all nodes are up and replicate in the given mode."""
-    nodes = {node["id"]: node for node in frame["nodes"]}
-    if frame["unserved"] or any(node["state"] != "up" or not node["answers"] for node in nodes.values()):
-        return False
-    for shard in frame["shards"]:
-        primary, *replicas = (nodes[node] for node in shard["nodes"])
-        if primary["slots"] and primary["sync"] not in (("active",) if is_synchronous else ("", "off")):
-            return False
-        if any(replica["link"] != "up" or replica["in_sync"] is False for replica in replicas):
-            return False
-    return True

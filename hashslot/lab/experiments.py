@@ -24,7 +24,6 @@ from hashslot.lab.definitions import (
     MIN_PRIMARIES,
     choose_hot_slot,
     compute_step_timeout_s,
-    is_healthy,
     is_replaced,
 )
 from hashslot.lab.load import LoadGenerator
@@ -380,13 +379,13 @@ class ExperimentRunner:
         return primary, replicas
 
     async def _wait_until_healthy(self) -> None:
-        """Wait until `is_healthy` has held for a second, in which the statistics of every node are refreshed."""
+        """Wait until the cluster has been ready for a second, in which the statistics of every node are refreshed."""
         unhealthy_s = time.monotonic()
 
         def has_settled() -> bool:
             """Return whether the cluster has been healthy for long enough."""
             nonlocal unhealthy_s
-            if not is_healthy(self._monitor.frame, self._nodes.is_synchronous):
+            if not self._monitor.is_ready(self._nodes.is_synchronous):
                 unhealthy_s = time.monotonic()
             return time.monotonic() - unhealthy_s > 1.0
 

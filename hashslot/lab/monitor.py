@@ -15,9 +15,17 @@ from contextlib import suppress
 
 from msgspec import to_builtins
 
-from hashslot.admin.planning.observed import NodesReply, NodesReplyError, parse_nodes_reply
+from hashslot.admin.planning.observed import (
+    NodesReply,
+    NodesReplyError,
+    build_observed_node,
+    merge_observed_nodes,
+    parse_nodes_reply,
+)
+from hashslot.admin.planning.verdict import list_obstacles
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
+from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import choose_form
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load import LoadGenerator
@@ -91,6 +99,8 @@ class ClusterMonitor:
         """The time of the most recent event."""
         self._views: dict[Address, tuple[NodesReply, ClusterInfoSample]] = {}
         """The latest CLUSTER NODES and CLUSTER INFO of each node that has replied."""
+        self._infos: dict[str, dict[str, str]] = {}
+        """The fields of each node's latest INFO, by ID."""
         self._migrations: dict[str, dict[int, tuple[str, str]]] = {}
         """Atomic migrations by reporting node: the source and target IDs of each slot."""
         self._migration_query_index: dict[Address, int] = {}
@@ -136,6 +146,21 @@ class ClusterMonitor:
         """Return the client address of the node with ID `node`."""
         entry = self.sample.nodes[node].entry
         return entry.host, entry.port
+
+    def is_ready(self, is_synchronous: bool) -> bool:
+        """Return whether the latest replies show a healthy cluster, whose shards all replicate in the given mode."""
+        sync_states = ("active",) if is_synchronous else ("", "off")
+        for node in self.frame["nodes"]:
+            if node["in_sync"] is False or (node["slots"] and node["sync"] not in sync_states):
+                return False
+        answering = []
+        for address in self._views.keys() & map(self.get_address, self.sample.nodes):
+            view, cluster_info = self._views[address]
+            fields = self._infos.get(view.myself, {}) | {"cluster_state": cluster_info.state}
+            role = "master" if view.nodes[view.myself].is_primary else "slave"
+            if fields.get("role") == role:  # INFO is polled less often, and may predate a failover.
+                answering.append(build_observed_node(HostPort(*address), view, fields))
+        return not list_obstacles(merge_observed_nodes(answering))
 
     def build_full_frame(self) -> Frame:
         """Return a dict of the cluster's state with the event history and slot heat map, for a newly connected viewer."""
@@ -313,6 +338,7 @@ class ClusterMonitor:
         except NoReplyError:
             return
         if fields:
+            self._infos[node] = fields
             is_eligible = setting != [[b"sync-eligible", b"no"]]
             stats = parse_node_stats(fields, size if isinstance(size, int) else 0, is_sync_eligible=is_eligible)
             self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)

@@ -1,8 +1,7 @@
-"""Decides from the nodes' replies whether a local cluster is healthy, and explains why not. No I/O.
+"""Parses a local node's status, and explains what a start still waits for. No I/O.
 
-A node *serves* if it answers requests for keys. It is *ready* if its replication is established too. A cluster is *healthy*
-for the fixtures if all nodes are ready, agree on the layout, and suspect no failure. What `hashslot up` and
-`hashslot status` tell the user comes from `summary.py`, which also counts missing members and discarded keys.
+A node *serves* if it answers requests for keys. It is *ready* if its replication is established too. A cluster of ready
+nodes can still be degraded: `hashslot/admin/planning/verdict.py` alone decides its health.
 """
 
 from __future__ import annotations
@@ -10,11 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from hashslot.admin.planning.observed import (
-    NodeEntry,
-    parse_down_reason,
-    parse_nodes_reply,
-)
+from hashslot.admin.planning.observed import NodeEntry, is_serving, parse_down_reason, parse_nodes_reply
 from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.outage_advice import explain_outage, explain_wait
 from hashslot.cluster.slots import SlotRange, format_range
@@ -58,9 +53,9 @@ def parse_members(nodes: str) -> dict[str, NodeEntry]:
     return {entry.id: entry for entry in parse_nodes_reply(nodes).nodes.values()} if nodes else {}
 
 
-def get_layout(members: Mapping[str, NodeEntry]) -> Layout:
+def get_layout(members: Iterable[NodeEntry]) -> Layout:
     """Return (slot ranges, ID of its primary) for each of the CLUSTER NODES entries `members`, by node ID."""
-    return {node: (entry.slots, entry.primary) for node, entry in members.items()}
+    return {entry.id: (entry.slots, entry.primary) for entry in members}
 
 
 def explain_not_serving(name: str, status: StatusFields) -> str:
@@ -69,11 +64,14 @@ def explain_not_serving(name: str, status: StatusFields) -> str:
         return f"{name} is not responding yet"
     if "refusal" in status:
         return _explain_refusal(name, status["refusal"])
+    if is_serving(status):
+        return ""
     if status.get("loading") == "1":
         return f"{name} is loading its data ({status.get('loading_loaded_perc', '?')} %)"
     if status.get("cluster_state", "ok") != "ok":
-        for owner in _find_failing_members(status):
-            if slots := sum(last - first + 1 for first, last in owner.slots):
+        for owner in parse_members(status["nodes"]).values():
+            if owner.slots and owner.flags & {"fail", "fail?"}:
+                slots = sum(last - first + 1 for first, last in owner.slots)
                 explanation = "the flag is cleared once that node has been responding for a while"
                 return f"{name} has flagged {owner.host}:{owner.port}, which owns {slots:,} slots, as failed; {explanation}"
         if missing := SLOT_COUNT - int(status.get("cluster_slots_assigned", SLOT_COUNT)):
@@ -149,19 +147,6 @@ def are_replicas_online(primary: StatusFields, replicas: Sequence[StatusFields])
     """Return whether all `replicas` have their link up, and `primary` counts them as online. Needs only INFO replication."""
     online = sum("state=online" in value for value in primary.values())
     return online >= len(replicas) and all(replica.get("master_link_status") == "up" for replica in replicas)
-
-
-def is_healthy(statuses: Sequence[StatusFields]) -> bool:
-    """Return whether the cluster whose nodes have `statuses` is healthy."""
-    if any(explain_not_ready("", status) or _find_failing_members(status) for status in statuses):
-        return False
-    first, *others = (get_layout(parse_members(status["nodes"])) for status in statuses)
-    return all(layout == first for layout in others)
-
-
-def _find_failing_members(status: StatusFields) -> list[NodeEntry]:
-    """Return the members that the node with `status` has flagged as FAIL or PFAIL."""
-    return [entry for entry in parse_members(status["nodes"]).values() if entry.flags & {"fail", "fail?"}]
 
 
 def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:

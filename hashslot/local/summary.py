@@ -11,15 +11,14 @@ from hashslot.admin.planning.checks import AOF_ERROR, Problem, find_problems
 from hashslot.admin.planning.discarded import DiscardedListing
 from hashslot.admin.planning.observed import (
     ObservedCluster,
-    ObservedNode,
     build_observed_node,
     has_aof_error,
+    merge_observed_nodes,
     parse_nodes_reply,
 )
 from hashslot.admin.planning.remedies import Remedy
 from hashslot.admin.planning.verdict import Health, judge_cluster
 from hashslot.formats.host_port import HostPort
-from hashslot.gossip.ids import NodeId
 from hashslot.local.health import TLS_REFUSAL, StatusFields, explain_not_ready, explain_not_serving
 
 _KINDS_NAMED = ("fenced", "waiting", "not-serving", "no-directory", "aof-error", "writes-refused", "outsider", "discarded")
@@ -59,22 +58,13 @@ def summarize_health(
 
 
 def build_observed_cluster(statuses: Mapping[tuple[str, int], StatusFields]) -> ObservedCluster:
-    """Build an `ObservedCluster` from the nodes' `statuses`, which are keyed by address.
-
-    Its members are those of the longest CLUSTER NODES reply, so nodes that have left the cluster are omitted.
-    """
-    answering: dict[NodeId, ObservedNode] = {}
-    for address, status in statuses.items():
-        if status.get("nodes"):
-            member = build_observed_node(HostPort(*address), parse_nodes_reply(status["nodes"]), status)
-            answering.setdefault(member.id, member)
-    views = [member.view.nodes for member in answering.values() if member.view]
-    fullest = max(views, key=lambda view: (len(view), any(entry.slots for entry in view.values())), default={})
-    members = {}
-    for node, entry in fullest.items():
-        if entry.is_member:
-            members[node] = answering.get(node) or ObservedNode(entry, HostPort(entry.host, entry.port), error="no answer")
-    return ObservedCluster(members)
+    """Build an `ObservedCluster` from the nodes' `statuses`, which are keyed by address."""
+    answering = [
+        build_observed_node(HostPort(*address), parse_nodes_reply(status["nodes"]), status)
+        for address, status in statuses.items()
+        if status.get("nodes")
+    ]
+    return merge_observed_nodes(answering)
 
 
 def _explain_causes(observed: ObservedCluster, causes: Sequence[Problem]) -> str:

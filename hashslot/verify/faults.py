@@ -10,12 +10,14 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.admin.planning.observed import NodeEntry, NodesReply, parse_nodes_reply
+from hashslot.admin.planning.observed import NodeEntry, NodesReply
+from hashslot.admin.planning.verdict import list_obstacles
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
-from hashslot.local.health import STATUS_REQUESTS, is_healthy, parse_status
+from hashslot.local.health import STATUS_REQUESTS, get_layout, parse_status
 from hashslot.local.local_cluster import LocalCluster
+from hashslot.local.summary import build_observed_cluster
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload
 
@@ -202,18 +204,23 @@ class FaultRunner:
         return _Shard(slot, view.nodes[owner], replicas, view)
 
     async def _wait_for_recovery(self) -> NodesReply | None:
-        """Wait until the cluster is healthy and return its topology, or None after ten node timeouts plus 30 seconds."""
+        """Wait until the cluster is healthy and all nodes know each other's roles.
+
+        Returns its topology, or None after ten node timeouts plus 30 seconds.
+        """
         deadline_s = self._workload.elapsed_s + 10 * self._node_timeout_s + 30
         while self._workload.elapsed_s < deadline_s:
             with suppress(NoReplyError):
-                connections = [self._pool.get_connection(node.address) for node in self._cluster.nodes]
-                statuses = [
-                    parse_status(await each.execute_all(STATUS_REQUESTS, _REQUEST_TIMEOUT_S)) for each in connections
-                ]
-                if is_healthy(statuses):
+                statuses = {}
+                for node in self._cluster.nodes:
+                    replies = await self._pool.get_connection(node.address).execute_all(STATUS_REQUESTS, _REQUEST_TIMEOUT_S)
+                    statuses[node.address] = parse_status(replies)
+                observed = build_observed_cluster(statuses)
+                layouts = [get_layout(member.view.nodes.values()) for member in observed.reachable_nodes if member.view]
+                if not list_obstacles(observed) and all(layout == layouts[0] for layout in layouts):
                     if self.timeline:
                         self._log("the cluster has recovered")
-                    return parse_nodes_reply(statuses[0]["nodes"])
+                    return observed.seed.view
             await asyncio.sleep(_POLL_INTERVAL_S)
         return None
 

@@ -56,7 +56,7 @@ def test_tools_import_only_from_lower_ranks() -> None:
 @pytest.mark.parametrize(
     ("text", "is_forbidden"),
     [
-        ("from hashslot.local.health import is_healthy", False),
+        ("from hashslot.local.health import parse_status", False),
         ("from hashslot.testing import state", False),
         ("def f():\n    from hashslot.cli.main import main", True),
         ("if TYPE_CHECKING:\n    import hashslot.lab.load", True),

@@ -7,7 +7,7 @@ Nodes may contradict each other, which is what the checks look for. So `Observed
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 
 from msgspec import Struct, field
@@ -178,6 +178,7 @@ class ObservedNode(Struct, frozen=True):
     """The number of shards in its voter list. 0 unless it replicates synchronously."""
     zone: str = ""
     """Its `availability_zone` in INFO server. "" if it has none, or could not be queried."""
+    is_serving: bool = False
     is_loading: bool = False
     is_directory_deleted: bool = False
     has_files_set_aside: bool = False
@@ -272,6 +273,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         sync_waiting_for=tuple(map(NodeId, fields.get("sync_waiting_for", "").split())),
         voter_count=int(fields.get("sync_voters", 0)),
         zone=fields.get("availability_zone", ""),
+        is_serving=is_serving(fields),
         is_loading=fields.get("loading") == "1",
         is_directory_deleted=fields.get("dir_deleted") == "1",
         has_files_set_aside=fields.get("cluster_files_set_aside") == "1",
@@ -282,6 +284,11 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         write_error=fields.get("cluster_write_error", ""),
         unknown_replicas=tuple(fields.get("cluster_unknown_replicas", "").split()),
     )
+
+
+def is_serving(fields: Mapping[str, str]) -> bool:
+    """Return whether a node or a standalone server with the INFO and CLUSTER INFO `fields` answers requests for keys."""
+    return fields.get("cluster_state") != "fail" and fields.get("loading") != "1" and fields.get("sync_state") != "pending"
 
 
 def parse_down_reason(fields: Mapping[str, str]) -> Reason | None:
@@ -439,6 +446,21 @@ class ObservedCluster(Struct, frozen=True, dict=True):
                 f"{name!r} matches several nodes: {_format_node_list(found)}; use a longer ID prefix or HOST:PORT"
             )
         raise NodeLookupError(f"no node matches {name!r}; the nodes are: {_format_node_list(members)}")
+
+
+def merge_observed_nodes(answering: Sequence[ObservedNode]) -> ObservedCluster:
+    """Build an `ObservedCluster` from the nodes that have answered.
+
+    Its members are those of the longest CLUSTER NODES reply, so nodes that have left the cluster are omitted.
+    """
+    by_id = {member.id: member for member in reversed(answering)}
+    views = [member.view.nodes for member in answering if member.view]
+    fullest = max(views, key=lambda view: (len(view), any(entry.slots for entry in view.values())), default={})
+    members = {}
+    for node, entry in fullest.items():
+        if entry.is_member:
+            members[node] = by_id.get(node) or ObservedNode(entry, HostPort(entry.host, entry.port), error="no answer")
+    return ObservedCluster(members)
 
 
 def _match_nodes(text: str, members: Collection[ObservedNode]) -> list[ObservedNode]:

@@ -1,4 +1,8 @@
-"""Decide whether a cluster is healthy. `hashslot up`, `hashslot status` and `hashslot cluster check` all ask here."""
+"""Decide whether a cluster is healthy. All tools ask here.
+
+`up`, `status` and `cluster check` report the result of `judge_cluster`. `scale`, `restart`, `verify`, `experiment` and the
+lab wait until `list_obstacles` finds nothing.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +11,9 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from hashslot.admin.planning.checks import Problem, Severity, sort_problems
+from hashslot.admin.planning.checks import Problem, Severity, find_problems, sort_problems
 from hashslot.admin.planning.discarded import DiscardedListing, find_discard_problems
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
+from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.planning.remedies import Remedy, plan_remedies
 
 _DEGRADING_WARNINGS = frozenset(("chained", "discarded", "link", "loading", "snapshot-error", "unconfirmed"))
@@ -47,8 +51,18 @@ def judge_cluster(observed: ObservedCluster, problems: Sequence[Problem], discar
     causes = list(filter(_degrades, problems))
     if not causes:
         return ClusterVerdict(Health.HEALTHY, problems)
-    health = Health.DEGRADED if any(map(_serves, observed.reachable_nodes)) else Health.DOWN
+    health = Health.DEGRADED if any(member.is_serving for member in observed.reachable_nodes) else Health.DOWN
     return ClusterVerdict(health, problems, plan_remedies(observed, causes))
+
+
+def list_obstacles(observed: ObservedCluster) -> list[Problem]:
+    """Return the problems that a tool waits out before it changes or disturbs the `observed` cluster.
+
+    These are the causes of its verdict, except discarded keys and a lack of memory or of replicas, which the tool may be
+    about to repair.
+    """
+    causes = filter(_degrades, find_problems(observed))
+    return [problem for problem in causes if problem.kind != "writes-refused" or not _lacks_capacity(observed, problem)]
 
 
 def _degrades(problem: Problem) -> bool:
@@ -56,6 +70,9 @@ def _degrades(problem: Problem) -> bool:
     return problem.severity is Severity.ERROR or problem.kind in _DEGRADING_WARNINGS
 
 
-def _serves(member: ObservedNode) -> bool:
-    """Return whether the reachable node `member` answers requests for keys."""
-    return member.state != "fail" and not member.is_loading and member.sync_state != "pending"
+def _lacks_capacity(observed: ObservedCluster, refused_writes: Problem) -> bool:
+    """Return whether the primary with `refused_writes` is full, or has too few replicas even after all have caught up."""
+    primary = observed.members[refused_writes.nodes[0]]
+    if primary.write_error == "NOREPLICAS":
+        return all(replica.sync_state != "catching-up" for replica in observed.replicas_of(primary.id))
+    return primary.write_error == "OOM"

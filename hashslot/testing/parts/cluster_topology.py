@@ -115,7 +115,7 @@ class ClusterTopology(GroupTopology):
 
     def fetch_layout(self, node: NodeHandle) -> Layout:
         """Return the slot owners and roles that `node` knows."""
-        return get_layout(self.fetch_view(node))
+        return get_layout(self.fetch_view(node).values())
 
     def fetch_primary_views(self) -> dict[NodeHandle, NodesReply]:
         """Return the CLUSTER NODES of each reachable primary. Only a node's own reply has its open slots."""

@@ -31,6 +31,7 @@ class FakeNodes:
     def __init__(self) -> None:
         self.request_counts: Counter[str] = Counter()
         self.silent: set[int] = set()
+        self.infos = {7000: "role:master", 7001: "role:master", 7002: "role:slave master_link_status:up"}
 
     def get_connection(self, address: Address) -> _FakeConnection:
         return _FakeConnection(self, address[1])
@@ -54,6 +55,7 @@ class _FakeConnection:
         return {
             "CLUSTER NODES": format_cluster_nodes(myself, HEALTHY).encode(),
             "CLUSTER INFO": b"cluster_state:ok\r\n",
+            "INFO": self._nodes.infos[self._port].replace(" ", "\r\n").encode(),
         }.get(command, b"")
 
 
@@ -107,5 +109,33 @@ def test_late_poll_is_an_outage_only_if_the_node_serves_no_client_meanwhile(serv
         client.served_s["127.0.0.1", 7000] = time.monotonic() + served_in_s
         await watcher._refresh(briefly=False)
         assert watcher.sample.unserved_ranges == unserved
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("port", "info", "is_ready"),
+    [
+        (7000, "role:master", True),
+        (7000, "role:master cluster_write_error:OOM", True),
+        (7000, "role:master cluster_write_error:MISCONF", False),
+        (7000, "role:master loading:1", False),
+        (7001, "role:master sync_state:active", False),
+        (7002, "role:slave master_link_status:down", False),
+        (7002, "role:master", False),  # From before it became a replica.
+    ],
+)
+def test_lab_waits_for_the_same_problems_as_the_other_tools(port: int, info: str, is_ready: bool) -> None:
+    async def run() -> None:
+        nodes = FakeNodes()
+        nodes.infos[port] = info
+        client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
+        watcher = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), print)
+        await watcher.connect()
+        assert watcher.is_ready(is_synchronous=False) == is_ready
+        assert not watcher.is_ready(is_synchronous=True)
+        nodes.silent.update(nodes.infos)
+        await watcher.poll()
+        assert not watcher.is_ready(is_synchronous=False)
 
     asyncio.run(run())

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.lab.definitions import is_healthy
 from hashslot.node.access.launcher_login import CONTROL_USER
 from tests.hashslot.lab.pages import LabClient, start_lab
 from tests.support.processes.servers import start
@@ -37,9 +36,14 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.fixture
 def lab(url: str) -> Iterator[LabClient]:
     with closing(LabClient(url)) as client:
-        client.until(lambda frame: is_healthy(frame, is_synchronous=False))
+        client.until(shows_all_nodes_up)
         yield client
         client.do("heal")
+
+
+def shows_all_nodes_up(frame: dict[str, Any]) -> bool:
+    are_linked = find_nodes(frame, role="replica", link="up") == find_nodes(frame, role="replica")
+    return not frame["unserved"] and are_linked and find_nodes(frame, state="up") == frame["nodes"]
 
 
 def find_nodes(frame: dict[str, Any], **fields: object) -> list[dict[str, Any]]:
@@ -89,7 +93,7 @@ def test_cluster_survives_the_loss_of_a_zone_and_heal_brings_it_back(lab: LabCli
     lab.do(**action, node=zone)
     lab.until(lambda frame: len(find_nodes(frame, zone=zone, state="failed", answers=False)) == 2 and not frame["unserved"])
     lab.do("heal")
-    lab.until(lambda frame: is_healthy(frame, is_synchronous=False))
+    lab.until(shows_all_nodes_up)
 
 
 def test_heal_reaches_a_partitioned_node_that_has_closed_the_connection_of_the_lab(lab: LabClient) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.local.health import choose_common_target, explain_not_ready, is_healthy, parse_status
+from hashslot.local.health import choose_common_target, explain_not_ready, parse_status
 from hashslot.local.summary import summarize_health
 
 A, B = "a" * 40, "b" * 40
@@ -32,7 +32,9 @@ SUSPICIOUS = REPLICA | {"nodes": REPLICA["nodes"].replace("master", "master,fail
 )
 def test_node_that_is_not_ready_is_explained_and_makes_the_cluster_unhealthy(status, reason):
     assert reason in explain_not_ready("node", status)
-    assert not is_healthy([PRIMARY, status])
+    statuses = {("127.0.0.1", 1): PRIMARY, ("127.0.0.1", 3): REPLICA}
+    statuses["127.0.0.1", 1 if status.get("id") == A else 3] = status
+    assert summarize_health(statuses).health != "healthy"
 
 
 def test_replica_outside_the_in_sync_set_is_awaited_only_until_the_set_is_full():
@@ -45,12 +47,6 @@ def test_nodes_with_different_targets_reach_only_the_smallest(targets, common):
     assert choose_common_target(targets) == common
 
 
-def test_ready_nodes_are_healthy_only_if_they_agree_and_suspect_no_failure():
-    assert is_healthy([PRIMARY, REPLICA])
-    assert not is_healthy([PRIMARY, SUSPICIOUS])
-    assert not is_healthy([PRIMARY, REPLICA | {"nodes": REPLICA["nodes"].replace("0-16383", "1-16383")}])
-
-
 @pytest.mark.parametrize(
     ("statuses", "health"),
     [
@@ -58,6 +54,7 @@ def test_ready_nodes_are_healthy_only_if_they_agree_and_suspect_no_failure():
         ([PRIMARY, REPLICA, {}], "healthy"),  # The third node has left the cluster.
         ([PRIMARY, {}], "degraded"),
         ([PRIMARY, SUSPICIOUS], "degraded"),
+        ([PRIMARY, REPLICA | {"nodes": REPLICA["nodes"].replace("0-16383", "1-16383")}], "degraded"),
         ([{}, SUSPICIOUS | {"cluster_state": "fail"}], "down"),
         ([{}, {}], "down"),
         ([{"refusal": "NOAUTH"}, {}], "unknown"),
