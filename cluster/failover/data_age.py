@@ -3,9 +3,9 @@
 Redis counts from the last contact with the primary. New contact alone proves nothing, however. A primary stops waiting for
 a replica whose data is too old, for example to import a slot, and those writes may come last in a long backlog.
 
-So data that is too old stays so until the replica has reached an offset that its primary has reported on the bus, or until a
-full sync has replaced it. Data from before this process started has an unknown age, and counts as too old. The primary, in
-turn, waits for every replica that has a link to it (`write_confirmation.list_present_and_future_candidates`).
+So data that is too old stays so until the replica has reached an offset that its primary has reported on the bus. Data from
+before this process started has an unknown age, and counts as too old. A full sync makes the data as old as that sync's
+start. The primary, in turn, waits for a replica for as long after their last contact (`write_confirmation.py`).
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ class ReplicationLinkState(Struct, frozen=True):
     """When the last byte arrived or the connection ended. None if it never connected, and so has no data to fail over
     with."""
     full_sync_ms: int | None = None
-    """When the latest full sync from this primary ended, or None if there has been none."""
+    """When the latest completed full sync from this primary began, or None if there has been none."""
 
 
 NO_LINK = ReplicationLinkState(connected=False, last_io_ms=None)

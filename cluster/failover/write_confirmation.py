@@ -41,7 +41,7 @@ While the replicas answer in time, the caller may take over the requests (`deleg
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Iterable
 
 from hashslot.cluster import idle
 from hashslot.cluster.core import ClusterCore
@@ -50,7 +50,7 @@ from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.lease_state import ConfirmationBasis, ProbeTerms
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.ids import Address
+from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
 from hashslot.gossip.sync_status import SyncStage
 
@@ -74,12 +74,14 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     return _select_electable(core, core.myself.replicas, now_ms)
 
 
-def list_present_and_future_candidates(core: ClusterCore, now_ms: int, linked: Container[Member] = ()) -> list[Member]:
+def list_present_and_future_candidates(
+    core: ClusterCore, now_ms: int, get_contact_ms: Callable[[NodeId], int] | None = None
+) -> list[Member]:
     """Return the failover candidates, and the other nodes of this shard that can become candidates.
 
     A node that was suspended or partitioned during a failover is not this node's replica yet. When it returns, it can be
-    elected with the data and the slots that it had. The `linked` members have a replication link to this node, so their data
-    can be recent however long they have been flagged as FAIL.
+    elected with the data and the slots that it had. `get_contact_ms` returns a member's last request on a replication link.
+    Its data can be that recent, however long it has been flagged as FAIL.
     """
     myself = core.myself
     peers = [
@@ -87,7 +89,7 @@ def list_present_and_future_candidates(core: ClusterCore, now_ms: int, linked: C
         for member in core.gossip.members.others()
         if member.primary is myself or (member.shard_id == myself.shard_id and not _has_left_with_shard_id(member))
     ]
-    return _select_electable(core, peers, now_ms, linked)
+    return _select_electable(core, peers, now_ms, get_contact_ms)
 
 
 def _has_left_with_shard_id(member: Member) -> bool:
@@ -96,7 +98,7 @@ def _has_left_with_shard_id(member: Member) -> bool:
 
 
 def _select_electable(
-    core: ClusterCore, members: Iterable[Member], now_ms: int, linked: Container[Member] = ()
+    core: ClusterCore, members: Iterable[Member], now_ms: int, get_contact_ms: Callable[[NodeId], int] | None = None
 ) -> list[Member]:
     """Return the `members` of this shard that may fail over, and whose data may be recent enough for that."""
     settings = core.settings
@@ -106,9 +108,10 @@ def _select_electable(
     )
 
     def is_too_old(member: Member) -> bool:
-        if not member.is_failed or not settings.replica_validity_factor or member in linked:
+        if not member.is_failed or not settings.replica_validity_factor:
             return False
-        return now_ms - member.fail_since_ms > max_data_age_ms
+        contact_ms = 0 if get_contact_ms is None else get_contact_ms(member.id)
+        return now_ms - max(member.fail_since_ms, contact_ms) > max_data_age_ms
 
     return [member for member in members if not member.flags & excluded and not is_too_old(member)]
 

@@ -351,10 +351,11 @@ class SimNode:
             return False
         if self.current_full_sync[0] != node:
             self.current_full_sync = (node, self.world.now_ms)
-        if self.world.now_ms - self.current_full_sync[1] < self.full_sync_ms:
+        elapsed_ms = self.world.now_ms - self.current_full_sync[1]
+        if elapsed_ms < self.full_sync_ms:
             return False
         self.current_full_sync = (None, 0)
-        self.last_full_sync_ms = self.now_ms
+        self.last_full_sync_ms = self.now_ms - elapsed_ms
         self.writes = list(primary_writes)
         return True
 

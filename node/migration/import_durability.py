@@ -72,9 +72,8 @@ class ImportDurability:
         if self._replication.held_replies.is_synchronous:
             is_fsyncing = any(replica.is_fsyncing and replica.acked_offset >= offset for replica in online)
             return cluster.sync.stage is SyncStage.ACTIVE and not is_fsyncing
-        links = self._replication.primary_side.replicas.values()
-        linked = [member for member in cluster.myself.replicas if any(_is_link_of(link, member) for link in links)]
-        candidates = write_confirmation.list_present_and_future_candidates(cluster, core.io.monotonic_ms(), linked)
+        get_contact_ms = self._replication.primary_side.get_contact_ms
+        candidates = write_confirmation.list_present_and_future_candidates(cluster, core.io.monotonic_ms(), get_contact_ms)
         return _have_all_acknowledged(cluster.myself, candidates, online, offset)
 
 

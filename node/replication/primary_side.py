@@ -55,6 +55,8 @@ class PrimarySide(PrimarySideFields):
         self.replicas: dict[int, ConnectedReplica] = {}
         self.last_seen_ms = core.io.monotonic_ms()
         """When a replica was last connected. The backlog is freed `repl-backlog-ttl` after that."""
+        self._closed_contacts_ms: dict[str, int] = {}
+        """For each member of the cluster that has been a replica: its last request on a link that is now closed."""
         self._capabilities: dict[int, ReplicaCapabilities] = {}
         self._syncs: list[FullSync] = []
         self._last_offset_by_level: dict[FeatureLevel, int] = {}
@@ -124,12 +126,24 @@ class PrimarySide(PrimarySideFields):
             if self._core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
                 self.refresh()
 
+    def get_contact_ms(self, node_id: str) -> int:
+        """Return when the cluster member `node_id` last requested a sync or acknowledged the stream. 0 if it never has."""
+        times = [replica.acked_ms for replica in self.replicas.values() if replica.capabilities.node_id == node_id]
+        return max([*times, self._closed_contacts_ms.get(node_id, 0)])
+
+    def _remember_contact(self, replica: ConnectedReplica) -> None:
+        """Keep the time of the last request on the closed link of `replica`, if it is a member of the cluster."""
+        cluster, node_id = self._core.cluster, replica.capabilities.node_id
+        if cluster is not None and node_id is not None and node_id in cluster.members:
+            self._closed_contacts_ms[node_id] = max(replica.acked_ms, self.get_contact_ms(node_id))
+
     def on_client_closed(self, client: Client) -> None:
         """Forget the capabilities of `client`, and remove it if it was a replica."""
         self._capabilities.pop(client.id, None)
         replica = self.replicas.pop(client.id, None)
         if replica is None:
             return
+        self._remember_contact(replica)
         for sync in self._syncs:
             sync.remove_replica(replica)
         if self._replication.synchronous is not None:

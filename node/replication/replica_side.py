@@ -101,7 +101,8 @@ class ReplicaSide(ReplicaSideFields):
         """Whether the primary has used a database that this node lacks, since the last sync."""
         self.last_io_ms = core.io.monotonic_ms()
         self.full_sync_ms: int | None = None
-        """When the latest full sync from this primary ended and its stream began, or None."""
+        """When this node connected for the latest full sync that it has completed. The snapshot is no older than that."""
+        self._connected_ms = 0
         self._stalled_ms: int | None = None
         """When a stall began after which the primary has sent nothing new, or None."""
         self._down_since_ms: int | None = None if not self._has_history else core.io.monotonic_ms()
@@ -167,7 +168,7 @@ class ReplicaSide(ReplicaSideFields):
             close()
             return
         self._send, self._close, self._read_rest = send, close, read_rest
-        self.last_io_ms = self._core.io.monotonic_ms()
+        self.last_io_ms = self._connected_ms = self._core.io.monotonic_ms()
         info, mode = self._build_handshake_info(), self._core.config.repl_diskless_load
         self._session = SyncSession(info, raw_payload=info.has_data and mode in ("disabled", "on-empty-db"))
         send(self._session.first_request())
@@ -516,7 +517,8 @@ class ReplicaSide(ReplicaSideFields):
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         if self.is_syncing:
             self._extra_acks_left = _EXTRA_ACKS
-            self.last_io_ms = self.full_sync_ms = core.io.monotonic_ms()
+            self.last_io_ms = core.io.monotonic_ms()
+            self.full_sync_ms = self._connected_ms
             self._start_streaming()
 
     def _start_streaming(self) -> None:

@@ -175,21 +175,45 @@ def import_key(shards, target):
     return shards.nodes[C].node.cluster.slotmap.owner_of(slot) == target
 
 
-def test_import_waits_for_a_replica_that_has_a_link_although_it_failed_long_ago():
-    shards = Shards(enable_rehearse_command="yes", cluster_replica_validity_factor="1", repl_ping_replica_period="1")
+def restart_replica_that_stays_flagged():
+    """Return a cluster, and the replica that has just returned after a long time, but whose bus port is unreachable."""
+    shards = Shards(enable_rehearse_command="yes", cluster_replica_validity_factor="6", repl_ping_replica_period="1")
     shards.advance(3000)
     shards.query(C, "SET", "a", 1)
     settings = shards.nodes[D].settings
     kill(shards, D)
     shards.advance(TOO_OLD_MS)
-    shards.network.unreachable.add(PORTS[D] + BUS_PORT_OFFSET)  # So that it stays flagged as FAIL.
-    replica = shards.nodes[D] = shards.node(PORTS[D], **settings)
+    shards.network.unreachable.add(PORTS[D] + BUS_PORT_OFFSET)
+    shards.nodes[D] = shards.node(PORTS[D], **settings)
+    return shards, shards.nodes[D]
+
+
+@pytest.mark.parametrize("link", ["silent", "closed"])
+def test_import_waits_for_a_replica_that_failed_long_ago_until_its_last_contact_is_too_old(link):
+    shards, replica = restart_replica_that_stays_flagged()
     shards.until(lambda: replica.info("master_link_status") == "up")
-    replica.run("REHEARSE", "LAG", 1)
+    if link == "closed":
+        kill(shards, D)
+    else:
+        replica.loop.suspend()
     assert not import_key(shards, ME)
-    replica.run("REHEARSE", "LAG", 0)
-    shards.advance(3000)
+    shards.advance(5000)
+    assert shards.nodes[ME].info("connected_slaves") == (1 if link == "silent" else 0)
     assert import_key(shards, ME)
+
+
+def test_snapshot_that_a_suspended_replica_loads_is_as_old_as_its_sync():
+    shards, replica = restart_replica_that_stays_flagged()
+    shards.until(lambda: shards.nodes[ME].info("connected_slaves") == 1)
+    replica.loop.suspend()
+    shards.advance(TOO_OLD_MS)
+    assert import_key(shards, ME)
+    kill(shards, ME)
+    shards.network.unreachable.clear()
+    replica.loop.resume()
+    shards.advance(10_000)
+    assert not is_primary(shards, D)
+    assert replica.node.replication.replica_side.full_sync_ms is not None
 
 
 def test_restarted_replica_is_elected_right_after_a_full_sync_during_which_its_primary_wrote():
