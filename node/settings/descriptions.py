@@ -111,7 +111,8 @@ SUPPORTED = {
     "cluster-replica-no-failover": "Disable automatic failover for this replica. CLUSTER FAILOVER still works.",
     "cluster-replica-validity-factor": (
         "A replica that has had no contact with its primary for this many node timeouts does not fail over. 0: the age of "
-        "its data does not matter. A replica without data of its shard never fails over."
+        "its data does not matter. A replica without data of its shard never fails over. Raising it during an outage can "
+        "elect a replica that lacks slots which its primary has imported meanwhile."
     ),
     "cluster-require-full-coverage": "Stop serving all slots while any slot has no healthy owner.",
     "cluster-slot-migration-log-max-len": "Maximum number of finished migrations that CLUSTER GETSLOTMIGRATIONS lists.",

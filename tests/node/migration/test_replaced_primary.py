@@ -216,6 +216,35 @@ def test_snapshot_that_a_suspended_replica_loads_is_as_old_as_its_sync():
     assert replica.node.replication.replica_side.full_sync_ms is not None
 
 
+def test_input_that_arrives_late_in_a_partition_does_not_refresh_old_data():
+    shards = Shards(cluster_replica_validity_factor="6", repl_ping_replica_period="1")
+    shards.advance(3000)
+    shards.query(C, "SET", "a", 1)
+    stalled = []
+
+    def stall(link):
+        if link.up.loop is shards.nodes[D].loop or link.up.remote[1] == PORTS[D] + BUS_PORT_OFFSET:
+            link.up.is_stalled = link.down.is_stalled = True
+            stalled.append(link)
+
+    for link in shards.links:
+        stall(link)
+    (stream,) = (link.down for link in stalled if link.up.remote[1] == PORTS[ME])
+    shards.network.on_connect = stall
+    shards.advance(12_000)
+    stream.is_stalled = False
+    stream._deliver_chunk()
+    shards.advance(30)
+    stream.is_stalled = True
+    assert import_key(shards, ME)
+    kill(shards, ME)
+    shards.network.on_connect = shards.links.append
+    for link in stalled:
+        link.cut()
+    shards.advance(8000)
+    assert not is_primary(shards, D)
+
+
 def test_restarted_replica_is_elected_right_after_a_full_sync_during_which_its_primary_wrote():
     shards = Shards()
     shards.advance(3000)
