@@ -254,10 +254,11 @@ class ExperimentCluster:
         def is_ready() -> bool:
             """Return whether the latest poll shows that."""
             has_lag = any(node["lag"] for node in self._monitor.frame["nodes"])
-            return not has_lag and self._monitor.is_ready(self._nodes.is_synchronous)
+            return not has_lag and not self._monitor.find_obstacle(self._nodes.is_synchronous)
 
         if not await self._poll_until(is_ready, self._step_timeout_s):
-            raise ActionError("the new cluster has not become healthy. On a busy machine, raise node-timeout.")
+            obstacle = self._monitor.find_obstacle(self._nodes.is_synchronous) or "a replica lags"
+            raise ActionError(f"the new cluster has not become healthy: {obstacle}. On a busy machine, raise node-timeout.")
 
     async def _poll_until(self, condition: Callable[[], bool], limit_s: float) -> bool:
         """Poll the nodes until `condition()` is true or `limit_s` has passed, and return whether it is true."""

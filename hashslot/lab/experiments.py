@@ -385,11 +385,15 @@ class ExperimentRunner:
         def has_settled() -> bool:
             """Return whether the cluster has been healthy for long enough."""
             nonlocal unhealthy_s
-            if not self._monitor.is_ready(self._nodes.is_synchronous):
+            if self._monitor.find_obstacle(self._nodes.is_synchronous):
                 unhealthy_s = time.monotonic()
             return time.monotonic() - unhealthy_s > 1.0
 
-        await self._wait_until(has_settled, "all nodes to be up and all replicas to be in sync")
+        try:
+            await self._wait_until(has_settled, "a healthy cluster")
+        except ActionError as error:
+            obstacle = self._monitor.find_obstacle(self._nodes.is_synchronous) or "it does not stay healthy"
+            raise ActionError(f"{error} The cause: {obstacle}.") from None
 
     async def _show(self, text: str) -> None:
         """Show `text` as the experiment's status, and pause so that the user can look at the cluster."""

@@ -147,12 +147,12 @@ class ClusterMonitor:
         entry = self.sample.nodes[node].entry
         return entry.host, entry.port
 
-    def is_ready(self, is_synchronous: bool) -> bool:
-        """Return whether the latest replies show a healthy cluster, whose shards all replicate in the given mode."""
+    def find_obstacle(self, is_synchronous: bool) -> str:
+        """Return why the latest replies do not show a healthy cluster in the given replication mode, or "" if they do."""
         sync_states = ("active",) if is_synchronous else ("", "off")
         for node in self.frame["nodes"]:
             if node["in_sync"] is False or (node["slots"] and node["sync"] not in sync_states):
-                return False
+                return "a shard is not yet in its replication mode, or a replica is outside its in-sync set"
         answering = []
         for address in self._views.keys() & map(self.get_address, self.sample.nodes):
             view, cluster_info = self._views[address]
@@ -160,7 +160,8 @@ class ClusterMonitor:
             role = "master" if view.nodes[view.myself].is_primary else "slave"
             if fields.get("role") == role:  # INFO is polled less often, and may predate a failover.
                 answering.append(build_observed_node(HostPort(*address), view, fields))
-        return not list_obstacles(merge_observed_nodes(answering))
+        obstacles = list_obstacles(merge_observed_nodes(answering))
+        return obstacles[0].text if obstacles else ""
 
     def build_full_frame(self) -> Frame:
         """Return a dict of the cluster's state with the event history and slot heat map, for a newly connected viewer."""

@@ -132,10 +132,10 @@ def test_lab_waits_for_the_same_problems_as_the_other_tools(port: int, info: str
         client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
         watcher = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), print)
         await watcher.connect()
-        assert watcher.is_ready(is_synchronous=False) == is_ready
-        assert not watcher.is_ready(is_synchronous=True)
+        assert (watcher.find_obstacle(is_synchronous=False) == "") == is_ready
+        assert watcher.find_obstacle(is_synchronous=True)
         nodes.silent.update(nodes.infos)
         await watcher.poll()
-        assert not watcher.is_ready(is_synchronous=False)
+        assert watcher.find_obstacle(is_synchronous=False)
 
     asyncio.run(run())
