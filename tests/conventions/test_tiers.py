@@ -151,6 +151,11 @@ def test_all_resumes_with_what_has_not_passed_until_a_file_changes(checkout):
     assert len(run_scripts(checkout, "all")[1]) == len(GROUPS) + 1
 
 
+def test_nothing_is_skipped_if_git_cannot_hash_the_files(checkout):
+    subprocess.run(["git", "init", "-q", checkout / "nested"], check=True)
+    assert run_scripts(checkout, "release") == run_scripts(checkout, "release")
+
+
 def test_result_is_not_recorded_if_a_file_changes_meanwhile(checkout):
     (checkout / "build/first").write_text("touch edited.py")
     run_scripts(checkout, "first")
@@ -161,8 +166,19 @@ def test_result_is_not_recorded_if_a_file_changes_meanwhile(checkout):
 # Retries --------------------------------------------------------------------------------------------------------------
 
 FAILING_ONCE = """
-import pathlib, socket, pytest, pytest_timeout
+import contextlib, pathlib, socket, pytest, pytest_timeout
 from tests.support.patience import DeadlineExceeded
+from tests.support.processes.polling import until
+
+@contextlib.contextmanager
+def timing_out_on_exit():
+    try:
+        yield
+    finally:
+        raise TimeoutError
+
+def assert_equal():
+    assert 1 == 2
 
 def is_first_run():
     return not pathlib.Path("has_run").exists() and not pathlib.Path("has_run").touch()
@@ -184,6 +200,9 @@ def test_second():
         ("@pytest.mark.real", "raise DeadlineExceeded", "pass", "-p xdist -n 1", True),
         ("@pytest.mark.real", "pytest.fail(pytest_timeout.PYTEST_FAILURE_MESSAGE)", "pass", "", True),
         ("@pytest.mark.real", "assert 1 == 2", "pass", "", False),
+        ("@pytest.mark.real", "with timing_out_on_exit(): assert 1 == 2", "pass", "", False),
+        ("@pytest.mark.real", "until(lambda: False, 'true', 0)", "pass", "", True),
+        ("@pytest.mark.real", "until(assert_equal, 'equal', 0)", "pass", "", False),
         ("@pytest.mark.real", "raise DeadlineExceeded", "assert 1 == 2", "", False),
         ("@pytest.mark.real", "raise DeadlineExceeded", "pass", "--exitfirst", False),
         ("", "raise DeadlineExceeded", "pass", "", False),

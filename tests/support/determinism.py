@@ -24,6 +24,12 @@ def _refuse_connection(_socket: socket.socket, address: object) -> None:
 
 
 def _is_timeout(error: BaseException) -> bool:
+    """Return whether `error` is a timeout, other than one of the cleanup after a failed assertion."""
+    earlier = error.__context__
+    while earlier is not None:
+        if type(earlier) is AssertionError:
+            return False
+        earlier = earlier.__context__
     is_past_limit = isinstance(error, pytest.fail.Exception) and "from pytest-timeout" in str(error)
     return is_past_limit or isinstance(error, _TIMEOUTS)
 

@@ -29,8 +29,8 @@ def until(
 
     A failed assertion or an error of a client or socket counts as false.
 
-    Raises: DeadlineExceeded after the scaled `timeout_s`, or a plain AssertionError if `holds` raises `GiveUp`. The message
-        has `what`, the last error and `details()`.
+    Raises: DeadlineExceeded after the scaled `timeout_s`, or a plain AssertionError if `holds` raises `GiveUp` or its
+        last call has failed an assertion. The message has `what`, the last error and `details()`.
     """
     began_s, reason = time.monotonic(), ""
 
@@ -38,14 +38,16 @@ def until(
         return f"not {what} after {time.monotonic() - began_s:.0f} s{reason}\n{details()}".rstrip()
 
     while True:
+        has_failed_assertion = False
         try:
             if found := holds():
                 return found
         except (redis.RedisError, OSError, AssertionError) as error:
             reason = f": {error!r}"
+            has_failed_assertion = type(error) is AssertionError
         except GiveUp as error:
             reason = f": {error}"
             raise AssertionError(describe_failure()) from None
         if time.monotonic() - began_s > scale_timeout(timeout_s):
-            raise DeadlineExceeded(describe_failure())
+            raise (AssertionError if has_failed_assertion else DeadlineExceeded)(describe_failure())
         time.sleep(interval_s)

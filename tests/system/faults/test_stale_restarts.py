@@ -45,7 +45,7 @@ def test_writes_survive_when_the_node_with_older_data_restarts_first(stale, owne
         until(lambda: f"has not synced with its primary {owner_id}" in log.read_text(), "waiting for the owner")
 
         launcher.execute(LauncherCommand("start", owner))
-        assert until(lambda: clients[owner].get(KEY), "served by the owner again") == b"new"
+        assert until(lambda: clients[owner].mget(KEY), "served by the owner again") == [b"new"]
         until(lambda: clients[stale].readonly() and clients[stale].get(KEY) == b"new", "copied to the stale node")
 
 
