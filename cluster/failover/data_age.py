@@ -4,8 +4,8 @@ Redis counts from the last contact with the primary. New contact alone proves no
 a replica whose data is too old, for example to import a slot, and those writes may come last in a long backlog.
 
 So data that is too old stays so until the replica has reached an offset that its primary has reported on the bus. Data from
-before this process started has an unknown age, and counts as too old. A full sync makes the data as old as that sync's
-start. The primary, in turn, waits for a replica for as long after their last contact (`write_confirmation.py`).
+before this process started has an unknown age, and counts as too old. A full sync ends that too, unless it began too long
+ago. The primary, in turn, waits for a replica until their last contact is too long ago (`write_confirmation.py`).
 """
 
 from __future__ import annotations
