@@ -5,13 +5,12 @@ a replica whose data is too old, for example to import a slot, and those writes 
 
 So data that is too old stays so until the replica has reached an offset that its primary has reported on the bus. Data from
 before this process started has an unknown age, and counts as too old. A full sync ends that too, unless it began too long
-ago. The primary, in turn, waits for a replica until their last contact is too long ago (`write_confirmation.py`).
+ago. The primary, in turn, waits for as long as a replica could count its data as recent (`write_confirmation.py`).
 """
 
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
 
 _LONG_AGO_MS = -(2**62)
@@ -29,29 +28,15 @@ def is_unknown(core: ClusterCore) -> bool:
 
 def get_current_until_ms(core: ClusterCore) -> int | None:
     """Return when this replica's data was last known to be up to date, or None if it has never had a link."""
-    times = (_get_contact_ms(core), core.history.current_until_ms)
+    times = (core.replication_link.last_io_ms, core.history.current_until_ms)
     return min((time_ms for time_ms in times if time_ms is not None), default=None)
-
-
-def _get_contact_ms(core: ClusterCore) -> int | None:
-    """Return when this replica was last in contact with its primary, or None if it has never had a link.
-
-    Input can arrive late, during a partition. It counts only up to the last ping that the primary or a majority has
-    answered, because the primary may have flagged this replica as FAIL one node timeout after that.
-    """
-    input_ms = core.replication_link.last_io_ms
-    primary = core.myself.primary
-    if input_ms is None or primary is None or input_ms <= primary.acked_ping_ms + core.settings.node_timeout_ms:
-        return input_ms
-    answered_ms = max(primary.acked_ping_ms, lease.majority_acked_ms(core))
-    return min(input_ms, answered_ms + core.settings.node_timeout_ms) if answered_ms else input_ms
 
 
 def on_link_reported(core: ClusterCore, link: ReplicationLinkState, now_ms: int) -> None:
     """Record the new state of the replication `link`, and let its contact count only if the data is recent enough."""
     history = core.history
     was_streaming = history.synced_with is not None and core.replication_link.connected
-    if not was_streaming or _has_expired(core, _get_contact_ms(core), now_ms):
+    if not was_streaming or _has_expired(core, core.replication_link.last_io_ms, now_ms):
         history.needed_offset = None
     if is_too_old(core, now_ms):
         history.current_until_ms = get_current_until_ms(core)

@@ -81,7 +81,8 @@ def list_present_and_future_candidates(
 
     A node that was suspended or partitioned during a failover is not this node's replica yet. When it returns, it can be
     elected with the data and the slots that it had. `get_contact_ms` returns a member's last request on a replication link.
-    Its data can be that recent, however long it has been flagged as FAIL.
+    However long it has been flagged as FAIL, it counts for twice the validity after that: what this node has sent can arrive
+    just before the validity ends, and begin it anew.
     """
     myself = core.myself
     peers = [
@@ -111,7 +112,8 @@ def _select_electable(
         if not member.is_failed or not settings.replica_validity_factor:
             return False
         contact_ms = 0 if get_contact_ms is None else get_contact_ms(member.id)
-        return now_ms - max(member.fail_since_ms, contact_ms) > max_data_age_ms
+        has_recent_contact = contact_ms > 0 and now_ms - contact_ms <= 2 * max_data_age_ms
+        return not has_recent_contact and now_ms - member.fail_since_ms > max_data_age_ms
 
     return [member for member in members if not member.flags & excluded and not is_too_old(member)]
 

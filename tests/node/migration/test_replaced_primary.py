@@ -197,7 +197,7 @@ def test_import_waits_for_a_replica_that_failed_long_ago_until_its_last_contact_
     else:
         replica.loop.suspend()
     assert not import_key(shards, ME)
-    shards.advance(5000)
+    shards.advance(20_000)
     assert shards.nodes[ME].info("connected_slaves") == (1 if link == "silent" else 0)
     assert import_key(shards, ME)
 
@@ -206,7 +206,7 @@ def test_snapshot_that_a_suspended_replica_loads_is_as_old_as_its_sync():
     shards, replica = restart_replica_that_stays_flagged()
     shards.until(lambda: shards.nodes[ME].info("connected_slaves") == 1)
     replica.loop.suspend()
-    shards.advance(TOO_OLD_MS)
+    shards.advance(2 * TOO_OLD_MS)
     assert import_key(shards, ME)
     kill(shards, ME)
     shards.network.unreachable.clear()
@@ -216,7 +216,7 @@ def test_snapshot_that_a_suspended_replica_loads_is_as_old_as_its_sync():
     assert replica.node.replication.replica_side.full_sync_ms is not None
 
 
-def test_input_that_arrives_late_in_a_partition_does_not_refresh_old_data():
+def test_import_waits_while_late_input_could_make_a_partitioned_replica_electable():
     shards = Shards(cluster_replica_validity_factor="6", repl_ping_replica_period="1")
     shards.advance(3000)
     shards.query(C, "SET", "a", 1)
@@ -236,6 +236,7 @@ def test_input_that_arrives_late_in_a_partition_does_not_refresh_old_data():
     stream._deliver_chunk()
     shards.advance(30)
     stream.is_stalled = True
+    assert not import_key(shards, ME)
     assert import_key(shards, ME)
     kill(shards, ME)
     shards.network.on_connect = shards.links.append
