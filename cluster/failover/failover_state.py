@@ -52,8 +52,7 @@ class ReplicationLinkState(Struct, frozen=True):
     connected: bool
     """The replica is receiving its primary's stream."""
     last_io_ms: int | None
-    """When the last byte arrived or the connection ended. None if it never connected, and so has no data to fail over
-    with."""
+    """When the last byte of the stream arrived. None if it never connected, and so has no data to fail over with."""
     full_sync_ms: int | None = None
     """When the latest completed full sync from this primary began, or None if there has been none."""
 

@@ -106,6 +106,8 @@ class ReplicaSide(ReplicaSideFields):
         self._stalled_ms: int | None = None
         """When a stall began after which the primary has sent nothing new, or None."""
         self._down_since_ms: int | None = None if not self._has_history else core.io.monotonic_ms()
+        self._earlier_input_ms = self._down_since_ms
+        """While the link is down: when its last input arrived."""
 
     def resume_from_disk(self, database: Database, age_ms: int) -> None:
         """Make the next PSYNC ask for a partial resync, because the data and its offset were loaded from disk.
@@ -115,7 +117,7 @@ class ReplicaSide(ReplicaSideFields):
         """
         self.database = database
         self._has_history = True
-        self._down_since_ms = self._core.io.monotonic_ms() - age_ms
+        self._down_since_ms = self._earlier_input_ms = self._core.io.monotonic_ms() - age_ms
 
     # Called by the socket's owner -------------------------------------------------------------------------------------
 
@@ -137,8 +139,8 @@ class ReplicaSide(ReplicaSideFields):
 
     @property
     def last_contact_ms(self) -> int | None:
-        """The monotonic time at which the primary last sent data or the link went down; None if it was never up."""
-        contact_ms = self.last_io_ms if self.is_connected else self._down_since_ms
+        """The monotonic time at which the primary's stream last arrived. None if the link was never up."""
+        contact_ms = self.last_io_ms if self.is_connected else self._earlier_input_ms
         return contact_ms if contact_ms is None or self._stalled_ms is None else min(contact_ms, self._stalled_ms)
 
     def on_stalled(self, duration_ms: int) -> None:
@@ -283,6 +285,7 @@ class ReplicaSide(ReplicaSideFields):
                 self._drain()  # Data that was received must not be lost with the connection.
         if self.is_connected:
             self._down_since_ms = self._core.io.monotonic_ms()
+            self._earlier_input_ms = self.last_io_ms
             self.retry_ms = _RETRY_FIRST_MS
         else:
             self.retry_ms = min(self.retry_ms * 2, _RETRY_MAX_MS)

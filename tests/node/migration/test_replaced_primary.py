@@ -216,7 +216,8 @@ def test_snapshot_that_a_suspended_replica_loads_is_as_old_as_its_sync():
     assert replica.node.replication.replica_side.full_sync_ms is not None
 
 
-def test_import_waits_while_late_input_could_make_a_partitioned_replica_electable():
+@pytest.mark.parametrize("is_link_closed", [False, True])
+def test_import_waits_while_late_input_could_make_a_partitioned_replica_electable(is_link_closed):
     shards = Shards(cluster_replica_validity_factor="6", repl_ping_replica_period="1")
     shards.advance(3000)
     shards.query(C, "SET", "a", 1)
@@ -229,7 +230,8 @@ def test_import_waits_while_late_input_could_make_a_partitioned_replica_electabl
 
     for link in shards.links:
         stall(link)
-    (stream,) = (link.down for link in stalled if link.up.remote[1] == PORTS[ME])
+    (replication,) = (link for link in stalled if link.up.remote[1] == PORTS[ME])
+    stream = replication.down
     shards.network.on_connect = stall
     shards.advance(12_000)
     stream.is_stalled = False
@@ -237,6 +239,8 @@ def test_import_waits_while_late_input_could_make_a_partitioned_replica_electabl
     shards.advance(30)
     stream.is_stalled = True
     assert not import_key(shards, ME)
+    if is_link_closed:
+        replication.cut()  # That is no contact.
     assert import_key(shards, ME)
     kill(shards, ME)
     shards.network.on_connect = shards.links.append
