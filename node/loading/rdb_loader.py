@@ -278,10 +278,10 @@ class RdbLoader:
             ctime = self.aux_fields.get(b"ctime", b"")
             age_ms = max(0, core.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0
             replication.restore_position(replid.decode(), int(offset), db_index, age_ms, as_replica=self._is_replica)
-            if core.cluster is not None and SHARD_AUX_FIELD in self.aux_fields:
-                core.cluster.on_data_loaded(shard.decode("latin-1"), int(offset))
         elif is_replication_offset(offset):
             replication.restore_offset(int(offset))
+        if core.cluster is not None and SHARD_AUX_FIELD in self.aux_fields and is_replication_offset(offset):
+            core.cluster.on_data_loaded(shard.decode("latin-1"), int(offset))
         replication.restore_history(read_aux_history(self.aux_fields), shard.decode("latin-1"))
         self.saved_offset = replication.offset
 

@@ -580,7 +580,9 @@ class Replication(ReplicationFields):
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
         self.history = history
         self.rdb_saver.allow_saving(True)
-        if is_rewound and self._core.cluster is not None and not self._core.config.appendonly:
+        cluster = self._core.cluster
+        has_moved = cluster is not None and cluster.data_shard_name != cluster.shard_name
+        if (is_rewound or has_moved) and cluster is not None and not self._core.config.appendonly:
             # After a restart, the old file's offset would make this node seem to be ahead of those that have the data.
             self.rdb_saver.replace_outdated_file()
         self.primary_side.reset_required_levels()

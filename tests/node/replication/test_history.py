@@ -89,6 +89,33 @@ def test_history_of_another_shards_file_does_not_count():
     assert restart(shards, ME)[0] == 0
 
 
+@pytest.mark.parametrize("stage", ["assigned", "synced", "promoted"])
+def test_empty_file_that_a_replica_has_saved_outside_its_shard_does_not_win(stage):
+    """The file that FLUSHALL saves has an offset, but no replication ID."""
+    shards = start_shards(save="3600 1")
+    primary, replica = shards.nodes[ME], shards.nodes[D]
+    primary.run("SAVE")
+    shards.query(ME, "SET", "{b}unsaved", "x" * 1000)
+    shards.settle()
+    replica.run("CLUSTER", "REPLICATE", "NO", "ONE")
+    shards.advance(1000)
+    replica.run("FLUSHALL")
+    shards.query(ME, "SET", "{b}later", "x" * 1000)  # So that the sync does not lower the replica's offset.
+    if stage == "assigned":
+        shards.network.unreachable.add(PORTS[ME])
+    replica.run("CLUSTER", "REPLICATE", ME)
+    shards.advance(2000)
+    assert (replica.info("master_link_status") == "up") == (stage != "assigned")
+    shards.network.unreachable.clear()
+    if stage == "promoted":
+        fail_over(shards)
+    primary.loop.close()
+    restart(shards, D)
+    restart(shards, ME)
+    shards.advance(5000)
+    assert [shards.pipeline(node_id, "READONLY", f"GET {KEY}")[1] for node_id in (ME, D)] == [b"1", b"1"]
+
+
 @pytest.mark.parametrize("node_id", [ME, D])
 def test_node_that_is_reset_takes_no_history_into_its_next_cluster(node_id):
     shards = start_shards()
