@@ -245,7 +245,10 @@ SUPPORTED = {
     "repl-diskless-sync-max-replicas": (
         "Start a delayed full sync as soon as this many replicas are waiting. 0: always wait for the whole delay."
     ),
-    "repl-ping-replica-period": "Seconds between a primary's pings to its replicas.",
+    "repl-ping-replica-period": (
+        "Seconds between a primary's pings to its replicas. Use one value in a shard, because a replica allows for its own "
+        "when it judges the age of its data."
+    ),
     "repl-timeout": "Seconds of silence after which a primary or replica closes the replication link.",
     "replica-announce-ip": "Address that a replica reports to its primary. Empty: the address that it connects from.",
     "replica-announce-port": "Port that a replica reports to its primary. 0: the actual port.",

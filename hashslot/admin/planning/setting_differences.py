@@ -23,6 +23,7 @@ SAFETY_SETTINGS = {
     "maxmemory": "how many keys fit after a failover",
     "maxmemory-policy": "whether keys are evicted",
     "cluster-node-timeout": "how long a partitioned primary accepts writes",
+    "repl-ping-replica-period": "whether the replica of an idle primary counts as recent enough to replace it",
 }
 """The settings that are compared, each with what it decides."""
 
