@@ -10,8 +10,6 @@ import pytest
 from tests.support.engines.connections import ClientConnection, ServedNode, TransportClient
 from tests.support.harness import START_MS
 
-pytestmark = pytest.mark.real
-
 HOUR_MS = 3_600_000
 MORE_THAN_BUFFERED = 5_000_000
 """More bytes than the kernel holds for a connection with a small receive buffer. To read them, the node must write."""

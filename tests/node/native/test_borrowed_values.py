@@ -10,8 +10,6 @@ from hashslot.node.protocol.resp import encode_request
 from tests.node.native.handler_comparison import seeded_random
 from tests.support.engines.connections import ServedNode, SocketClient
 
-pytestmark = pytest.mark.real
-
 _SIZE = 5000
 _OLD, _NEW = "a" * _SIZE, "b" * _SIZE
 

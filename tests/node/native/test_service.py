@@ -28,8 +28,6 @@ from tests.support.engines.connections import (
 )
 from tests.support.fakes.connection_fakes import FakeLeaseCluster
 
-pytestmark = pytest.mark.real
-
 
 @pytest.fixture(params=["native", "front", "plain"])
 def served(request: pytest.FixtureRequest) -> ServedNode:

@@ -96,7 +96,6 @@ def test_blocked_request_is_logged_as_one_call() -> None:
     assert times == [5, 10], "the first one was tried twice"
 
 
-@pytest.mark.real
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
 def test_large_requests_and_replies_are_logged(kind: str) -> None:
     settings = {"commandlog-request-larger-than": "1000", "commandlog-reply-larger-than": "2000"}
@@ -111,7 +110,6 @@ def test_large_requests_and_replies_are_logged(kind: str) -> None:
     assert not log.slow.entries
 
 
-@pytest.mark.real
 def test_native_requests_are_logged_in_order() -> None:
     served = ServedNode(native=True, settings=EVERYTHING)
     wire = served.connect()

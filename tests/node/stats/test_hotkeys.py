@@ -70,7 +70,6 @@ def test_hot_key_is_found_among_many_cold_keys() -> None:
     assert sums.get_top(1) == [(b"hot", _KEYS_MAX // 2)]
 
 
-@pytest.mark.real
 def test_native_requests_are_counted_while_tracking() -> None:
     served = ServedNode(native=True)
     wire = served.connect()

@@ -72,7 +72,6 @@ def test_pending_shutdown_reports_its_remaining_time() -> None:
     assert "shutdown_in_milliseconds" not in get_info_fields(redis, "server")
 
 
-@pytest.mark.real
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
 def test_client_list_reports_a_connections_traffic(kind: str) -> None:
     served = ServedNode(native=kind == "native", front=kind == "front")
@@ -89,7 +88,6 @@ def test_client_list_reports_a_connections_traffic(kind: str) -> None:
     assert (stats.event_loop_cycles > 0) is (kind != "plain") and (stats.event_loop_ns > 0) is (kind != "plain")
 
 
-@pytest.mark.real
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
 def test_paused_client_is_listed_with_its_pending_command(kind: str) -> None:
     served = ServedNode(native=kind == "native", front=kind == "front")
@@ -108,7 +106,6 @@ def test_unread_output_is_reported_as_the_reply_list() -> None:
     assert (reported["obl"], reported["oll"], reported["omem"]) == ("0", "3", "40000")
 
 
-@pytest.mark.real
 @pytest.mark.parametrize("kind", ["native", "plain"])
 @pytest.mark.parametrize("look", READ_REQUESTS.split(" | "))
 def test_size_and_membership_reads_update_the_idle_time(kind: str, look: str) -> None:
