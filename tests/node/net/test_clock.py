@@ -40,7 +40,8 @@ def test_freezegun_does_not_stop_the_ticks_on_a_system_without_posix_clocks(monk
     with ExitStack() as stack:
         steps = [
             lambda: clock.__spec__.loader.exec_module(copy),
-            lambda: stack.enter_context(freezegun.freeze_time("2020-01-01")),
+            # freezegun reads every attribute of every module, and one of testcontainers' connects to Docker.
+            lambda: stack.enter_context(freezegun.freeze_time("2020-01-01", ignore=["testcontainers"])),
         ]
         for step in steps if is_imported_first else reversed(steps):
             step()

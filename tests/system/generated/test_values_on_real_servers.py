@@ -20,6 +20,8 @@ from tests.support.processes.servers import start
 from tests.support.seeds import FUZZ_SEED
 from tests.system.generated.requests import generate_command
 
+pytestmark = pytest.mark.real
+
 RDB_VERSIONS = {"redis": 10, "redis8": 12, "valkey": 80}
 EMPTIED_NODE = ["XADD s 1 f v", "XADD s 2 f v", "XDEL s 2", "XTRIM s MINID 2"]
 _FUTURE_MS = 3_000_000_000_000
