@@ -20,7 +20,6 @@ from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import to_command_line_args
-from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.planning.load_plan import LoadPlan
 from hashslot.admin.planning.moves import MoveError
 from hashslot.admin.planning.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
@@ -31,6 +30,7 @@ from hashslot.admin.synchronous import require_synchronous_targets
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
+from hashslot.health.checks import format_slots
 
 _POLL_S = 0.05
 _MEMORY_DUTY_CYCLE = 0.1

@@ -9,11 +9,11 @@ import click
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError
-from hashslot.admin.planning.observed import ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import reply_to_text
 from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import ObservedNode
 
 _NOT_SAVED = "(not saved to a configuration file, so a restart resets it)"
 

@@ -113,9 +113,9 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     from hashslot.admin import display
     from hashslot.admin.discarded_sets import list_sets, listing_to_json
     from hashslot.admin.health_check import check_cluster
-    from hashslot.admin.planning.checks import has_errors
-    from hashslot.admin.planning.remedies import format_remedies
     from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.health.checks import has_errors
+    from hashslot.health.remedies import format_remedies
 
     with RemoteCluster(entry, connect_options) as remote:
         remote.let_gossip_settle(wait)
@@ -209,8 +209,8 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
     from hashslot.admin.planning import moves
-    from hashslot.admin.planning.observed import ObservedCluster
     from hashslot.admin.resharding import find_source_or_target, parse_slot_list
+    from hashslot.health.observed import ObservedCluster
 
     if (slots is None) == (ranges is None) or (ranges is not None and source_lists):
         raise click.UsageError("give either --slots (optionally with --from) or --ranges")
@@ -323,8 +323,8 @@ def rebalance(
       hashslot cluster rebalance 127.0.0.1:7000 --by requests --watch
     """
     from hashslot.admin.planning import moves
-    from hashslot.admin.planning.observed import ObservedCluster
     from hashslot.admin.resharding import find_primary, parse_weights
+    from hashslot.health.observed import ObservedCluster
 
     named_weights = parse_weights(weights)
     _check_load_options(by, {"threshold": threshold, **more_options})

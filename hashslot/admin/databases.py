@@ -11,10 +11,10 @@ from itertools import count, takewhile
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
-from hashslot.admin.planning.checks import Problem, Severity
-from hashslot.admin.planning.observed import ObservedNode
 from hashslot.client.replies import parse_info_fields
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import Problem, Severity
+from hashslot.health.observed import ObservedNode
 
 
 def parse_keyspace(reply: Any) -> dict[int, int]:

@@ -15,10 +15,10 @@ from hashslot.formats.quantities import format_count
 
 if TYPE_CHECKING:
     from hashslot.admin.discarded_restore import SetRestorer
-    from hashslot.admin.planning.discarded import DiscardedListing, StoredSet
     from hashslot.admin.remote_cluster import RemoteCluster
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
+    from hashslot.health.discarded import DiscardedListing, StoredSet
 
 discarded_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""
@@ -120,7 +120,7 @@ def dismiss_discarded(
 def _print_sets(remote: RemoteCluster, listing: DiscardedListing, sets: Sequence[StoredSet]) -> None:
     """Print a line for each of these `sets` of discarded keys, and for each node that has failed to list its sets."""
     from hashslot.admin import display
-    from hashslot.admin.planning.discarded import describe_set
+    from hashslot.health.discarded import describe_set
 
     for stored in sets:
         display.print_line(describe_set(remote.observed, stored))

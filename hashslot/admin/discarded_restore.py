@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminError
 from hashslot.admin.discarded_sets import read_file
-from hashslot.admin.planning.discarded import StoredSet
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.restoring.inspector import KeyInspector, KeySurvey
 from hashslot.admin.restoring.tally import RestoreTally
 from hashslot.admin.restoring.writer import KeyWriter
 from hashslot.cluster.discarded_keys import FOOTER_BYTES
+from hashslot.health.discarded import StoredSet
 from hashslot.node.binary.crc64 import crc64
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.raw_values import RawRdbReader

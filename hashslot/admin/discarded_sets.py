@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 
 from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
-from hashslot.admin.planning.discarded import DiscardedListing, StoredSet, sort_for_restore
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.discarded_keys import DiscardedSet
 from hashslot.gossip.ids import NodeId
+from hashslot.health.discarded import DiscardedListing, StoredSet, sort_for_restore
 
 
 def list_sets(cluster: RemoteCluster) -> DiscardedListing:

@@ -7,13 +7,13 @@ import time
 from hashslot.admin import display, resharding
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.checks import format_slots
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.admin.results import require_working
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import format_slots
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 _ATTEMPT_S = 7.0
 """How long to wait for each attempt. A node abandons a manual failover after 5 s, and reports that only in its log."""

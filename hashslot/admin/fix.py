@@ -11,8 +11,6 @@ from hashslot.admin import display
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
-from hashslot.admin.planning.checks import has_errors
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.planning.repairs import (
     RepairPlan,
     describe_surviving_replica,
@@ -27,6 +25,8 @@ from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import has_errors
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 _SETTLE_S = 15.0
 

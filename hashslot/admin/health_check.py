@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from hashslot.admin.connection import AdminError
-from hashslot.admin.planning.discarded import DiscardedListing
-from hashslot.admin.planning.setting_differences import SAFETY_SETTINGS, find_setting_differences
-from hashslot.admin.planning.verdict import ClusterVerdict, judge_cluster
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.gossip.ids import NodeId
+from hashslot.health.discarded import DiscardedListing
+from hashslot.health.setting_differences import SAFETY_SETTINGS, find_setting_differences
+from hashslot.health.verdict import ClusterVerdict, judge_cluster
 
 
 def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays: bool = False) -> ClusterVerdict:

@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
-from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import format_slots
 
 MIGRATE_TIMEOUT_S = 60.0
 _MAX_IDLE_ROUNDS = 50

@@ -8,16 +8,16 @@ from functools import partial
 
 from hashslot.admin.connection import UNEXPECTED_PASSWORD, AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.discarded_sets import has_no_sets, list_sets
-from hashslot.admin.planning.checks import format_slots
 from hashslot.admin.planning.durability import format_options
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
-from hashslot.admin.planning.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.admin.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query_node, reply_to_dict
 from hashslot.admin.results import require_working
 from hashslot.admin.synchronous import fetch_needed_settings
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.sentences import end_sentence
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.health.checks import format_slots
+from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.node.net.sockets import is_loopback
 
 EMPTY_TIMEOUT_S = 5.0

@@ -187,7 +187,7 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
     from hashslot.admin.planning.moves import MoveError
-    from hashslot.admin.planning.observed import NodeLookupError
+    from hashslot.health.observed import NodeLookupError
 
     try:
         run()

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hashslot.admin.connection import AdminConnection
-from hashslot.admin.planning.observed import NodeEntry
 from hashslot.client.replies import reply_to_text
 from hashslot.formats.host_port import HostPort, split_host_port
+from hashslot.health.observed import NodeEntry
 from hashslot.node.net.sockets import is_loopback
 
 ANNOUNCE_SETTINGS = "cluster-announce-*"

@@ -8,14 +8,14 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply
-from hashslot.admin.planning.checks import find_problems
-from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import find_problems
+from hashslot.health.observed import ObservedCluster
 
 TRANSIENT_ERRORS = ("MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING")
 """The errors after which a request has not run, and may succeed later or on another node."""

@@ -30,7 +30,12 @@ from hashslot.admin.databases import (
     require_databases,
 )
 from hashslot.admin.own_address import ANNOUNCE_SETTINGS, find_internal_address
-from hashslot.admin.planning.checks import (
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import parse_info_fields, reply_to_text
+from hashslot.formats.host_port import HostPort
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import (
     Problem,
     Severity,
     find_conflicting_claims,
@@ -38,7 +43,7 @@ from hashslot.admin.planning.checks import (
     find_problems,
     find_uncovered_slots,
 )
-from hashslot.admin.planning.observed import (
+from hashslot.health.observed import (
     WRITE_SETTINGS,
     NodeEntry,
     NodesReplyError,
@@ -49,11 +54,6 @@ from hashslot.admin.planning.observed import (
     may_hide_write_error,
     parse_nodes_reply,
 )
-from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import parse_info_fields, reply_to_text
-from hashslot.formats.host_port import HostPort
-from hashslot.gossip.ids import NodeId
-from hashslot.gossip.messages import SLOT_COUNT
 
 SETTLE_TIMEOUT_S = 30.0
 _POLL_S = 0.1

@@ -13,11 +13,11 @@ from hashslot.admin.classic_move import ProgressReporter, announce_owner, close_
 from hashslot.admin.connection import AdminError, CommandArg, raise_first_error
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions, OnConflict
-from hashslot.admin.planning.checks import format_slots
-from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.planning.repairs import PlannedMeet, SlotRepair
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import format_slots
+from hashslot.health.observed import ObservedCluster
 
 BATCH_SLOTS = 64
 """Slots repaired together: few enough to finish soon after Ctrl-C, and enough to need few round trips."""

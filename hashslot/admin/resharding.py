@@ -11,15 +11,15 @@ from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.checks import KeyCounts, find_blocking_problems
 from hashslot.admin.planning.moves import Move, MoveError
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import report_evictions, require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover, choose_protocol
 from hashslot.admin.synchronous import require_synchronous_targets
 from hashslot.cluster.slots import SlotError, parse_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import KeyCounts, find_blocking_problems
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 
 def build_move_options(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> MoveOptions:

@@ -13,13 +13,13 @@ from contextlib import contextmanager
 from hashslot.admin import membership
 from hashslot.admin.connection import AdminError
 from hashslot.admin.planning.moves import Move, plan_reshard, plan_reshard_from_largest
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import has_running_migration
 from hashslot.admin.synchronous import wait_until_in_sync
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 _REPLICA_MIGRATION = "cluster-allow-replica-migration"
 _POLL_S = 0.1

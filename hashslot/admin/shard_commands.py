@@ -8,13 +8,13 @@ from hashslot.admin import display, membership, resharding, resizing, synchronou
 from hashslot.admin.connection import AdminError, NodeUnreachable
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.planning.moves import plan_evacuation
-from hashslot.admin.planning.observed import NodeLookupError, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import MoveOptions
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.addresses import parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
+from hashslot.health.observed import NodeLookupError, ObservedNode
 
 
 def run_add_shard(

@@ -17,9 +17,9 @@ from hashslot.admin.planning.durability import (
     list_needed_settings,
 )
 from hashslot.admin.planning.moves import Move
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.client.replies import parse_info_fields
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 
 def fetch_durability(cluster: RemoteCluster, node: ObservedNode) -> NodeDurability:

@@ -18,13 +18,13 @@ from msgspec.structs import replace
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.checks import find_problems
-from hashslot.admin.planning.observed import ObservedCluster
-from hashslot.admin.planning.verdict import list_obstacles
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
+from hashslot.health.checks import find_problems
+from hashslot.health.observed import ObservedCluster
+from hashslot.health.verdict import list_obstacles
 from hashslot.local import ports
 from hashslot.local.children import ChildNode
 from hashslot.local.cluster_setup import ClusterSetup

@@ -14,7 +14,6 @@ from contextlib import closing, suppress
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
-from hashslot.admin.planning.observed import ObservedNode
 from hashslot.changes.aof_switch import is_aof_on, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.node_settings import build_node_config, require_settings
@@ -22,6 +21,7 @@ from hashslot.changes.restart_plan import explain_missing_contact
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.sentences import end_sentence
+from hashslot.health.observed import ObservedNode
 from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
 from hashslot.local.node_options import group_options

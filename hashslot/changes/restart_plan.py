@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.gossip.ids import NodeId
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 
 def order_restarts(observed: ObservedCluster, nodes: Collection[NodeId]) -> list[ObservedNode]:

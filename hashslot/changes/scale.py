@@ -13,7 +13,6 @@ from hashslot.admin.fix import fix_cluster
 from hashslot.admin.memory_usage import predict_overflows
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.planning.moves import Move
-from hashslot.admin.planning.observed import ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import MoveOptions
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
@@ -23,6 +22,7 @@ from hashslot.changes.setting_changes import find_unmet_minimum
 from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import Address
+from hashslot.health.observed import ObservedNode
 from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
 from hashslot.node.settings.config import Config

@@ -21,8 +21,8 @@ from hashslot.local.run_directory import LocalServerError
 
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
+    from hashslot.health.summary import HealthSummary
     from hashslot.local.running import RunningServer
-    from hashslot.local.summary import HealthSummary
 
 _FOLLOW_INTERVAL_S = 0.2
 SELECTION = combine_options(
@@ -107,8 +107,8 @@ def _check_server(server: RunningServer, login: Sequence[str]) -> tuple[RunningS
 
 def _print_statuses(checked: Sequence[tuple[RunningServer, HealthSummary]]) -> None:
     """Print a table of the `checked` servers, and the reason and the remedies for each that is not healthy."""
-    from hashslot.admin.planning.remedies import format_remedies
     from hashslot.formats.tables import format_table
+    from hashslot.health.remedies import format_remedies
 
     rows = [
         (server.url, server.kind, str(len(server.nodes)), summary.health, server.command, server.directory)

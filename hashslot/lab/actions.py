@@ -15,7 +15,6 @@ from functools import partial
 from statistics import mode
 
 from hashslot.admin.options import to_command_line_args
-from hashslot.admin.planning.zones import choose_zones_for_shard
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
@@ -23,6 +22,7 @@ from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.units import has_time_unit
+from hashslot.health.zones import choose_zones_for_shard
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import InvalidLoadError, parse_load

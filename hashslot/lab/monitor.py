@@ -15,19 +15,19 @@ from contextlib import suppress
 
 from msgspec import to_builtins
 
-from hashslot.admin.planning.observed import (
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
+from hashslot.formats.host_port import HostPort
+from hashslot.formats.quantities import choose_form
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.observed import (
     NodesReply,
     NodesReplyError,
     build_observed_node,
     merge_observed_nodes,
     parse_nodes_reply,
 )
-from hashslot.admin.planning.verdict import list_obstacles
-from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
-from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
-from hashslot.formats.host_port import HostPort
-from hashslot.formats.quantities import choose_form
-from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.verdict import list_obstacles
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame, LabMetrics

@@ -10,11 +10,11 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hashslot.admin.planning.observed import NodeEntry, NodesReply, get_server_name
 from hashslot.admin.remote_cluster import reply_to_dict
 from hashslot.cluster.slots import expand_ranges
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.observed import NodeEntry, NodesReply, get_server_name
 
 MIGRATION_QUERIES = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
 """Commands that list atomic slot migrations. Valkey 9 and hashslot support the first, Redis 8.4 the second."""

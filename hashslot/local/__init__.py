@@ -1,1 +1,1 @@
-"""Clusters of local processes, for `hashslot up`, the fixtures, the lab and `verify`: launching, faults and health."""
+"""Clusters of local processes, for `hashslot up`, the fixtures, the lab and `verify`."""

@@ -23,11 +23,11 @@ from msgspec.structs import replace
 
 from hashslot.formats.host_port import split_host_port
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.health.node_status import StatusFields
 from hashslot.local import cluster_dir, ports
 from hashslot.local.children import ChildNode, build_node_program, format_node_command
 from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_process
-from hashslot.local.health import StatusFields
 from hashslot.local.messages import LaunchOptions
 from hashslot.local.start_requests import lock_starts
 from hashslot.local.startup import ClusterStartup, wait_for_node_id

@@ -11,7 +11,7 @@ import msgspec
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.discarded_keys import DiscardedSet
-from hashslot.local.health import STATUS_REQUESTS, TLS_REFUSAL, StatusFields, parse_status
+from hashslot.health.node_status import STATUS_REQUESTS, TLS_REFUSAL, StatusFields, parse_status
 
 if TYPE_CHECKING:
     import ssl

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import Address
+from hashslot.health.node_status import StatusFields, choose_common_target, explain_not_ready, parse_members
 from hashslot.local.cluster_dir import StoredMember
 from hashslot.local.errors import LaunchError
-from hashslot.local.health import StatusFields, choose_common_target, explain_not_ready, parse_members
 from hashslot.local.probe import StatusProbe
 
 if TYPE_CHECKING:

@@ -15,12 +15,12 @@ from enum import Enum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.admin.planning.checks import format_slots
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
+from hashslot.health.checks import format_slots
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 
 class ReplacementAction(Enum):

@@ -9,11 +9,11 @@ from pathlib import Path
 from msgspec import Struct, convert
 
 from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.health.summary import HealthSummary
 from hashslot.local.children import LOG_FILE, SECRET_FILE
 from hashslot.local.detached import find_detached
 from hashslot.local.node_options import choose_admin_login, share_includes
 from hashslot.local.run_directory import LocalServerError, has_launcher, read_own_record, read_records
-from hashslot.local.summary import HealthSummary
 from hashslot.local.survey import survey_health
 from hashslot.node.access.launcher_login import CONTROL_USER
 

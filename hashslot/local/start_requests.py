@@ -19,11 +19,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import IO, Literal
 
+from hashslot.health.node_status import StatusFields
 from hashslot.local import cluster_dir
 from hashslot.local.children import ChildNode, build_node_program, format_node_command
 from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LauncherExited, LaunchError, describe_refused_process
-from hashslot.local.health import StatusFields
 from hashslot.local.readiness import require_admission
 from hashslot.local.run_directory import has_launcher
 from hashslot.local.startup import ClusterStartup

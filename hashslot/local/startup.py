@@ -13,11 +13,11 @@ from contextlib import closing
 
 from hashslot.cluster.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
+from hashslot.health.node_status import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local import cluster_dir
 from hashslot.local.children import ChildNode
 from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LaunchError, StartInterrupted
-from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.probe import StatusProbe
 from hashslot.local.readiness import ReadinessCheck, require_admission
 
@@ -115,8 +115,8 @@ class ClusterStartup:
 
     def _replace_lost_nodes(self) -> None:
         """Start each node whose files are gone, as soon as it cannot overwrite a copy of its shard's data."""
+        from hashslot.health.summary import build_observed_cluster
         from hashslot.local.replacement import ReplacementAction, plan_replacement
-        from hashslot.local.summary import build_observed_cluster
 
         setup, retry_at = self._setup, dict[NodeId, float]()
         while lost := {NodeId(child.id): child for child in setup.children if child.is_lost}:

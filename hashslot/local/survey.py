@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from hashslot.admin.planning.discarded import DiscardedListing, StoredSet
-from hashslot.local.health import StatusFields
+from hashslot.health.discarded import DiscardedListing, StoredSet
+from hashslot.health.node_status import StatusFields
+from hashslot.health.summary import HealthSummary, build_observed_cluster, summarize_health
 from hashslot.local.probe import StatusProbe
-from hashslot.local.summary import HealthSummary, build_observed_cluster, summarize_health
 
 if TYPE_CHECKING:
     import ssl

@@ -10,14 +10,14 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.admin.planning.observed import NodeEntry, NodesReply
-from hashslot.admin.planning.verdict import list_obstacles
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
-from hashslot.local.health import STATUS_REQUESTS, get_layout, parse_status
+from hashslot.health.node_status import STATUS_REQUESTS, get_layout, parse_status
+from hashslot.health.observed import NodeEntry, NodesReply
+from hashslot.health.summary import build_observed_cluster
+from hashslot.health.verdict import list_obstacles
 from hashslot.local.local_cluster import LocalCluster
-from hashslot.local.summary import build_observed_cluster
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload
 

@@ -17,7 +17,9 @@ TOOL_ORDER = (
     "testing verify simulation",
     "plan changes",
     "admin local",
-    "admin.planning client released.scenario_files",
+    "admin.planning",
+    "health",
+    "client released.scenario_files",
     "formats",
     " ".join(LAYERS),
 )
@@ -56,7 +58,7 @@ def test_tools_import_only_from_lower_ranks() -> None:
 @pytest.mark.parametrize(
     ("text", "is_forbidden"),
     [
-        ("from hashslot.local.health import parse_status", False),
+        ("from hashslot.health.node_status import parse_status", False),
         ("from hashslot.testing import state", False),
         ("def f():\n    from hashslot.cli.main import main", True),
         ("if TYPE_CHECKING:\n    import hashslot.lab.load", True),

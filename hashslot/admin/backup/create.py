@@ -21,12 +21,12 @@ from hashslot.admin.backup.shard_file import MARKER_KEY, ShardFile
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.discarded_sets import list_sets
-from hashslot.admin.planning.checks import format_slots
-from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.admin.primaries import Primaries, find_unsettled_slots
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.quantities import format_bytes
+from hashslot.health.checks import format_slots
+from hashslot.health.observed import ObservedCluster
 from hashslot.node.base.files import fsync_directory, open_descriptor, sync_file, write_atomically
 
 _UNFINISHED_SUFFIX = ".part"

@@ -15,10 +15,10 @@ from typing import IO
 from msgspec import Struct
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
-from hashslot.admin.planning.observed import get_server_name
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import get_server_name
 
 _CAPABILITIES = ("eof", "hashslot", "restore-chunk", "setslot")
 """With all but the first, a hashslot node sends every type, and does not hold back features for this connection."""

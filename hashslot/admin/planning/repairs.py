@@ -19,16 +19,16 @@ from collections.abc import Iterable
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hashslot.admin.planning.checks import (
+from hashslot.admin.planning.moves import level_slot_counts
+from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import (
     KeyCounts,
     find_conflicting_claims,
     find_owner_disagreements,
     find_uncovered_slots,
     format_slots,
 )
-from hashslot.admin.planning.moves import level_slot_counts
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
-from hashslot.gossip.ids import NodeId
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 
 class SlotRepair(Struct, frozen=True):

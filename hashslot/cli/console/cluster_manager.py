@@ -12,8 +12,6 @@ from contextlib import closing
 
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.admin.create import ClusterCreator
-from hashslot.admin.planning.checks import Problem, Severity, find_problems
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleError, ConsoleOptions, encode_arguments
 from hashslot.cli.console.connection import ServerUnavailable, build_tls_options
@@ -26,6 +24,8 @@ from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
 from hashslot.formats.addresses import ServerAddress, explain_refused_database, explain_unused_database, parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import Problem, Severity, find_problems
+from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.node.base.standard_streams import get_standard_input
 
 _EQUIVALENTS = {

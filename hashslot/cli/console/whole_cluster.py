@@ -11,7 +11,6 @@ import time
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack, closing
 
-from hashslot.admin.planning.observed import NodeEntry, NodesReplyError, parse_nodes_reply
 from hashslot.cli.console.arguments import ConsoleError
 from hashslot.cli.console.connection import POLL_S, ConsoleConnection, Endpoint, ServerUnavailable, format_endpoint
 from hashslot.cli.console.formatting import format_reply
@@ -19,6 +18,7 @@ from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR, STATUS, TypedReply
 from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import NodeEntry, NodesReplyError, parse_nodes_reply
 
 ONE_NODE_HINT = "To use only the first node, pass --one-node."
 _MONITOR_TIMEOUT_S = 5

@@ -5,8 +5,7 @@ from __future__ import annotations
 import itertools
 from contextlib import suppress
 
-from hashslot.admin.planning.observed import NodeEntry, NodesReply, parse_nodes_reply
-from hashslot.local.health import (
+from hashslot.health.node_status import (
     STATUS_REQUESTS,
     Layout,
     are_replicas_online,
@@ -15,6 +14,7 @@ from hashslot.local.health import (
     parse_members,
     parse_status,
 )
+from hashslot.health.observed import NodeEntry, NodesReply, parse_nodes_reply
 from hashslot.local.messages import NodeHandle
 from hashslot.testing.parts.group import Key, NodeGroup, wait_until
 from hashslot.testing.parts.topology import GroupTopology

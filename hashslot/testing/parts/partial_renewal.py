@@ -7,8 +7,8 @@ shard that has changed. These primaries start with a higher epoch, so that their
 from __future__ import annotations
 
 from hashslot.client.replies import parse_info_fields
+from hashslot.health.node_status import Layout
 from hashslot.local.faults import NodeConditions
-from hashslot.local.health import Layout
 from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.testing.parts.cluster_topology import RENEWAL_TIMEOUT_S, ClusterTopology
 from hashslot.testing.parts.group import NodeGroup, wait_until

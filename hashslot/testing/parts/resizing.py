@@ -36,7 +36,7 @@ class ShardResizer:
     def add_shard(self, *, replicas: int | None = None, slots: int | None = None) -> NodeHandle:
         """Start a primary and its replicas, move slots to it, and return it."""
         from hashslot.admin import resizing
-        from hashslot.admin.planning.zones import choose_zones_for_shard
+        from hashslot.health.zones import choose_zones_for_shard
 
         for name, value, limit in (("replicas", replicas, _REPLICAS_MAX), ("slots", slots, SLOT_COUNT)):
             if value is not None and not (isinstance(value, int) and 0 <= value <= limit):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hashslot.client.replies import Request
-from hashslot.local.health import are_replicas_online
+from hashslot.health.node_status import are_replicas_online
 from hashslot.local.messages import NodeHandle
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until

@@ -9,10 +9,10 @@ import pytest
 from redis import RedisCluster
 
 from hashslot.admin.own_address import find_internal_address
-from hashslot.admin.planning.observed import NodeEntry
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import NodeEntry
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import execute
 from tests.support.processes.polling import until

@@ -5,13 +5,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from hashslot.admin.planning.observed import NodeEntry, NodesReply, ObservedCluster, ObservedNode
 from hashslot.changes.logins import choose_kept_users
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, explain_missing_contact, order_restarts
 from hashslot.changes.scale_plan import plan_even_slots, plan_scale
 from hashslot.changes.setting_changes import SettingChange, explain_refusal, list_changes
 from hashslot.changes.stored_options import merge_options
 from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import NodeEntry, NodesReply, ObservedCluster, ObservedNode
 from hashslot.local.errors import LaunchError
 from hashslot.node.settings.config import Config
 

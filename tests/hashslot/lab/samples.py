@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.admin.planning.observed import parse_nodes_reply
+from hashslot.health.observed import parse_nodes_reply
 from hashslot.lab.samples import (
     ClusterInfoSample,
     ClusterSample,

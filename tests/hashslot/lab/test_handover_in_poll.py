@@ -1,6 +1,6 @@
 """A poll that sees the source of a move after the handover, and its target before."""
 
-from hashslot.admin.planning.observed import parse_nodes_reply
+from hashslot.health.observed import parse_nodes_reply
 from hashslot.lab.samples import ClusterInfoSample, ClusterSample, build_sample
 from hashslot.lab.timeline import find_owner_changes
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 from rich.console import Console
 
-from hashslot.admin.planning.observed import parse_nodes_reply
+from hashslot.health.observed import parse_nodes_reply
 from hashslot.lab.metrics import LabMetrics
 from hashslot.lab.samples import (
     ClusterInfoSample,

@@ -8,9 +8,9 @@ from collections import defaultdict
 from itertools import accumulate, count
 
 from hashslot.admin.connection import AdminConnection, parse_host_port
-from hashslot.admin.planning.observed import parse_nodes_reply
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Redirection, parse_redirection
+from hashslot.health.observed import parse_nodes_reply
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import NIL, Action
 from hashslot.verify.workload import parse_value

@@ -8,8 +8,8 @@ import pytest
 import redis
 
 from hashslot import Cluster
-from hashslot.admin.planning.observed import get_server_name
 from hashslot.cluster.slots import key_slot
+from hashslot.health.observed import get_server_name
 from hashslot.node.native.choice import NATIVE
 from tests.support import admin_tool
 from tests.support.processes.polling import until

@@ -17,12 +17,12 @@ import hashslot.admin
 from hashslot.admin import connection as admin_connection
 from hashslot.admin.cli import cluster as cluster_command
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.failover import replica_migration
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import ObservedCluster, ObservedNode
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply

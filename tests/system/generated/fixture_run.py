@@ -21,8 +21,8 @@ from redis.exceptions import AskError, MovedError, RedisError
 from redis.retry import Retry
 
 from hashslot import Cluster, NodeHandle
-from hashslot.admin.planning.observed import NodesReply, parse_nodes_reply
 from hashslot.cluster.slots import key_slot
+from hashslot.health.observed import NodesReply, parse_nodes_reply
 from tests.support.processes.polling import until
 from tests.support.simulated.actors import Finding
 from tests.system.generated.plan import Plan, Result

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from hashslot.admin.planning.observed import parse_nodes_reply
+from hashslot.health.observed import parse_nodes_reply
 from tests.support.processes.cluster import PRIMARIES, SLOT_RANGES, Key, ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.seeds import ORACLE_SEED

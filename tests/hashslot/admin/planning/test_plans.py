@@ -12,9 +12,16 @@ from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminError
 from hashslot.admin.planning import moves
-from hashslot.admin.planning.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
 from hashslot.admin.planning.layout import plan_layout
-from hashslot.admin.planning.observed import (
+from hashslot.admin.planning.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
+from hashslot.admin.resharding import find_source_or_target
+from hashslot.cluster.slots import slots_to_ranges
+from hashslot.cluster.topology import TopologyError
+from hashslot.formats.host_port import HostPort
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
+from hashslot.health.observed import (
     NodeEntry,
     NodeLookupError,
     NodesReply,
@@ -23,13 +30,6 @@ from hashslot.admin.planning.observed import (
     ObservedNode,
     parse_nodes_reply,
 )
-from hashslot.admin.planning.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
-from hashslot.admin.resharding import find_source_or_target
-from hashslot.cluster.slots import slots_to_ranges
-from hashslot.cluster.topology import TopologyError
-from hashslot.formats.host_port import HostPort
-from hashslot.gossip.ids import NodeId
-from hashslot.gossip.messages import SLOT_COUNT
 from tests.hashslot.admin.planning.model import apply_moves
 
 NAMES = [NodeId(character * 40) for character in "abcdef012"]

@@ -1,7 +1,7 @@
 """Parses a local node's status, and explains what a start still waits for. No I/O.
 
 A node *serves* if it answers requests for keys. It is *ready* if its replication is established too. A cluster of ready
-nodes can still be degraded: `hashslot/admin/planning/verdict.py` alone decides its health.
+nodes can still be degraded: `hashslot/health/verdict.py` alone decides its health.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from hashslot.admin.planning.observed import NodeEntry, is_serving, parse_down_reason, parse_nodes_reply
 from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.outage_advice import explain_outage, explain_wait
 from hashslot.cluster.slots import SlotRange, format_range
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.observed import NodeEntry, is_serving, parse_down_reason, parse_nodes_reply
 
 STATUS_REQUESTS = (
     ("CLUSTER", "INFO"),

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from hashslot.admin.planning.checks import Problem, Severity, format_slots
-from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.cluster.discarded_keys import DiscardCause, DiscardedSet, DiscardState
 from hashslot.cluster.slots import expand_ranges, slots_to_ranges
 from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import Problem, Severity, format_slots
+from hashslot.health.observed import ObservedCluster
 
 _CAUSES = {
     DiscardCause.CLAIM: "another node claimed them",

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hashslot.admin.planning.discarded import StoredSet, sort_for_restore
 from hashslot.cluster.discarded_keys import DiscardedSet
+from hashslot.health.discarded import StoredSet, sort_for_restore
 from tests.support.fakes.machines import ME
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.local.summary import summarize_health
+from hashslot.health.summary import summarize_health
 
 SLOTS = {1: "0-99", 2: "100-199", 3: "200-16383"}
 PRIMARIES = {4: 1, 5: 1}

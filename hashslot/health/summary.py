@@ -7,19 +7,19 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.admin.planning.checks import AOF_ERROR, Problem, find_problems
-from hashslot.admin.planning.discarded import DiscardedListing
-from hashslot.admin.planning.observed import (
+from hashslot.formats.host_port import HostPort
+from hashslot.health.checks import AOF_ERROR, Problem, find_problems
+from hashslot.health.discarded import DiscardedListing
+from hashslot.health.node_status import TLS_REFUSAL, StatusFields, explain_not_ready, explain_not_serving
+from hashslot.health.observed import (
     ObservedCluster,
     build_observed_node,
     has_aof_error,
     merge_observed_nodes,
     parse_nodes_reply,
 )
-from hashslot.admin.planning.remedies import Remedy
-from hashslot.admin.planning.verdict import Health, judge_cluster
-from hashslot.formats.host_port import HostPort
-from hashslot.local.health import TLS_REFUSAL, StatusFields, explain_not_ready, explain_not_serving
+from hashslot.health.remedies import Remedy
+from hashslot.health.verdict import Health, judge_cluster
 
 _KINDS_NAMED = ("fenced", "waiting", "not-serving", "no-directory", "aof-error", "writes-refused", "outsider", "discarded")
 _NO_SETS = DiscardedListing((), {})

@@ -11,10 +11,10 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from hashslot.admin.planning.checks import Problem, Severity, find_problems, sort_problems
-from hashslot.admin.planning.discarded import DiscardedListing, find_discard_problems
-from hashslot.admin.planning.observed import ObservedCluster
-from hashslot.admin.planning.remedies import Remedy, plan_remedies
+from hashslot.health.checks import Problem, Severity, find_problems, sort_problems
+from hashslot.health.discarded import DiscardedListing, find_discard_problems
+from hashslot.health.observed import ObservedCluster
+from hashslot.health.remedies import Remedy, plan_remedies
 
 _DEGRADING_WARNINGS = frozenset(("chained", "discarded", "link", "loading", "snapshot-error", "unconfirmed"))
 """The kinds of warnings that mean that a copy of some data is missing, or that a node may refuse requests."""

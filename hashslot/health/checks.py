@@ -11,12 +11,12 @@ from enum import Enum
 
 from msgspec import Struct
 
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
-from hashslot.admin.planning.zones import ShardZones, find_zone_risks, list_shard_zones
 from hashslot.cluster.outage_advice import Reason, explain_outage
 from hashslot.cluster.slots import SlotRange, format_range, slots_to_ranges
 from hashslot.formats.quantities import choose_form
 from hashslot.gossip.ids import NodeId
+from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.zones import ShardZones, find_zone_risks, list_shard_zones
 
 KeyCounts = Mapping[NodeId, Mapping[int, int]]
 """Node -> slot -> number of keys, for the reachable primaries and the slots that were queried. Counts of 0 are omitted."""

@@ -12,12 +12,12 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from hashslot.admin.planning.checks import Problem, find_uncovered_slots, format_slots
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
 from hashslot.cluster.outage_advice import ADVICE, Override, Reason
 from hashslot.cluster.slots import SlotRange, expand_ranges, slots_to_ranges
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import Problem, find_uncovered_slots, format_slots
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 _FIXABLE_KINDS = frozenset(("uncovered", "two-owners", "disagreement", "open"))
 _MANUAL_KINDS = frozenset(

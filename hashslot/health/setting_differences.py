@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from hashslot.admin.planning.checks import Problem, Severity
-from hashslot.admin.planning.observed import ObservedCluster
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import Problem, Severity
+from hashslot.health.observed import ObservedCluster
 
 SAFETY_SETTINGS = {
     "appendonly": "which writes survive a restart",

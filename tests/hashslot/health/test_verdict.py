@@ -2,12 +2,12 @@
 
 import pytest
 
-from hashslot.admin.planning.checks import find_problems
-from hashslot.admin.planning.discarded import DiscardedListing
-from hashslot.admin.planning.observed import ObservedCluster, build_observed_node, parse_nodes_reply
-from hashslot.admin.planning.setting_differences import find_setting_differences
-from hashslot.admin.planning.verdict import judge_cluster
 from hashslot.formats.host_port import HostPort
+from hashslot.health.checks import find_problems
+from hashslot.health.discarded import DiscardedListing
+from hashslot.health.observed import ObservedCluster, build_observed_node, parse_nodes_reply
+from hashslot.health.setting_differences import find_setting_differences
+from hashslot.health.verdict import judge_cluster
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
 LINES = {A: "master - 0 0 1 connected 0-99", B: f"slave {A} 0 0 1 connected", C: "master - 0 0 2 connected 100-16383"}

@@ -2,8 +2,8 @@
 
 import pytest
 
-from hashslot.local.health import choose_common_target, explain_not_ready, parse_status
-from hashslot.local.summary import summarize_health
+from hashslot.health.node_status import choose_common_target, explain_not_ready, parse_status
+from hashslot.health.summary import summarize_health
 
 A, B = "a" * 40, "b" * 40
 NODES = f"{A} 127.0.0.1:1@2 master - 0 0 1 connected 0-16383\n{B} 127.0.0.1:3@4 slave {A} 0 0 1 connected\n"

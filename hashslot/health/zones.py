@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
-from hashslot.admin.planning.observed import ObservedCluster, ObservedNode
+from hashslot.health.observed import ObservedCluster, ObservedNode
 
 ShardZones = Sequence[str]
 
