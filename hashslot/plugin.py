@@ -119,7 +119,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config in factories.ENVIRONMENTS:
         config.addinivalue_line("usefixtures", "redis_node_proc")
     if any(config.getoption(dest, False) for dest in _PLAN_FLAGS):
-        from hashslot.testing.planning.hooks import SuitePlanner
+        from hashslot.testing.suite_plan.hooks import SuitePlanner
 
         config.pluginmanager.register(SuitePlanner(factories.read_target_option(config)), factories.PLANNER_PLUGIN)
 

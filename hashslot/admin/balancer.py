@@ -20,9 +20,6 @@ from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import to_command_line_args
-from hashslot.admin.planning.load_plan import LoadPlan
-from hashslot.admin.planning.moves import MoveError
-from hashslot.admin.planning.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover
@@ -31,6 +28,9 @@ from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
 from hashslot.health.checks import format_slots
+from hashslot.placement.load_plan import LoadPlan
+from hashslot.placement.moves import MoveError
+from hashslot.placement.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 
 _POLL_S = 0.05
 _MEMORY_DUTY_CYCLE = 0.1

@@ -22,12 +22,12 @@ from hashslot.admin.databases import count_slot_keys
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions
 from hashslot.admin.memory_usage import MAKE_ROOM, estimate_total_bytes, predict_overflows, query_memory
-from hashslot.admin.planning.moves import Move
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import parse_nodes_reply
+from hashslot.placement.moves import Move
 
 BATCH_SLOTS = 16
 """The number of slots that are opened, emptied and reassigned together."""

@@ -208,9 +208,9 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --from 3f2a --from 91c0 --to blue --slots 500 --dry-run
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
-    from hashslot.admin.planning import moves
     from hashslot.admin.resharding import find_source_or_target, parse_slot_list
     from hashslot.health.observed import ObservedCluster
+    from hashslot.placement import moves
 
     if (slots is None) == (ranges is None) or (ranges is not None and source_lists):
         raise click.UsageError("give either --slots (optionally with --from) or --ranges")
@@ -322,9 +322,9 @@ def rebalance(
       hashslot cluster rebalance 127.0.0.1:7000 --by cpu
       hashslot cluster rebalance 127.0.0.1:7000 --by requests --watch
     """
-    from hashslot.admin.planning import moves
     from hashslot.admin.resharding import find_primary, parse_weights
     from hashslot.health.observed import ObservedCluster
+    from hashslot.placement import moves
 
     named_weights = parse_weights(weights)
     _check_load_options(by, {"threshold": threshold, **more_options})
@@ -370,9 +370,9 @@ def _rebalance_by_load(
 
     `options` holds the other command-line options. Those that are None get their defaults.
     """
-    from hashslot.admin.planning.watch_policy import WatchSettings
     from hashslot.admin.rebalance_by_load import run_rebalance_by_load
     from hashslot.admin.resharding import build_move_options
+    from hashslot.placement.watch_policy import WatchSettings
 
     given = {name: options[name] for name in ("threshold", *_WATCH_ONLY_OPTIONS) if options[name] is not None}
     run_rebalance_by_load(

@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.membership import require_compatible_servers, send_meet
-from hashslot.admin.planning.layout import PlannedShard, plan_layout
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.admin.results import require_working
 from hashslot.client.options import ConnectOptions
@@ -20,6 +19,7 @@ from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem, find_zone_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.layout import PlannedShard, plan_layout
 
 
 class ClusterCreator:

@@ -11,16 +11,16 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from hashslot.admin.planning.layout import PlannedShard
-from hashslot.admin.planning.load_plan import LoadPlan
-from hashslot.admin.planning.moves import Move
-from hashslot.admin.planning.repairs import RepairPlan
 from hashslot.cluster.slots import format_range
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.health.checks import KeyCounts, Problem, Severity, format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.layout import PlannedShard
+from hashslot.placement.load_plan import LoadPlan
+from hashslot.placement.moves import Move
+from hashslot.placement.repairs import RepairPlan
 
 _PIPE_WIDTH = 110
 """The line width when the output is not a terminal."""

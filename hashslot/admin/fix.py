@@ -11,13 +11,6 @@ from hashslot.admin import display
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
-from hashslot.admin.planning.repairs import (
-    RepairPlan,
-    describe_surviving_replica,
-    find_broken_slots,
-    plan_meetings,
-    plan_repairs,
-)
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.repairer import Repairer, introduce_nodes
 from hashslot.admin.results import report_evictions
@@ -27,6 +20,13 @@ from hashslot.gossip.detector import quorum
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import has_errors
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.repairs import (
+    RepairPlan,
+    describe_surviving_replica,
+    find_broken_slots,
+    plan_meetings,
+    plan_repairs,
+)
 
 _SETTLE_S = 15.0
 

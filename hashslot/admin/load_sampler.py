@@ -22,13 +22,13 @@ from msgspec import Struct
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.databases import count_slot_keys
 from hashslot.admin.memory_usage import choose_keys_per_slot, estimate_slot_bytes
-from hashslot.admin.planning.load_coverage import CommandTimes, find_unmeasured_node
-from hashslot.admin.planning.load_history import cap_spikes
-from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.placement.load_coverage import CommandTimes, find_unmeasured_node
+from hashslot.placement.load_history import cap_spikes
+from hashslot.placement.moves import SlotsByNode
 
 KEY_COUNT, CPU_USEC, BYTES_IN, MEMORY_BYTES = "key-count", "cpu-usec", "network-bytes-in", "memory-bytes"
 RATE_COUNTERS = {"cpu": CPU_USEC, "requests": BYTES_IN}

@@ -8,7 +8,6 @@ from functools import partial
 
 from hashslot.admin.connection import UNEXPECTED_PASSWORD, AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.discarded_sets import has_no_sets, list_sets
-from hashslot.admin.planning.durability import format_options
 from hashslot.admin.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query_node, reply_to_dict
 from hashslot.admin.results import require_working
 from hashslot.admin.synchronous import fetch_needed_settings
@@ -19,6 +18,7 @@ from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.health.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.node.net.sockets import is_loopback
+from hashslot.placement.durability import format_options
 
 EMPTY_TIMEOUT_S = 5.0
 _FORGET_BAN_S = 60.0

@@ -6,11 +6,11 @@ from typing import Any
 
 from hashslot.admin import display, membership, resharding, synchronous
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.moves import plan_evacuation
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.health.zones import list_shard_zones
+from hashslot.placement.moves import plan_evacuation
 
 
 def run_add_node(

@@ -7,10 +7,10 @@ from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
 from hashslot.admin.databases import count_database_keys, count_slot_keys, list_used_databases
-from hashslot.admin.planning.capacity import NodeMemory, Overflow, find_overflows
-from hashslot.admin.planning.moves import Move
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
+from hashslot.placement.capacity import NodeMemory, Overflow, find_overflows
+from hashslot.placement.moves import Move
 
 MAKE_ROOM = "Raise its maxmemory, delete keys, or move fewer slots to it"
 SAMPLE_KEYS = 50_000

@@ -186,8 +186,8 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
     """
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
-    from hashslot.admin.planning.moves import MoveError
     from hashslot.health.observed import NodeLookupError
+    from hashslot.placement.moves import MoveError
 
     try:
         run()

@@ -12,13 +12,13 @@ from hashslot.admin.balancer import BalanceEvent, Balancer
 from hashslot.admin.connection import AdminError
 from hashslot.admin.hot_slots import METRIC_NOUNS, explain_hot_slot
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
-from hashslot.admin.planning.load_history import MIN_RATE, LoadHistory
-from hashslot.admin.planning.load_plan import plan_by_load, select_participants
-from hashslot.admin.planning.watch_policy import WatchSettings
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.slot_mover import MoveOptions
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
+from hashslot.placement.load_history import MIN_RATE, LoadHistory
+from hashslot.placement.load_plan import plan_by_load, select_participants
+from hashslot.placement.watch_policy import WatchSettings
 
 _INTERVALS = 5
 """The sampling time is divided into this many samples, whose differences show the noise."""

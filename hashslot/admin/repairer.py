@@ -1,4 +1,4 @@
-"""Execute a repair plan (`planning/repairs.py`): introduce nodes, assign slots and move their keys. Performs I/O.
+"""Execute a repair plan (`placement/repairs.py`): introduce nodes, assign slots and move their keys. Performs I/O.
 
 After every step, a slot is still marked open on all nodes that hold stray keys of it, so an interrupted repair can be
 planned again from its current state.
@@ -13,11 +13,11 @@ from hashslot.admin.classic_move import ProgressReporter, announce_owner, close_
 from hashslot.admin.connection import AdminError, CommandArg, raise_first_error
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions, OnConflict
-from hashslot.admin.planning.repairs import PlannedMeet, SlotRepair
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster
+from hashslot.placement.repairs import PlannedMeet, SlotRepair
 
 BATCH_SLOTS = 64
 """Slots repaired together: few enough to finish soon after Ctrl-C, and enough to need few round trips."""

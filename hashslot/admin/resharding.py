@@ -11,7 +11,6 @@ from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.moves import Move, MoveError
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import report_evictions, require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover, choose_protocol
@@ -20,6 +19,7 @@ from hashslot.cluster.slots import SlotError, parse_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import KeyCounts, find_blocking_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.moves import Move, MoveError
 
 
 def build_move_options(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> MoveOptions:

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 
 from hashslot.admin import membership
 from hashslot.admin.connection import AdminError
-from hashslot.admin.planning.moves import Move, plan_reshard, plan_reshard_from_largest
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import has_running_migration
 from hashslot.admin.synchronous import wait_until_in_sync
@@ -20,6 +19,7 @@ from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.moves import Move, plan_reshard, plan_reshard_from_largest
 
 _REPLICA_MIGRATION = "cluster-allow-replica-migration"
 _POLL_S = 0.1

@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 
 from hashslot.admin.connection import AdminError
-from hashslot.admin.planning.moves import Move
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.replies import parse_info_fields
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import AOF_ERROR, format_slots
 from hashslot.health.observed import ObservedCluster
+from hashslot.placement.moves import Move
 
 
 def require_working(observed: ObservedCluster, nodes: Collection[NodeId], change: str) -> None:

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from hashslot.admin import display, membership, resharding, resizing, synchronous
 from hashslot.admin.connection import AdminError, NodeUnreachable
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.moves import plan_evacuation
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import MoveOptions
 from hashslot.client.options import ConnectOptions
@@ -15,6 +14,7 @@ from hashslot.formats.addresses import parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
 from hashslot.health.observed import NodeLookupError, ObservedNode
+from hashslot.placement.moves import plan_evacuation
 
 
 def run_add_shard(

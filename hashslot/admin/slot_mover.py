@@ -16,13 +16,13 @@ from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions
 from hashslot.admin.memory_usage import MAKE_ROOM
-from hashslot.admin.planning.moves import Move
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.admin.results import require_working
 from hashslot.client.replies import reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import parse_nodes_reply
+from hashslot.placement.moves import Move
 
 BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPORT)", "classic"
 """The migration protocols: Valkey 9's, Redis 8.4's, and the one that every server supports."""

@@ -8,7 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from hashslot.admin.connection import AdminError, ErrorReply
-from hashslot.admin.planning.durability import (
+from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.client.replies import parse_info_fields
+from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.durability import (
     DURABILITY_SETTINGS,
     NodeDurability,
     format_options,
@@ -16,10 +19,7 @@ from hashslot.admin.planning.durability import (
     list_missing_settings,
     list_needed_settings,
 )
-from hashslot.admin.planning.moves import Move
-from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
-from hashslot.client.replies import parse_info_fields
-from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.moves import Move
 
 
 def fetch_durability(cluster: RemoteCluster, node: ObservedNode) -> NodeDurability:

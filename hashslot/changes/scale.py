@@ -12,7 +12,6 @@ from hashslot.admin.failover import promote_replica
 from hashslot.admin.fix import fix_cluster
 from hashslot.admin.memory_usage import predict_overflows
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.planning.moves import Move
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.slot_mover import MoveOptions
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
@@ -26,6 +25,7 @@ from hashslot.health.observed import ObservedNode
 from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
 from hashslot.node.settings.config import Config
+from hashslot.placement.moves import Move
 
 _SHARDS_FOR_FAILOVER = 3
 

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from hashslot.admin.planning.moves import Move, plan_rebalance
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.health.zones import choose_zones_for_replicas, choose_zones_for_shard
+from hashslot.placement.moves import Move, plan_rebalance
 
 Shard = list[ObservedNode]
 """A primary, followed by its replicas."""

@@ -93,9 +93,9 @@ def _change_cluster(command: str, selection: dict[str, Any]) -> Iterator[LiveClu
     """
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
-    from hashslot.admin.planning.moves import MoveError
     from hashslot.changes.live_cluster import open_live_cluster
     from hashslot.local.errors import LaunchError
+    from hashslot.placement.moves import MoveError
 
     cluster = None
     try:

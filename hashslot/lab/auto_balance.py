@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable
 
 from hashslot.admin.balancer import BalanceEvent, Balancer
-from hashslot.admin.planning.watch_policy import WatchSettings
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
 from hashslot.formats.host_port import HostPort
+from hashslot.placement.watch_policy import WatchSettings
 
 _SETTINGS = WatchSettings(threshold=10.0, interval_s=1.0, cooldown_s=5.0, use_empty=True)
 """Quicker than the command's defaults, because the user is watching, and more tolerant, because short samples are noisy."""

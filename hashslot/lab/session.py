@@ -22,7 +22,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
 from hashslot.lab.actions import LabActions, explain_key
 from hashslot.lab.auto_balance import BalancerSwitch
-from hashslot.lab.experiments import ExperimentRunner
+from hashslot.lab.demos import ExperimentRunner
 from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter

@@ -9,10 +9,10 @@ from heapq import nlargest
 from itertools import count
 from operator import attrgetter
 
-from hashslot.admin.planning.load_plan import plan_by_load
-from hashslot.admin.planning.moves import Move, SlotsByNode
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.node.settings.target import Target
+from hashslot.placement.load_plan import plan_by_load
+from hashslot.placement.moves import Move, SlotsByNode
 from hashslot.plan.groups import OperationGroup
 from hashslot.plan.key_table import METRICS, KeyUsage, SlotTotals
 from hashslot.plan.layouts import apply_moves, compute_busiest_to_mean, divide_evenly, plan_resize, sum_costs

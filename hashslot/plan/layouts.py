@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from hashslot.admin.planning.layout import plan_layout
-from hashslot.admin.planning.moves import Move, SlotsByNode, plan_rebalance
 from hashslot.cluster.slots import expand_ranges
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
+from hashslot.placement.layout import plan_layout
+from hashslot.placement.moves import Move, SlotsByNode, plan_rebalance
 
 
 def divide_evenly(shards: int) -> dict[NodeId, list[int]]:

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
 
-from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.cluster.slots import key_slot
+from hashslot.placement.moves import SlotsByNode
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.groups import OperationGroup
 from hashslot.plan.key_table import KeyUsage

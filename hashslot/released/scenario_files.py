@@ -25,7 +25,7 @@ T = TypeVar("T")
 MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 
 _OLD_MODULES: dict[str, tuple[str, dict[str, str]]] = {
-    "cluster.admin.moves": ("hashslot.admin.planning.moves", {"rebalance": "plan_rebalance"}),
+    "cluster.admin.moves": ("hashslot.placement.moves", {"rebalance": "plan_rebalance"}),
     "cluster.slots": ("hashslot.cluster.slots", {}),
     "gossip.codec": ("hashslot.gossip.codec", {}),
     "gossip.ids": ("hashslot.gossip.ids", {}),

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property, lru_cache
 from hashlib import blake2b
 
-from hashslot.admin.planning import moves
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.placement import moves
 from hashslot.simulation.keys import load_function
 from hashslot.simulation.values import ScenarioError, resolve_name
 

@@ -15,7 +15,7 @@ from hashslot.plan.options import MAX_SHARDS
 from hashslot.simulation.values import ScenarioError
 
 if TYPE_CHECKING:
-    from hashslot.admin.planning.moves import Move, SlotsByNode
+    from hashslot.placement.moves import Move, SlotsByNode
 
 
 class SlotLayout:

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     import pytest
 
-    from hashslot.testing.planning.recording import SuiteRecorder
     from hashslot.testing.seeds import SeedLayer
     from hashslot.testing.servers import ManagedServers
+    from hashslot.testing.suite_plan.recording import SuiteRecorder
 
 _MISSING_SCRIPT = re.compile("NoScriptError:|No matching script")
 _MISSING_SCRIPT_HINT = (

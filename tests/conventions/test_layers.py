@@ -95,7 +95,7 @@ def test_imports_point_down(name: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("name", ["gossip", "cluster", "health", "admin.planning", "cli"])
+@pytest.mark.parametrize("name", ["gossip", "cluster", "health", "placement", "cli"])
 def test_imports_form_no_cycle_even_for_type_checking(name: str) -> None:
     package = [source for source in sources() if f"{source.name}.".startswith(f"hashslot.{name}.")]
     assert package, f"no module in hashslot.{name}"
@@ -116,9 +116,9 @@ def test_gossip_and_cluster_do_no_io(name: str) -> None:
 
 
 def test_health_and_plans_do_no_io_and_import_no_tool() -> None:
-    pure = ("hashslot.health", "hashslot.admin.planning.", "hashslot.formats.host_port", "hashslot.formats.quantities")
+    pure = ("hashslot.health", "hashslot.placement.", "hashslot.formats.host_port", "hashslot.formats.quantities")
     package = [source for source in sources() if source.name.startswith(pure)]
-    allowed = (*pure, "hashslot.admin.planning", "hashslot.client.replies", "hashslot.cluster", "hashslot.gossip")
+    allowed = (*pure, "hashslot.placement", "hashslot.client.replies", "hashslot.cluster", "hashslot.gossip")
     imported = {module for source in package for _, module in find_imports(source.tree) if module.startswith("hashslot")}
     assert imported and [module for module in imported if not module.startswith(allowed)] == []
     assert [f"{source.path}:{finding}" for source in package for finding in find_impurities(source.tree)] == []

@@ -17,7 +17,7 @@ TOOL_ORDER = (
     "testing verify simulation",
     "plan changes",
     "admin local",
-    "admin.planning",
+    "placement",
     "health",
     "client released.scenario_files",
     "formats",

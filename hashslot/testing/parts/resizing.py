@@ -67,7 +67,7 @@ class ShardResizer:
     def remove_shard(self, which: NodeName) -> None:
         """Move all slots away from the shard of `which`, and remove its nodes."""
         from hashslot.admin import resizing
-        from hashslot.admin.planning.moves import plan_evacuation
+        from hashslot.placement.moves import plan_evacuation
 
         shards = self._list_settled_shards("remove a shard")
         member = self._topology.find_node(which)

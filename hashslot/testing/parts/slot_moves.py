@@ -22,8 +22,8 @@ from hashslot.testing.parts.topology import NodeName
 from hashslot.testing.parts.writes import WriteGuard
 
 if TYPE_CHECKING:
-    from hashslot.admin.planning.moves import Move
     from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.placement.moves import Move
 
 _MIGRATE_TIMEOUT_MS = 20_000
 
@@ -141,7 +141,7 @@ class SlotMoves:
 
     def _move_key_by_key(self, slot: int, source: NodeHandle, target: NodeHandle) -> None:
         """Move `slot`, which may be open already, with SETSLOT and MIGRATE."""
-        from hashslot.admin.planning.moves import Move
+        from hashslot.placement.moves import Move
 
         with self.administer(source) as remote:
             self.run_moves(remote, [Move(NodeId(source.id), NodeId(target.id), (slot,))], "classic")

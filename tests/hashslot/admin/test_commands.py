@@ -21,12 +21,12 @@ from redis.cluster import RedisCluster
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, NodeUnreachable
-from hashslot.admin.planning.layout import PlannedShard
-from hashslot.admin.planning.moves import MoveError
 from hashslot.admin.resharding import parse_slot_list
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.host_port import HostPort
+from hashslot.placement.layout import PlannedShard
+from hashslot.placement.moves import MoveError
 from tests.support.admin_tool import run
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until

@@ -16,8 +16,8 @@ from hashslot.admin import rebalance_by_load, resharding
 from hashslot.admin.balancer import Balancer
 from hashslot.admin.connection import AdminConnection, parse_host_port
 from hashslot.admin.load_sampler import choose_statistics_setting
-from hashslot.admin.planning.watch_policy import WatchSettings
 from hashslot.client.options import ConnectOptions
+from hashslot.placement.watch_policy import WatchSettings
 from tests.support.admin_tool import run
 from tests.support.generators.skewed_loads import find_key_for_each_slot
 from tests.support.processes.cluster import ProcessCluster

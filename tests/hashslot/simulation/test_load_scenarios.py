@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from hashslot.admin.planning.load_plan import plan_by_load
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.placement.load_plan import plan_by_load
 from hashslot.simulate import run
 from hashslot.simulation.cli import simulate
 from hashslot.simulation.keys import load_key_weights

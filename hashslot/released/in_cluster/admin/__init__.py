@@ -1,1 +1,1 @@
-"""The modules of `hashslot.admin.planning` that copies of the what-if scenario import from `hashslot.cluster.admin`."""
+"""The modules of `hashslot.placement` that copies of the what-if scenario import from `hashslot.cluster.admin`."""

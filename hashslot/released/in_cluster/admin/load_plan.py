@@ -1,3 +1,3 @@
-"""Compatibility aliases for the names that moved to `hashslot.admin.planning.load_plan`."""
+"""Compatibility aliases for the names that moved to `hashslot.placement.load_plan`."""
 
-from hashslot.admin.planning.load_plan import *  # noqa: F403
+from hashslot.placement.load_plan import *  # noqa: F403

@@ -1,3 +1,3 @@
-"""Compatibility aliases for the names that moved to `hashslot.admin.planning.moves`."""
+"""Compatibility aliases for the names that moved to `hashslot.placement.moves`."""
 
-from hashslot.admin.planning.moves import *  # noqa: F403
+from hashslot.placement.moves import *  # noqa: F403

@@ -20,8 +20,8 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from hashslot.admin.planning.moves import Move, MoveError, SlotsByNode
 from hashslot.gossip.ids import NodeId
+from hashslot.placement.moves import Move, MoveError, SlotsByNode
 
 DEFAULT_THRESHOLD = 5.0
 """By how many percent the busiest node may exceed the best possible placement before slots are moved."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import accumulate
 
-from hashslot.admin.planning import moves
-from hashslot.admin.planning.watch_policy import WatchPolicy, WatchSettings, WatchState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.placement import moves
+from hashslot.placement.watch_policy import WatchPolicy, WatchSettings, WatchState
 from tests.support.generators.skewed_loads import PRIMARIES
 
 MOVE_S = 2.0

@@ -8,13 +8,13 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.admin.planning.load_history import cap_spikes
-from hashslot.admin.planning.load_plan import plan_by_load, truncate_plan
-from hashslot.admin.planning.moves import Move, MoveError
-from hashslot.admin.planning.watch_policy import WatchPolicy, WatchSettings, WatchState
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import ObservedCluster, ObservedNode, parse_nodes_reply
-from tests.hashslot.admin.planning.model import ModelCluster, apply_moves
+from hashslot.placement.load_history import cap_spikes
+from hashslot.placement.load_plan import plan_by_load, truncate_plan
+from hashslot.placement.moves import Move, MoveError
+from hashslot.placement.watch_policy import WatchPolicy, WatchSettings, WatchState
+from tests.hashslot.placement.model import ModelCluster, apply_moves
 from tests.support.generators.skewed_loads import LOADS, compute_excess, hot_spot
 
 

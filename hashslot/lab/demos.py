@@ -1,4 +1,4 @@
-"""The lab's one-click experiments: scripted actions that report what they measured. Performs I/O: through `LabActions`.
+"""The demos behind the lab's buttons: scripted actions that report what they measured. Performs I/O: through `LabActions`.
 
 An experiment begins and ends with a healthy cluster. It waits for observed states instead of fixed times, so that it also
 works on a slow machine. The pauses between its steps only give the viewer time to look.

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.admin.planning.durability import (
+from hashslot.placement.durability import (
     DURABILITY_SETTINGS,
     NodeDurability,
     format_settings,

@@ -23,8 +23,8 @@ from hashslot.plan.tags import TagRules
 from hashslot.plan.text_report import format_doubts, format_proposals, format_title
 from hashslot.plan.workload import WorkloadTotals
 from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR
-from hashslot.testing.planning.recording import Recording, read_batches
-from hashslot.testing.planning.short_batches import ShortBatches
+from hashslot.testing.suite_plan.recording import Recording, read_batches
+from hashslot.testing.suite_plan.short_batches import ShortBatches
 
 _MAX_CAUSES = 10
 _MAX_TESTS = 3

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from hashslot.admin.planning.moves import Move
 from hashslot.formats.quantities import format_bytes
 from hashslot.gossip.ids import NodeId
+from hashslot.placement.moves import Move
 
 
 class NodeMemory(Struct, frozen=True):

@@ -10,7 +10,7 @@ import pytest
 
 from hashslot.node.settings.target import Target
 from hashslot.plan.options import PlanError
-from hashslot.testing.planning.recording import SuiteRecorder
+from hashslot.testing.suite_plan.recording import SuiteRecorder
 from hashslot.testing.unittest_cases import surround_test_method
 
 _OUTPUT_NAME = "hashslot_plan"
@@ -44,7 +44,7 @@ class SuitePlanner:
 
             # pytest parses each module of a plugin. In some releases of Python 3.11 and 3.12, the parser raises SystemError
             # if a destructor fails meanwhile, as one that uses Redis does once the servers have stopped.
-            import_module("hashslot.testing.planning.summary")
+            import_module("hashslot.testing.suite_plan.summary")
             try:
                 AcceptedProblems(self._accept)
             except PlanError as error:
@@ -100,7 +100,7 @@ class SuitePlanner:
             return
         if config.getoption("collectonly"):
             return
-        from hashslot.testing.planning.summary import SuiteSummary  # Workers need not import `plan`.
+        from hashslot.testing.suite_plan.summary import SuiteSummary  # Workers need not import `plan`.
 
         has_passed = session.exitstatus == pytest.ExitCode.OK
         doubts = [] if has_passed else ["Not checked: the rest of the tests that failed or were interrupted."]

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hashslot.admin.planning.layout import plan_layout
 from hashslot.formats.host_port import HostPort
 from hashslot.health.zones import ZoneRisk, choose_zones_for_shard, find_zone_risks, rank_shard_for_replica
+from hashslot.placement.layout import plan_layout
 
 
 @given(

@@ -19,8 +19,8 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from statistics import fmean, median
 
-from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.gossip.ids import NodeId
+from hashslot.placement.moves import SlotsByNode
 
 MIN_SAMPLES = 3
 """With fewer samples, a spike cannot be told from a lasting load."""

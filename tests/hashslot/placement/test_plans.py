@@ -11,9 +11,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminError
-from hashslot.admin.planning import moves
-from hashslot.admin.planning.layout import plan_layout
-from hashslot.admin.planning.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
 from hashslot.admin.resharding import find_source_or_target
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.cluster.topology import TopologyError
@@ -30,7 +27,10 @@ from hashslot.health.observed import (
     ObservedNode,
     parse_nodes_reply,
 )
-from tests.hashslot.admin.planning.model import apply_moves
+from hashslot.placement import moves
+from hashslot.placement.layout import plan_layout
+from hashslot.placement.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
+from tests.hashslot.placement.model import apply_moves
 
 NAMES = [NodeId(character * 40) for character in "abcdef012"]
 A, B, C, D = NAMES[:4]

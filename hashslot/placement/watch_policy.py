@@ -20,12 +20,12 @@ from enum import Enum
 
 from msgspec import Struct
 
-from hashslot.admin.planning.load_history import MIN_RATE, MIN_SAMPLES, LoadHistory
-from hashslot.admin.planning.load_plan import DEFAULT_THRESHOLD, LoadPlan, plan_by_load, select_participants, truncate_plan
-from hashslot.admin.planning.moves import SlotsByNode
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import find_blocking_problems
 from hashslot.health.observed import ObservedCluster
+from hashslot.placement.load_history import MIN_RATE, MIN_SAMPLES, LoadHistory
+from hashslot.placement.load_plan import DEFAULT_THRESHOLD, LoadPlan, plan_by_load, select_participants, truncate_plan
+from hashslot.placement.moves import SlotsByNode
 
 _HISTORY_LENGTH = 30
 _MINUTE_S = 60.0

@@ -19,7 +19,6 @@ from collections.abc import Iterable
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hashslot.admin.planning.moves import level_slot_counts
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import (
     KeyCounts,
@@ -29,6 +28,7 @@ from hashslot.health.checks import (
     format_slots,
 )
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.moves import level_slot_counts
 
 
 class SlotRepair(Struct, frozen=True):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hashslot.admin.planning.capacity import NodeMemory, Overflow, find_overflows
-from hashslot.admin.planning.moves import Move
+from hashslot.placement.capacity import NodeMemory, Overflow, find_overflows
+from hashslot.placement.moves import Move
 
 HALF_FULL = NodeMemory(50, 100)
 MEMORY = {"a": HALF_FULL, "b": HALF_FULL, "unlimited": NodeMemory(1000)}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.admin.planning.load_coverage import CommandTimes, find_unmeasured_node
+from hashslot.placement.load_coverage import CommandTimes, find_unmeasured_node
 
 PLAIN = CommandTimes(slots_us=1000, scripts_us=0, commands_us=1000)
 
