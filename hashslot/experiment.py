@@ -17,8 +17,8 @@ from hashslot.experiments.catalog import ExperimentSource, load_experiment
 from hashslot.experiments.ready import BUILT_IN
 from hashslot.experiments.report import ExperimentReport
 from hashslot.experiments.sweep import perform_sweep, plan_sweep
-from hashslot.simulation.progress import show_stages
 from hashslot.simulation.values import ScenarioError
+from hashslot.sweeps.progress import show_stages
 
 __all__ = ["READY", "Report", "ScenarioError", "run"]
 

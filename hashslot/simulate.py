@@ -25,11 +25,11 @@ from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.key_lists import wrap_key_lists
 from hashslot.simulation.keys import KeySource, load_key_weights, wrap_key_source
 from hashslot.simulation.placement import place_keys
-from hashslot.simulation.report import Report
-from hashslot.simulation.scenario import READY, load_scenario
 from hashslot.simulation.slot_layout import SlotLayout
-from hashslot.simulation.sweep import run_sweep
 from hashslot.simulation.values import ScenarioError, resolve_name
+from hashslot.sweeps.report import Report
+from hashslot.sweeps.scenario import READY, load_scenario
+from hashslot.sweeps.sweep import run_sweep
 
 Cluster = SimulatedCluster
 

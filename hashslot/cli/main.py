@@ -29,7 +29,7 @@ _LAZY_COMMANDS = {
     "rdb": "hashslot.cli.rdb",
     "restart": "hashslot.cli.changes",
     "scale": "hashslot.cli.changes",
-    "simulate": "hashslot.simulation.cli",
+    "simulate": "hashslot.sweeps.cli",
     "status": "hashslot.cli.running",
     "verify": "hashslot.verify.cli",
 }

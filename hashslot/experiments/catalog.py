@@ -12,9 +12,9 @@ from typing import Any
 
 from hashslot.experiments.parameters import DEFAULTS, resolve_values
 from hashslot.experiments.ready import BUILT_IN
-from hashslot.simulation.scenario import ChartSpec, Scenario, scenario_from_function
-from hashslot.simulation.schedule_file import read_schedule_file
 from hashslot.simulation.values import ScenarioError, format_name, normalize_name, resolve_name
+from hashslot.sweeps.scenario import ChartSpec, Scenario, scenario_from_function
+from hashslot.sweeps.schedule_file import read_schedule_file
 
 Schedule = Sequence[Mapping[str, Any]]
 ExperimentSource = str | Path | Schedule | Callable[..., Schedule]

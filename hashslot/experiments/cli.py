@@ -18,7 +18,7 @@ import click
 
 from hashslot.formats.option_types import SETTING
 from hashslot.local.cluster_options import CommandWithSettings
-from hashslot.simulation.cli import (
+from hashslot.sweeps.cli import (
     ScenarioCommand,
     check_output_files,
     parse_assignments,
@@ -30,8 +30,8 @@ from hashslot.simulation.cli import (
 
 if TYPE_CHECKING:
     from hashslot.experiments.run_plan import ExperimentPlan
-    from hashslot.simulation.report import Report
-    from hashslot.simulation.scenario import Scenario
+    from hashslot.sweeps.report import Report
+    from hashslot.sweeps.scenario import Scenario
 
 
 class _ExperimentCommand(ScenarioCommand, CommandWithSettings):
@@ -51,7 +51,7 @@ class _ExperimentCommand(ScenarioCommand, CommandWithSettings):
         """Return the help of the experiment `name`, which `command` runs."""
         from hashslot.experiments.catalog import load_experiment
         from hashslot.experiments.parameters import MEANINGS
-        from hashslot.simulation.scenario_help import format_scenario_help
+        from hashslot.sweeps.scenario_help import format_scenario_help
 
         text = format_scenario_help(load_experiment(name), command, MEANINGS)
         return f"{text}\nA redis.conf setting is a parameter too, as in appendfsync=everysec,always."
@@ -136,8 +136,8 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     """Perform `plans` as the command-line `flags` say. The finished runs are reported even after an error or Ctrl-C."""
     from hashslot.experiments.report import ExperimentReport, parse_figure
     from hashslot.experiments.sweep import name_recordings, perform_sweep
-    from hashslot.simulation.progress import show_stages
     from hashslot.simulation.values import ScenarioError
+    from hashslot.sweeps.progress import show_stages
 
     check_output_files(flags["files"], flags["figure"])
     if figure := flags["figure"] or scenario.chart.y:

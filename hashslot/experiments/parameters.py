@@ -9,8 +9,8 @@ from typing import Any
 from hashslot.local.suggestions import is_node_option
 from hashslot.node.text.numbers import parse_memory
 from hashslot.simulation.cluster import DEFAULTS as SIMULATOR_DEFAULTS
-from hashslot.simulation.scenario import Scenario
 from hashslot.simulation.values import ScenarioError, format_name, list_values, normalize_name
+from hashslot.sweeps.scenario import Scenario
 
 _PARAMETERS: dict[str, tuple[Any, str]] = {
     "server": ("hashslot", "hashslot, or the name or path of a redis-server or valkey-server"),

@@ -16,8 +16,8 @@ from hashslot.experiments.results import MeasuredRun
 from hashslot.formats.charts import TimedLine, draw_bar_chart, draw_time_chart
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
-from hashslot.simulation.report import Report, collect_values, compute_spread, format_legend_value
 from hashslot.simulation.values import ScenarioError, format_name, format_value, normalize_name, resolve_name
+from hashslot.sweeps.report import Report, collect_values, compute_spread, format_legend_value
 
 _TOTAL_LABELS = {"slots_moved": "slots moved", "keys_moved": "keys moved", "memory_mb": "memory of the largest node, MB"}
 _LABELS = METRIC_LABELS | _TOTAL_LABELS

@@ -10,7 +10,7 @@ from hashslot.experiments.limits import LIMIT_NOTES, find_limit
 from hashslot.experiments.metrics import RunObservations, SpanMeter, SpanMetrics
 from hashslot.experiments.parameters import UNIT_ADVICE
 from hashslot.experiments.phases import TimeSpan, divide_run
-from hashslot.simulation.scenario import ScenarioRun
+from hashslot.sweeps.scenario import ScenarioRun
 
 _NOT_RECOVERED = (
     "The cluster had not recovered when the run ended, so the outage is a lower bound. A failover needs an eligible "

@@ -16,8 +16,8 @@ from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, escape_commas, pa
 from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS
 from hashslot.local.node_options import SYNC_SETTINGS
 from hashslot.local.server_programs import ServerProgram
-from hashslot.simulation.scenario import Scenario
 from hashslot.simulation.values import ScenarioError, format_name, resolve_name
+from hashslot.sweeps.scenario import Scenario
 
 _MIN_MEASURED_MS = 100
 _MAX_RUN_MS = 20 * 60_000

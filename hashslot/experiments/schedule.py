@@ -15,7 +15,6 @@ from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, parse_load
 from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS, ActionError, parse_delay_ms
 from hashslot.local.server_programs import ServerProgram
 from hashslot.simulation.cluster import SLOW_MS
-from hashslot.simulation.schedule_file import ScheduledStep, parse_steps
 from hashslot.simulation.values import (
     ScenarioError,
     format_name,
@@ -25,6 +24,7 @@ from hashslot.simulation.values import (
     resolve_name,
     split_values,
 )
+from hashslot.sweeps.schedule_file import ScheduledStep, parse_steps
 
 MAX_NODES = 100
 STEP_OPTIONS = {

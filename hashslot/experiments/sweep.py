@@ -21,10 +21,10 @@ from hashslot.local.messages import NotStarted
 from hashslot.local.server_programs import find_server_program
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.memory.process import read_total_memory_bytes
-from hashslot.simulation.cli import check_writable
-from hashslot.simulation.scenario import Scenario
-from hashslot.simulation.sweep import combine_values
 from hashslot.simulation.values import ScenarioError
+from hashslot.sweeps.cli import check_writable
+from hashslot.sweeps.scenario import Scenario
+from hashslot.sweeps.sweep import combine_values
 
 
 def plan_sweep(scenario: Scenario, given: Mapping[str, Any]) -> list[ExperimentPlan]:

@@ -33,8 +33,8 @@ from hashslot.formats.units import parse_value
 from hashslot.node.base.files import write_atomically
 from hashslot.simulation.bus_traffic import MEASURED_TIMEOUTS, TrafficMeter
 from hashslot.simulation.cluster import SimulatedCluster, get_world
-from hashslot.simulation.scenario import load_scenario
-from hashslot.simulation.sweep import run_sweep
+from hashslot.sweeps.scenario import load_scenario
+from hashslot.sweeps.sweep import run_sweep
 from tests.bench.tables import ResultTable
 from tests.support.processes.up import UpProcess
 

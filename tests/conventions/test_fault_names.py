@@ -17,7 +17,7 @@ from hashslot.experiments.schedule import STEP_OPTIONS
 from hashslot.lab.actions import ACTIONS
 from hashslot.lab.web import PAGE_DIR
 from hashslot.simulation.cluster import SimulatedCluster, get_world
-from hashslot.simulation.schedule_file import FAULT_KEYS
+from hashslot.sweeps.schedule_file import FAULT_KEYS
 from hashslot.verify.fault_names import FAULTS
 
 SHARED = {"kill", "pause", "partition", "lag", "slow", "failover", "restart", "move-slot", "heal"}

@@ -13,7 +13,7 @@ TOOL_ORDER = (
     "__main__ plugin released simulation.ready",  # The built-in scenarios are written like a user's.
     "cli containers experiment factories simulate __init__",  # the command line and the public modules
     "experiments",
-    "lab",
+    "lab sweeps",
     "testing verify simulation",
     "plan changes",
     "admin local",

@@ -15,8 +15,8 @@ import pytest
 from click.testing import CliRunner
 
 from hashslot import simulate
-from hashslot.simulation import cli
-from hashslot.simulation.sweep import SweepWorker
+from hashslot.sweeps import cli
+from hashslot.sweeps.sweep import SweepWorker
 
 FEW_KEYS = {"keys": "uniform", "count": 400, "nodes": 4}
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hashslot.simulation.cli import simulate
-from hashslot.simulation.scenario import load_scenario
-from hashslot.simulation.sweep import run_sweep
+from hashslot.sweeps.cli import simulate
+from hashslot.sweeps.scenario import load_scenario
+from hashslot.sweeps.sweep import run_sweep
 from tests.support.manual import SIMULATION_PAGES, blocks, shell_blocks
 from tests.support.tools import ROOT
 

@@ -16,13 +16,13 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.placement.load_plan import plan_by_load
 from hashslot.simulate import run
-from hashslot.simulation.cli import simulate
 from hashslot.simulation.keys import load_key_weights
 from hashslot.simulation.placement import SCHEMES, HashedKeys, jump_hash
 from hashslot.simulation.ready import gossip, hot_key, placement, what_if
 from hashslot.simulation.scripted_cluster import AveragedCluster
 from hashslot.simulation.slot_loads import fetch_slot_loads, read_slot_loads
 from hashslot.simulation.values import ScenarioError
+from hashslot.sweeps.cli import simulate
 from tests.support.processes.up import UpProcess
 from tests.support.tools import ROOT
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.slot_loads import read_slot_loads
 from hashslot.simulation.values import ScenarioError
+from hashslot.sweeps.scenario import load_scenario
 
 TOML = 'question = "Größe?"\nnodes = 9\n\n[[faults]]\nat = "2s"\nkill = "p1"\n'
 LOADS = '{"slots": {"a": [[0, 16383]]},\n"costs": {"cpu": {"5": 1200}}}\n'

@@ -15,12 +15,12 @@ from click.testing import CliRunner, Result
 
 from hashslot.formats.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.formats.units import parse_value
-from hashslot.simulation.cli import simulate
 from hashslot.simulation.cluster import SimulatedCluster, get_world
-from hashslot.simulation.report import Report
-from hashslot.simulation.scenario import READY, Scenario, load_scenario
-from hashslot.simulation.sweep import run_sweep
 from hashslot.simulation.values import ScenarioError, parse_duration_ms
+from hashslot.sweeps.cli import simulate
+from hashslot.sweeps.report import Report
+from hashslot.sweeps.scenario import READY, Scenario, load_scenario
+from hashslot.sweeps.sweep import run_sweep
 from tests.support.tools import ROOT
 
 TOML = """

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from hashslot.formats.tables import format_table
-from hashslot.simulation.labels import label_value
-from hashslot.simulation.scenario import Scenario
 from hashslot.simulation.values import LABELS, format_name, list_values
+from hashslot.sweeps.labels import label_value
+from hashslot.sweeps.scenario import Scenario
 
 _MEANINGS = LABELS | {
     "nodes": "all nodes, including replicas; or give shards",

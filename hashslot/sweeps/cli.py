@@ -16,7 +16,7 @@ import click
 from hashslot.formats.option_types import COUNTS
 
 if TYPE_CHECKING:
-    from hashslot.simulation.report import Report
+    from hashslot.sweeps.report import Report
 
 _MAX_EVENTS = 40
 _MAX_LINE_LENGTH = 500
@@ -57,8 +57,8 @@ class ScenarioCommand(click.Command):
 
     def format_scenario_help(self, name: str, command: str) -> str:
         """Return the help of the scenario `name`, which `command` runs."""
-        from hashslot.simulation.scenario import load_scenario
-        from hashslot.simulation.scenario_help import format_scenario_help
+        from hashslot.sweeps.scenario import load_scenario
+        from hashslot.sweeps.scenario_help import format_scenario_help
 
         return format_scenario_help(load_scenario(name), command)
 
@@ -129,7 +129,7 @@ def simulate(scenario: str | None, assignments: tuple[str, ...], show: bool, **f
 
 def _list_scenarios() -> None:
     """Print the name of each built-in simulation scenario, with the one-line question that it answers."""
-    from hashslot.simulation.scenario import READY, load_scenario
+    from hashslot.sweeps.scenario import READY, load_scenario
 
     for name in READY:
         click.echo(f"{name:<12} {load_scenario(name).question}")
@@ -141,7 +141,7 @@ def _read_scenario_source(name: str) -> str:
     from inspect import getsourcefile
 
     from hashslot.node.text.encodings import normalize_text
-    from hashslot.simulation.scenario import load_scenario
+    from hashslot.sweeps.scenario import load_scenario
 
     path = name if Path(name).is_file() else getsourcefile(load_scenario(name).function)
     assert path is not None
@@ -178,9 +178,9 @@ def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str
 
     Raises: ScenarioError for invalid input or an output file that cannot be written.
     """
-    from hashslot.simulation.report import Report
-    from hashslot.simulation.scenario import load_scenario
-    from hashslot.simulation.sweep import run_sweep
+    from hashslot.sweeps.report import Report
+    from hashslot.sweeps.scenario import load_scenario
+    from hashslot.sweeps.sweep import run_sweep
 
     check_output_files(flags["files"], flags["figure"])
     scenario = load_scenario(name)
@@ -246,7 +246,7 @@ def _create_progress_bar() -> Any:
     """
     if not sys.stderr.isatty():
         return nullcontext()
-    from hashslot.simulation.progress import RunProgressBar
+    from hashslot.sweeps.progress import RunProgressBar
 
     return RunProgressBar()
 

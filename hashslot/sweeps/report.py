@@ -13,9 +13,9 @@ from typing import Any
 from hashslot.formats.charts import ChartLine, ValueSpread, draw_bar_chart, draw_line_chart
 from hashslot.formats.tables import format_table
 from hashslot.released.scenario_files import with_old_names
-from hashslot.simulation.scenario import Scenario, ScenarioRun
 from hashslot.simulation.timeline_chart import draw_timeline_chart
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name
+from hashslot.sweeps.scenario import Scenario, ScenarioRun
 
 _MIN_MS_FOR_SECONDS = 2000
 """An axis in milliseconds that reaches this value is drawn in seconds."""

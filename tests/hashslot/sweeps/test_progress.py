@@ -1,6 +1,6 @@
 """Progress is visible in a log as well as on a terminal."""
 
-from hashslot.simulation.progress import show_stages
+from hashslot.sweeps.progress import show_stages
 
 
 def test_each_stage_is_printed_once_without_a_terminal(capsys):

@@ -19,9 +19,9 @@ from typing import Any
 from hashslot.local.interrupts import block_interrupts, unblock_interrupts
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.subprocesses import build_python_command
-from hashslot.simulation.labels import label_values
-from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
+from hashslot.sweeps.labels import label_values
+from hashslot.sweeps.scenario import Scenario, ScenarioRun, load_scenario
 
 _MAX_IN_PROCESS_RUNS = 3
 """Up to this many runs finish sooner than worker processes would start."""
@@ -111,7 +111,7 @@ class SweepWorker:
     def __init__(self) -> None:
         """Start a Python subprocess that runs the simulation scenarios that `run_once` sends it over a pipe."""
         # A scenario may import modules from the working directory. It comes last, so that it hides no other module.
-        program = "import sys; from hashslot.simulation.sweep import serve_requests; sys.path.append(''); serve_requests()"
+        program = "import sys; from hashslot.sweeps.sweep import serve_requests; sys.path.append(''); serve_requests()"
         command, environment = build_python_command(["-c", program])
         with block_interrupts():
             self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)

@@ -18,8 +18,6 @@ from typing import Any, NoReturn
 
 from hashslot.released.scenario_files import execute_user_file, with_old_names
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster, get_world
-from hashslot.simulation.labels import label_value
-from hashslot.simulation.schedule_file import EXPERIMENT_KEYS, TOP_LEVEL_KEYS, ScheduledStep, parse_steps, read_schedule_file
 from hashslot.simulation.timeline import Timeline
 from hashslot.simulation.values import (
     ScenarioError,
@@ -32,6 +30,8 @@ from hashslot.simulation.values import (
     parse_duration_ms,
     resolve_name,
 )
+from hashslot.sweeps.labels import label_value
+from hashslot.sweeps.schedule_file import EXPERIMENT_KEYS, TOP_LEVEL_KEYS, ScheduledStep, parse_steps, read_schedule_file
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if", "stalls")
 _OPTIONS = {"seed": "--seed", "seeds": "--seeds", "repeats": "--seeds", "figure": "--figure", "out": "--out"}
