@@ -144,7 +144,7 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
 
     Raises: LaunchError if `port` is unavailable.
     """
-    from hashslot.cli.control_port import ControlPort
+    from hashslot.testing.control_port import ControlPort
 
     try:
         control = ControlPort(launcher, port)

@@ -1,7 +1,7 @@
 """REHEARSE: fault injection, an adjustable clock and state reset for tests of applications.
 
 The command is specific to hashslot and exists only with `enable-rehearse-command yes`. `hashslot.Cluster` sets that;
-production nodes must not. Each subcommand here affects one node. The control port (`hashslot/cli/control_port.py`)
+production nodes must not. Each subcommand here affects one node. The control port (`hashslot/testing/control_port.py`)
 combines them into faults of a whole cluster.
 """
 

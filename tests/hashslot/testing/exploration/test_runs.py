@@ -24,9 +24,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from hashslot import Cluster, ExplorationError, SentinelGroup
-from hashslot.cli.control_explore import ExploreCommands
 from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
 from hashslot.node.text import glob
+from hashslot.testing.control_explore import ExploreCommands
 from hashslot.testing.exploration import faults as faults_module
 from hashslot.testing.exploration.faults import Fault, Injection, RunPlan, build_options
 from hashslot.testing.exploration.points import KeyGeneralizer

@@ -16,7 +16,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from hashslot.cli.control_explore import EXPLORE_HELP, ExploreCommands
 from hashslot.formats.units import has_time_unit
 from hashslot.gossip.ids import Address
 from hashslot.local import control
@@ -39,6 +38,7 @@ from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirector
 from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.state.adjustable_clock import apply_clock_command, seconds_to_ms
 from hashslot.testing.cluster import Cluster
+from hashslot.testing.control_explore import EXPLORE_HELP, ExploreCommands
 from hashslot.testing.durations import convert_to_ms, parse_seconds
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S
 from hashslot.testing.parts.request_faults import UNTIL_HEALED, RequestFault
