@@ -28,10 +28,10 @@ from hashslot.cluster.failover.failover_state import (
     Vote,
 )
 from hashslot.cluster.failover.lease_state import Lease, WriteConfirmation
-from hashslot.cluster.inquiry_state import Inquiry
 from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
+from hashslot.cluster.startup.inquiry_state import Inquiry
 from hashslot.cluster.synchronous.sync_state import SyncState, is_synchronous_epoch, was_taken_by
 from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum

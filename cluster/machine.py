@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from hashslot.cluster import epochs, health, idle, inquiry, outages, restoring, roles, routine, saving
+from hashslot.cluster import epochs, health, idle, outages, roles, routine
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
@@ -33,9 +33,10 @@ from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.ownership import claims, handovers, pacing, setslot
 from hashslot.cluster.ownership.numbers import Handovers
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.cluster.startup import inquiry, restoring, saving
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_waits
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView

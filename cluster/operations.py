@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from ipaddress import ip_address
 
-from hashslot.cluster import epochs, inquiry, roles
+from hashslot.cluster import epochs, roles
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Effect, Level
@@ -18,11 +18,12 @@ from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.ownership import claims, handovers, setslot
 from hashslot.cluster.ownership.numbers import Handovers, records_to_bits
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
-from hashslot.cluster.rebuilding import NodeOrigin
 from hashslot.cluster.resharding.migration import CANNOT_CLAIM_ERROR
 from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, bits_to_slots, slots_to_bits
+from hashslot.cluster.startup import inquiry
+from hashslot.cluster.startup.rebuilding import NodeOrigin
 from hashslot.cluster.synchronous import slot_targets, sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip import handshake

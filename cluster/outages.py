@@ -10,11 +10,12 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster import health, inquiry
+from hashslot.cluster import health
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import elections, lease, restarts
 from hashslot.cluster.outage_advice import Reason, explain_outage
+from hashslot.cluster.startup import inquiry
 from hashslot.cluster.synchronous import sync_queries, sync_waits
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip.members import Member

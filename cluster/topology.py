@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 

@@ -1,6 +1,6 @@
 """The ping extension with which a node that has no nodes.conf of its own asks for the cluster's, and gets its answer.
 
-`cluster/inquiry.py` has the rules.
+`cluster/startup/inquiry.py` has the rules.
 """
 
 from __future__ import annotations

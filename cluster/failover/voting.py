@@ -42,8 +42,8 @@ from hashslot.cluster.events import Level
 from hashslot.cluster.failover import copies, hidden_majority, lease, lease_lengths, restarts
 from hashslot.cluster.failover.failover_state import Vote
 from hashslot.cluster.ownership import claims
-from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.startup.saved_state import SavedVote
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import inbound
 from hashslot.gossip.ids import NodeId

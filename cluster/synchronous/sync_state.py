@@ -23,7 +23,7 @@ INCOMPLETE_STORAGE = "incomplete"
 PARTIAL_STORAGE = "partial"
 """This node's files have lost some or all of its data. Their replication offset says how much is left."""
 UNKNOWN_STORAGE = "unknown"
-"""nodes.conf is only a plan, so this node may be new or may have lost its files (`cluster/inquiry.py`)."""
+"""nodes.conf is only a plan, so this node may be new or may have lost its files (`cluster/startup/inquiry.py`)."""
 MAX_OFFSET = 2**63 - 1
 
 _TAG_DIGITS = 8

@@ -17,7 +17,7 @@ from deploy.image.health_target import write_target
 from deploy.image.members import has_nodes_conf
 from deploy.image.variables import warn
 from hashslot.client.options import ConnectOptions, TlsOptions
-from hashslot.cluster.rebuilding import MemberReport, NodeOrigin, judge_origin
+from hashslot.cluster.startup.rebuilding import MemberReport, NodeOrigin, judge_origin
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.files import write_atomically
 

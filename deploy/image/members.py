@@ -7,7 +7,7 @@ start) or updates the addresses in the existing one (later starts).
 Every member computes the same topology from the same list: the layout is that of `hashslot up`, with the random
 generator seeded by the cluster name. No leader container or one-shot join job is needed, and the cluster is complete as
 soon as its nodes are running. The volume may be new while the cluster is not, so the node follows this plan only if no other
-member has any state (`cluster/inquiry.py`).
+member has any state (`cluster/startup/inquiry.py`).
 
 A container that is not in the list is an *added* node. Its ID derives from its host name, and it asks the members too. So it
 takes its role again if it has lost its volume, and otherwise stays empty until `hashslot cluster add-shard`.
@@ -29,8 +29,8 @@ from msgspec.structs import replace
 from deploy.image import network
 from deploy.image.network import FIRST_START_WAIT_S, RESTART_WAIT_S, build_announce_options, read_client_ip
 from deploy.image.variables import ContainerConfigError
-from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.saved_state import SavedNode
+from hashslot.cluster.startup.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedNode
 from hashslot.cluster.synchronous.sync_state import UNKNOWN_STORAGE
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.formats.host_port import split_host_port

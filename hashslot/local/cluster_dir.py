@@ -16,10 +16,10 @@ from typing import Any
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 
-from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.rebuilding import rank_state, rebuild_state
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
+from hashslot.cluster.startup.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.rebuilding import rank_state, rebuild_state
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.local.run_directory import is_locked

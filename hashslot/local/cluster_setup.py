@@ -17,7 +17,7 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import cluster_dir, ports, relocation, tls_setup

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
 from hashslot.gossip.ids import Address
 from hashslot.local.cluster_dir import NODES_CONF, ClusterManifest, StoredMembership, is_in_use, write_manifest
 from hashslot.local.errors import LaunchError

@@ -15,7 +15,7 @@ from enum import Enum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.cluster.saved_state import SavedNode, SavedState
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag

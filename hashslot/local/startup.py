@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
-from hashslot.cluster.saved_state import SavedState
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
 from hashslot.health.node_status import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local import cluster_dir

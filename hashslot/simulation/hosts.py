@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.network import ConnectionEnd, SimConnection, round_randomly

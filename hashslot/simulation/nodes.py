@@ -22,9 +22,9 @@ from hashslot.cluster.driver import ClusterDriver, Transition
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.cluster.synchronous import commits, in_sync_set
 from hashslot.cluster.synchronous.sync_state import MAX_OFFSET
 from hashslot.gossip.codec import decode, encode

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.node.replies.gate import GuardVerdict, LeaseGuard
 from hashslot.node.replies.held_replies import HeldReplies

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hashslot.cluster import events
 from hashslot.cluster.driver import ClusterDriver, Transition
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.codec import (
     decode_light_messages,

@@ -22,7 +22,7 @@ from threading import Thread
 from typing import IO
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import NodesConfError, is_complete, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import NodesConfError, is_complete, parse_nodes_conf
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.access.file import AclFileError

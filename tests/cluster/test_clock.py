@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.gossip.messages import MessageType, Ping
 from hashslot.gossip.pings import build_gossip_entry
 from tests.cluster.three_shards import HEADERS, T, ThreeShards

@@ -27,7 +27,7 @@ from hashslot.cluster.failover.failover_state import DataOrigin, ElectionStage, 
 from hashslot.cluster.failover.manual_failover import OUTCOME_WAIT_MS, FailoverMode
 from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, BusLink, Member

@@ -23,9 +23,9 @@ from hashslot.cluster.events import (
 )
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership.handovers import NO_SHARD
 from hashslot.cluster.slotmap import slots_to_bits
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.synchronous import commits
 from hashslot.cluster.synchronous.sync_state import next_sync_epoch
 from hashslot.gossip.handover_status import (

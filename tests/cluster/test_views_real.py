@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 from redis.connection import Connection
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.cluster.views import (
     BusCounters,
     ClientProfile,
@@ -25,7 +25,7 @@ from hashslot.cluster.views import (
     build_slots_reply,
 )
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address
-from tests.cluster.real_servers import ME, PRIMARY, start_on_nodes_conf, state_with_silent_peers
+from tests.support.processes.nodes_conf_servers import ME, PRIMARY, start_on_nodes_conf, state_with_silent_peers
 from tests.support.view_replies import format_info_reply, format_nodes_reply
 
 pytestmark = pytest.mark.real

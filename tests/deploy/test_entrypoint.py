@@ -22,7 +22,7 @@ from deploy.image import members, network
 from deploy.image.health_target import describe_server, write_target
 from deploy.image.variables import ContainerConfigError, Variables
 from hashslot.admin.options import get_default_address
-from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from hashslot.cluster.synchronous.sync_state import UNKNOWN_STORAGE
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.base.hidden_passwords import restore_hidden_arguments

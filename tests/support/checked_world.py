@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import FailoverAuthAck, LightPublish, Message
 from hashslot.simulation import world

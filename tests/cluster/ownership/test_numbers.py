@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.ownership.numbers import Handovers, HandoverTable, make_records, records_to_bits
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, name_migration, ranges_to_bits
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.gossip.handover_status import MAX_NUMBER, HandoverStatus, Record, encode_handover_status
 from hashslot.gossip.messages import SLOT_COUNT
 from tests.support.fakes.machines import B, C, three_shard_machine

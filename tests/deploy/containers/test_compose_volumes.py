@@ -14,8 +14,8 @@ import tarfile
 import pytest
 import redis
 
-from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from tests.support.processes.polling import until
 from tests.support.tools import IN_CI, ROOT, skip_or_fail
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
 from tests.support.containers.documented_commands import page_commands
 from tests.support.processes.polling import until

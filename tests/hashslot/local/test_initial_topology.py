@@ -1,6 +1,6 @@
 """The nodes.conf files that the launcher writes for a new cluster."""
 
-from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from hashslot.local.launcher import Launcher
 from hashslot.local.messages import LaunchOptions
 

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
 from tests.support.fakes.machines import ME, NOW, SETTINGS, B, C, D, make_saved_state, primary, replica
 from tests.support.harness import Harness

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.protocol.errors import CommandError
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import PORTS, Shards

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.cluster.ownership.pacing import SAVE_PERIOD_MS
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from tests.support.fakes.machines import ME, B, D
 from tests.support.simulated.saving import wait_for_save
 from tests.support.simulated.shards import Shards

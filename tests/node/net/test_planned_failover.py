@@ -3,7 +3,7 @@
 import pytest
 
 from hashslot.cluster.events import Persist, SendMessage
-from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from tests.support.fakes.machines import ME, D
 from tests.support.simulated.shards import PORTS, Shards, WireClient, connect_wire_client
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.protocol.errors import CommandError

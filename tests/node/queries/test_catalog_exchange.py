@@ -7,9 +7,9 @@ import logging
 import pytest
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.commands.query_runner import CANNOT_WAIT
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.definitions import decode_definitions

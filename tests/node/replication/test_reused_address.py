@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from tests.support.processes.servers import start

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from hashslot.cluster.events import LinkOpened, MessageReceived, Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, BusHeader, MessageType, NodeFlag, Ping
 from tests.support.harness import CLUSTER_SETTINGS, START_MS, Harness

@@ -18,10 +18,10 @@ from hashslot.cluster.events import (
     Tick,
 )
 from hashslot.cluster.machine import ClusterMachine, MachineSettings
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership.numbers import Handovers
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import slots_to_bits
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.events import GossipEvent
 from hashslot.gossip.handover_status import HandoverStatus, Record
 from hashslot.gossip.ids import Address, NodeId, ShardId

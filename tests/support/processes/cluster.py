@@ -22,8 +22,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from tests.support.closing import ClosedOnExit

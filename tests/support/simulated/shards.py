@@ -10,7 +10,7 @@ from typing import Any
 import hiredis
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.protocol.deferred import Deferred

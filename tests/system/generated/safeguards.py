@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 from deploy.image import members
 from hashslot.admin import fix, synchronous
-from hashslot.cluster import catalog, epochs, restoring, roles
+from hashslot.cluster import catalog, epochs, roles
 from hashslot.cluster.failover import copies, isolated_primary, lease_lengths, restarts
 from hashslot.cluster.ownership import claims
+from hashslot.cluster.startup import restoring
 from hashslot.cluster.synchronous import shard_answers, slot_targets, sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_rounds
 from hashslot.gossip import detector

@@ -17,7 +17,7 @@ import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from hashslot.gossip.ids import ClientAddress
 from tests.support.processes.cluster import SLOT_RANGES, ProcessCluster
 from tests.support.processes.nodejs import run_script

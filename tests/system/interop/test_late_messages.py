@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from hashslot.cluster.events import Connect, Effect, LinkAccepted, LinkOpened, MessageReceived, SendMessage, Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.codec import decode, encode, frame_length
 from hashslot.gossip.events import GossipEvent
 from hashslot.gossip.ids import Address, NodeId, ShardId

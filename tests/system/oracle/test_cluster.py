@@ -15,10 +15,10 @@ from redis.connection import Connection
 
 from hashslot.cluster.events import Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.assembly.node import COMMANDS

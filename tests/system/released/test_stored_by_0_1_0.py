@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.local import cluster_dir
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.settings.config import Config

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from tests.support.processes.polling import until
 from tests.support.processes.up import UpProcess
 from tests.system.released.contents import CLUSTER

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from tests.support.admin_tool import run
 from tests.support.processes.polling import until
 from tests.support.processes.up import UpProcess

@@ -28,7 +28,7 @@ import pytest
 from deploy import entrypoint
 from deploy.image import network
 from deploy.image.variables import Variables
-from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from hashslot.node.settings.target_file import load_target
 from tests.support.admin_tool import run
 from tests.support.processes.forked import fork

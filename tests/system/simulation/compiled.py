@@ -28,8 +28,8 @@ COPIED = (
 COMPILED = {
     "hashslot/gossip": "core cron detector events gossip_section heartbeats ids inbound machine members messages outbox "
     "pings sync_status verification",
-    "hashslot/cluster": "core driver epochs events health idle machine roles saved_state saving settings slotmap "
-    "inquiry_state outages transitions",
+    "hashslot/cluster": "core driver epochs events health idle machine roles settings slotmap outages transitions",
+    "hashslot/cluster/startup": "inquiry_state saved_state saving",
     "hashslot/cluster/failover": "challenges copies elections failover_state hidden_majority isolated_primary lease "
     "lease_lengths lease_state manual_failover primary_link rejoining replica_migration restarts succession voting "
     "write_confirmation",

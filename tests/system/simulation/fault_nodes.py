@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.nodes import SimNode

@@ -25,9 +25,9 @@ from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.failover.voting import grace_period_ms
 from hashslot.cluster.ownership.numbers import HandoverTable, records_to_bits
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.cluster.synchronous.sync_queries import is_in_sync
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId

@@ -6,7 +6,7 @@ promise depends on that.
 
 from __future__ import annotations
 
-from hashslot.cluster.saved_state import SavedState
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.sync_status import SyncStage, VoterList
 from hashslot.verify.checker import check_history, find_unverified_keys

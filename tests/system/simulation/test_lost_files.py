@@ -1,4 +1,4 @@
-"""Nodes that start with an empty directory or shortened files (`cluster/inquiry.py`, `cluster/failover/restarts.py`)."""
+"""Nodes that start with an empty directory or shortened files (`startup/inquiry.py`, `failover/restarts.py`)."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster import epochs, inquiry, restoring, roles
+from hashslot.cluster import epochs, roles
 from hashslot.cluster.failover import (
     challenges,
     copies,
@@ -32,6 +32,7 @@ from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.ownership import claims, handovers, transfers
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.cluster.startup import inquiry, restoring
 from hashslot.cluster.synchronous import in_sync_set, shard_answers, slot_targets, sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip.machine import Gossip

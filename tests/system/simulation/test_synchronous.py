@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership import claims
 from hashslot.cluster.ownership.setslot import SlotAction
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.synchronous import commits, in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip.sync_status import ShardRecord, SyncStage

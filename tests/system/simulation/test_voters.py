@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.slots import SlotRange, expand_ranges
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.synchronous import sync_epochs
 from hashslot.cluster.synchronous.sync_state import RoundPhase, next_sync_epoch
 from hashslot.cluster.voters import voter_list, voter_rounds

@@ -11,7 +11,7 @@ from enum import Enum
 
 from msgspec.structs import replace
 
-from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.synchronous.sync_state import PARTIAL_STORAGE
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NodeFlag

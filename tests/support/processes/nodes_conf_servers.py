@@ -6,9 +6,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState, SavedVote
 from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag

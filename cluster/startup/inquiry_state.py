@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from hashslot.cluster.rebuilding import MemberReport
-from hashslot.cluster.saved_state import SavedState
+from hashslot.cluster.startup.rebuilding import MemberReport
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
 
 

@@ -26,15 +26,16 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from hashslot.cluster import rebuilding, restoring, roles, saving
+from hashslot.cluster import roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, InquiryEnded, Level
 from hashslot.cluster.failover.failover_state import DataHistory
-from hashslot.cluster.inquiry_state import InquiryAnswer
-from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.rebuilding import MemberReport, NodeOrigin
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.cluster.startup import rebuilding, restoring, saving
+from hashslot.cluster.startup.inquiry_state import InquiryAnswer
+from hashslot.cluster.startup.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.rebuilding import MemberReport, NodeOrigin
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, ShardId, random_id
 from hashslot.gossip.inquiry_status import InquiryStatus

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease_lengths, restarts, voting
-from hashslot.cluster.saved_state import SavedNode, SavedState
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.cluster.synchronous.sync_state import (
     INCOMPLETE_STORAGE,

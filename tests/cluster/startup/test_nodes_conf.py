@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_complete, parse_nodes_conf
-from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import SlotGrant, ranges_to_bits
 from hashslot.cluster.slots import bitmap_to_ranges, ranges_to_bitmap
+from hashslot.cluster.startup.nodes_conf import NodesConfError, format_nodes_conf, is_complete, parse_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.handover_status import MAX_NUMBER, Record
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag

@@ -17,9 +17,9 @@ from msgspec import Struct, field
 
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.discarded_keys import KeyCustody
-from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync, SavedVote
 from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bits_to_ranges, format_range, ranges_to_bitmap
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState, SavedSync, SavedVote
 from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
 from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
 from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records

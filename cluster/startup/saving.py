@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import voting
-from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
+from hashslot.cluster.startup.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, PARTIAL_STORAGE, UNKNOWN_STORAGE
 from hashslot.gossip.members import HANDSHAKE, Member
 from hashslot.gossip.messages import node_flags

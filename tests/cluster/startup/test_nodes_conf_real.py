@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
+from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.messages import NodeFlag
-from tests.cluster.real_servers import ME, PRIMARY, REPLICA, start_on_nodes_conf, state_with_silent_peers
+from tests.support.processes.nodes_conf_servers import ME, PRIMARY, REPLICA, start_on_nodes_conf, state_with_silent_peers
 from tests.support.processes.servers import ServerProcess
 
 pytestmark = pytest.mark.real
