@@ -33,7 +33,7 @@ from deploy.image.variables import (
     read_own_settings,
     take_rotation_settings,
 )
-from hashslot.local.node_options import format_arguments, list_option_names
+from hashslot.local.launching.node_options import format_arguments, list_option_names
 from hashslot.node.base.hidden_passwords import hide_passwords
 
 _OFFICIAL_IMAGE_HINT = (

@@ -21,8 +21,8 @@ __all__ = ["Cluster", "ExplorationError", "Node", "NodeHandle", "NotStarted", "R
 _MODULES = {
     "Cluster": "testing.cluster",
     "ExplorationError": "testing.exploration.runs",
-    "NodeHandle": "local.messages",
-    "NotStarted": "local.messages",
+    "NodeHandle": "local.remote_control.messages",
+    "NotStarted": "local.remote_control.messages",
     "RequestFault": "testing.parts.request_faults",
     "SentinelGroup": "testing.sentinel",
     "Server": "testing.standalone",
@@ -30,7 +30,7 @@ _MODULES = {
 """The module that defines each public name."""
 
 if TYPE_CHECKING:
-    from hashslot.local.messages import NodeHandle, NotStarted
+    from hashslot.local.remote_control.messages import NodeHandle, NotStarted
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.exploration.runs import ExplorationError
     from hashslot.testing.parts.request_faults import RequestFault

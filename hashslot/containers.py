@@ -22,8 +22,8 @@ from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
 from hashslot.client.blocking import BlockingConnectionPool
-from hashslot.local.messages import NotStarted
-from hashslot.local.node_options import SYNC_SETTINGS, format_arguments
+from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
+from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.tool_connections import ADMIN_NAME
 from hashslot.node.settings.target_file import locate_target
 from hashslot.testing.endpoints import ClusterEndpoint

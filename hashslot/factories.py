@@ -168,7 +168,7 @@ def _parse_settings(lines: list[str]) -> dict[str, str]:
     if not lines:
         return {}
     from hashslot.formats.settings import parse_setting  # Imported late, because they delay pytest's start.
-    from hashslot.local.node_options import collect_settings
+    from hashslot.local.launching.node_options import collect_settings
 
     return {name.replace("-", "_"): value for name, value in collect_settings(map(parse_setting, lines)).items()}
 
@@ -191,7 +191,7 @@ def _resolve_shards(config: pytest.Config, options: Mapping[str, Any]) -> dict[s
 
     Raises: pytest.UsageError if the size is invalid, or is given twice.
     """
-    from hashslot.local.node_options import resolve_node_count
+    from hashslot.local.launching.node_options import resolve_node_count
 
     shards = _resolve_options(config, "redis_cluster", shards=None).get("shards")
     nodes_flag = config.getoption("hashslot_cluster_nodes")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from deploy.image.mounts import BITNAMI_DIRECTORY
 from deploy.image.variables import ContainerConfigError, Variables
-from hashslot.local.node_options import format_arguments
+from hashslot.local.launching.node_options import format_arguments
 
 _BASE_FILE = "/opt/bitnami/redis/etc/redis.conf"
 """A file that is mounted here applies before the variables."""

@@ -207,8 +207,8 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
 
 def _read_login(arguments: Sequence[str]) -> ConnectOptions:
     """Return how to connect to nodes that have the same password and certificates as the one with `arguments`."""
-    from hashslot.local.node_options import choose_admin_login
-    from hashslot.local.tls_setup import get_client_files
+    from hashslot.local.launching.node_options import choose_admin_login
+    from hashslot.local.launching.tls_setup import get_client_files
     from hashslot.node.runtime.configuration import read_config
 
     config = read_config(arguments)

@@ -12,7 +12,7 @@ from enum import Enum
 from pathlib import Path
 
 from deploy.image.variables import Variables, is_server_image
-from hashslot.local.node_options import list_option_names
+from hashslot.local.launching.node_options import list_option_names
 
 _TOP_LEVEL_OPTIONS = ("--version", "--help", "-h")
 """Options that belong to `hashslot` itself rather than to a subcommand."""

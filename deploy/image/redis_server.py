@@ -15,7 +15,7 @@ from deploy.image.mounts import read_mounts
 from deploy.image.variables import ContainerConfigError, describe_ignored_variables, read_own_settings, warn
 from hashslot.__main__ import start_process
 from hashslot.cli.server import parse_command_line, serve
-from hashslot.local.node_options import may_restrict_default_user
+from hashslot.local.launching.node_options import may_restrict_default_user
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import quote
 

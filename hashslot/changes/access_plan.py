@@ -17,11 +17,11 @@ from hashslot.changes.logins import Login, UserRules
 from hashslot.changes.node_access import NodeAccess, read_users, survey_access
 from hashslot.changes.stored_options import list_users, merge_options, remove_users
 from hashslot.changes.tls_checks import check_certificates, list_tls_candidates
-from hashslot.local import tls_setup
-from hashslot.local.certificates import CertificateError
-from hashslot.local.children import SECRET_FILE
 from hashslot.local.errors import LaunchError
-from hashslot.local.node_options import choose_admin_login, choose_replication_login, needs_launcher_login
+from hashslot.local.launching import tls_setup
+from hashslot.local.launching.certificates import CertificateError
+from hashslot.local.launching.children import SECRET_FILE
+from hashslot.local.launching.node_options import choose_admin_login, choose_replication_login, needs_launcher_login
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER
 from hashslot.node.settings.config import Config

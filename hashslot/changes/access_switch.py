@@ -18,8 +18,8 @@ from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import format_default_rules
 from hashslot.changes.node_access import NodeAccess
 from hashslot.client.options import ConnectOptions
-from hashslot.local.children import SECRET_FILE
-from hashslot.local.tls_setup import create_client_context
+from hashslot.local.launching.children import SECRET_FILE
+from hashslot.local.launching.tls_setup import create_client_context
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER
 from hashslot.node.base.files import write_atomically

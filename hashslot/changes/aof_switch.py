@@ -11,7 +11,7 @@ import time
 
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.client.replies import parse_info_fields
-from hashslot.local.children import ChildNode
+from hashslot.local.launching.children import ChildNode
 
 _POLL_S = 0.02
 

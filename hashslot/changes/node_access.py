@@ -18,10 +18,10 @@ from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import CATALOG, Login, UserRules, format_default_rules, format_rules, parse_rules
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import parse_info_fields
-from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
-from hashslot.local.readiness import require_admission
-from hashslot.local.startup import READY_TIMEOUT_S
+from hashslot.local.launching.children import ChildNode
+from hashslot.local.launching.readiness import require_admission
+from hashslot.local.launching.startup import READY_TIMEOUT_S
 from hashslot.node.access.file import AclFileError, load_users
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER

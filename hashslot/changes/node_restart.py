@@ -22,9 +22,9 @@ from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.sentences import end_sentence
 from hashslot.health.observed import ObservedNode
-from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
-from hashslot.local.node_options import group_options
+from hashslot.local.launching.children import ChildNode
+from hashslot.local.launching.node_options import group_options
 from hashslot.local.supervisor import STOP_TIMEOUT_S, is_process_running
 
 _POLL_S = 0.02

@@ -12,9 +12,9 @@ from hashslot.changes.live_cluster import get_host_port
 from hashslot.changes.setting_changes import SettingChange, list_changes
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.host_port import HostPort
-from hashslot.local.children import ChildNode
-from hashslot.local.cluster_setup import ClusterSetup
 from hashslot.local.errors import LaunchError
+from hashslot.local.launching.children import ChildNode
+from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
 from hashslot.node.settings.config_file import ConfigFileError

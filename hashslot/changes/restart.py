@@ -30,9 +30,9 @@ from hashslot.changes.setting_changes import SettingChange, explain_refusal, exp
 from hashslot.changes.stored_options import merge_options
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.gossip.ids import NodeId
-from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
-from hashslot.local.node_options import format_arguments
+from hashslot.local.launching.children import ChildNode
+from hashslot.local.launching.node_options import format_arguments
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 

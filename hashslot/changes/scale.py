@@ -22,8 +22,8 @@ from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import Address
 from hashslot.health.observed import ObservedNode
-from hashslot.local.children import ChildNode
 from hashslot.local.errors import LaunchError
+from hashslot.local.launching.children import ChildNode
 from hashslot.node.settings.config import Config
 from hashslot.placement.moves import Move
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from hashslot.formats.quantities import format_count
-from hashslot.local.node_options import saves_on_stop
+from hashslot.local.launching.node_options import saves_on_stop
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.placement.durability import DURABILITY_SETTINGS
 

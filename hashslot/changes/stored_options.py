@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from hashslot.local.cluster_dir import make_input_paths_absolute, remove_options
-from hashslot.local.node_options import format_arguments
-from hashslot.local.shared_files import refuse_streams
-from hashslot.local.up_line import split_options
+from hashslot.local.launching.cluster_dir import make_input_paths_absolute, remove_options
+from hashslot.local.launching.node_options import format_arguments
+from hashslot.local.launching.shared_files import refuse_streams
+from hashslot.local.launching.up_line import split_options
 from hashslot.node.settings.config import BY_NAME
 
 

@@ -17,8 +17,8 @@ from hashslot.admin.options import INTERRUPTED_STATUS, METHOD_OPTION, PLAN_OPTIO
 from hashslot.cli.running import SELECTION, explain_several, select_servers
 from hashslot.formats.option_types import SETTING
 from hashslot.formats.sentences import end_sentence
-from hashslot.local.cluster_options import CommandWithSettings
-from hashslot.local.run_directory import LocalServerError
+from hashslot.local.launching.cluster_options import CommandWithSettings
+from hashslot.local.records.run_directory import LocalServerError
 
 if TYPE_CHECKING:
     from hashslot.changes.live_cluster import LiveCluster
@@ -74,8 +74,8 @@ def restart(settings: tuple[tuple[str, str], ...], yes: bool, dry_run: bool, **s
       hashslot restart --setting maxmemory=1gb --setting maxmemory-policy=allkeys-lru
     """
     from hashslot.changes.restart import run_restart
-    from hashslot.local.node_options import collect_settings
-    from hashslot.local.suggestions import find_nearest_option, is_node_option
+    from hashslot.local.launching.node_options import collect_settings
+    from hashslot.local.launching.suggestions import find_nearest_option, is_node_option
 
     for name, _ in settings:
         if not is_node_option(name):
@@ -116,7 +116,7 @@ def _change_cluster(command: str, selection: dict[str, Any]) -> Iterator[LiveClu
 
 def _choose_directory(selection: dict[str, Any]) -> Path:
     """Return the directory of the one running cluster that matches `selection`. Raises: LocalServerError otherwise."""
-    from hashslot.local.running import refuse_unlisted_cluster
+    from hashslot.local.records.running import refuse_unlisted_cluster
 
     refuse_unlisted_cluster(selection["directory"])
     servers = select_servers(**selection)

@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 import click
 
 from hashslot.formats.option_types import SETTING
-from hashslot.local.cluster_options import with_cluster_options
+from hashslot.local.launching.cluster_options import with_cluster_options
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 
 _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
@@ -183,7 +183,7 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
       hashslot up --redis-version 7.2     behave as this version of Redis
       hashslot up --valkey-version 8.1    or as this version of Valkey
     """
-    from hashslot.local.suggestions import find_invalid_argument
+    from hashslot.local.launching.suggestions import find_invalid_argument
 
     flags = {parameter.name: parameter for parameter in ctx.command.params if isinstance(parameter, click.Option)}
     own_names = [name.lstrip("-") for flag in flags.values() for name in flag.opts]

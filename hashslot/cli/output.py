@@ -12,14 +12,14 @@ import click
 from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
 from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
-from hashslot.local.node_options import saves_on_stop
-from hashslot.local.tls_setup import get_client_files
+from hashslot.local.launching.node_options import saves_on_stop
+from hashslot.local.launching.tls_setup import get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.runtime.configuration import read_config
 
 if TYPE_CHECKING:
-    from hashslot.local.children import ChildNode
-    from hashslot.local.cluster_setup import ClusterSetup
+    from hashslot.local.launching.children import ChildNode
+    from hashslot.local.launching.cluster_setup import ClusterSetup
     from hashslot.node.settings.config import Config
 
 _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")

@@ -17,12 +17,12 @@ import click
 
 from hashslot.admin.options import LOGIN_OPTIONS, combine_options
 from hashslot.formats.option_types import ADDRESS
-from hashslot.local.run_directory import LocalServerError
+from hashslot.local.records.run_directory import LocalServerError
 
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
     from hashslot.health.summary import HealthSummary
-    from hashslot.local.running import RunningServer
+    from hashslot.local.records.running import RunningServer
 
 _FOLLOW_INTERVAL_S = 0.2
 SELECTION = combine_options(
@@ -44,7 +44,7 @@ def _report_errors(command: str) -> Iterator[None]:
 
 def select_servers(address: ServerAddress | None, port: int | None, directory: Path | None) -> list[RunningServer]:
     """Return the running clusters and servers that match all the arguments that are given."""
-    from hashslot.local.running import find_running
+    from hashslot.local.records.running import find_running
 
     servers = find_running(None, port, directory)
     return [server for server in servers if address is None or server.has_node(address.host, address.port)]
@@ -98,7 +98,7 @@ def _check_server(server: RunningServer, login: Sequence[str]) -> tuple[RunningS
     """Return `server` without the nodes that have left its cluster, and its health."""
     from msgspec.structs import replace
 
-    from hashslot.local.running import check_health
+    from hashslot.local.records.running import check_health
 
     summary = check_health(server, login)
     members = [node for node in server.nodes if (node.host, node.port) not in summary.removed]
@@ -132,7 +132,7 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
 
     The lines of all nodes are merged by time. If `hashslot status` lists several, give the ADDRESS of one.
     """
-    from hashslot.local.log_files import LogReader, merge_new_lines
+    from hashslot.local.records.log_files import LogReader, merge_new_lines
 
     with _report_errors("logs"), suppress(KeyboardInterrupt):
         servers = [each for each in select_servers(**selection) if node is None or each.has_node(node.host, node.port)]
@@ -165,8 +165,8 @@ def down(stop_all: bool, **selection: Any) -> None:
     Its data is deleted unless it has a --dir. Returns when all its nodes have exited. If several are running, give the
     ADDRESS of one, as `hashslot status` lists it. The exit status is 1 if a node with a --dir has not shut down cleanly.
     """
-    from hashslot.local.detached import DetachedCluster
-    from hashslot.local.running import refuse_unlisted_cluster
+    from hashslot.local.records.detached import DetachedCluster
+    from hashslot.local.records.running import refuse_unlisted_cluster
 
     has_failed = False
     with _report_errors("down"):

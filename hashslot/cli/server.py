@@ -69,7 +69,7 @@ def serve(config: Config, arguments: Sequence[str]) -> NoReturn:
     reserve_standard_descriptors()
     early_sockets = open_ports_early(config)
     pin_installation()
-    from hashslot.local.run_directory import build_node_record, record_running
+    from hashslot.local.records.run_directory import build_node_record, record_running
     from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, run_node
 
     has_launcher = os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from hashslot.local.errors import LauncherExited, LaunchError, PortUnavailable, StartInterrupted
-from hashslot.local.run_directory import (
+from hashslot.local.records.run_directory import (
     LocalServerError,
     find_cluster_record,
     has_launcher,
@@ -30,9 +30,9 @@ from hashslot.node.base.standard_streams import reserve_standard_descriptors
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import Address
-    from hashslot.local.cluster_setup import ClusterSetup
-    from hashslot.local.launcher import Launcher
-    from hashslot.local.messages import LaunchOptions
+    from hashslot.local.launching.cluster_setup import ClusterSetup
+    from hashslot.local.launching.launcher import Launcher
+    from hashslot.local.remote_control.messages import LaunchOptions
 
 _NOT_HEALTHY_STATUS = 1
 """The exit status if the nodes have been started and keep running, but the cluster is not healthy."""
@@ -73,8 +73,8 @@ def _build_launch_options(
     options: Sequence[str], *, sync: bool, standalone: bool, rehearse: bool, control_port: int | None, **given: Any
 ) -> LaunchOptions:
     """Return the `LaunchOptions` for the parsed options of `hashslot up`. `options` are the arguments for each node."""
-    from hashslot.local.messages import LaunchOptions
-    from hashslot.local.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.launching.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.remote_control.messages import LaunchOptions
 
     defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
@@ -87,8 +87,8 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
     Raises: LaunchError, after stopping all nodes, if the cluster cannot be started.
     """
     pin_installation()
-    from hashslot.local.launcher import Launcher
-    from hashslot.local.startup import judge_started_cluster
+    from hashslot.local.launching.launcher import Launcher
+    from hashslot.local.launching.startup import judge_started_cluster
     from hashslot.node.net.supervision import notify_systemd
 
     launcher = Launcher(requested)
@@ -103,11 +103,11 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
             click.echo(line)
         launcher.start()
         from hashslot.cli.output import print_connect_hints, print_nodes_table
-        from hashslot.local.description import build_cluster_record, describe_cluster
+        from hashslot.local.records.description import build_cluster_record, describe_cluster
 
         statuses = launcher.wait_until_usable(click.echo)
         if any(child.is_joining for child in setup.children):
-            from hashslot.local.growth import join_new_nodes
+            from hashslot.local.launching.growth import join_new_nodes
 
             join_new_nodes(setup)
             statuses = launcher.wait_until_usable(click.echo)
@@ -163,10 +163,10 @@ def _run_detached(
     If `may_be_running` is true and a background cluster already has the same arguments, that cluster is reported and none
     is started. `run_attached` runs the command with `--json` and without `--detach`.
     """
-    from hashslot.local.detached import find_started_with, start_detached
+    from hashslot.local.records.detached import find_started_with, start_detached
 
     if may_be_running and (description := find_started_with(arguments)):
-        from hashslot.local.running import check_health, find_running, read_login
+        from hashslot.local.records.running import check_health, find_running, read_login
 
         for server in find_running(description["host"], description["port"]):
             summary = check_health(server, read_login(server, options))
@@ -210,10 +210,10 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
     Raises: LaunchError if the options differ from the cluster's, or a node cannot be started.
     """
     from hashslot.cli.output import print_connect_hints, print_nodes_table
-    from hashslot.local.cluster_setup import ClusterSetup
-    from hashslot.local.description import describe_cluster
-    from hashslot.local.start_requests import RunningLauncher, lock_starts
-    from hashslot.local.startup import judge_started_cluster
+    from hashslot.local.launching.cluster_setup import ClusterSetup
+    from hashslot.local.launching.start_requests import RunningLauncher, lock_starts
+    from hashslot.local.launching.startup import judge_started_cluster
+    from hashslot.local.records.description import describe_cluster
 
     setup = ClusterSetup(requested)
     record = find_cluster_record(setup.directory)
@@ -251,8 +251,8 @@ def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], deta
 
     Raises: LaunchError without `detach`, if the cluster is unhealthy, or if it may not match `arguments`.
     """
-    from hashslot.local.detached import find_started_with
-    from hashslot.local.startup import judge_started_cluster
+    from hashslot.local.launching.startup import judge_started_cluster
+    from hashslot.local.records.detached import find_started_with
 
     record = find_cluster_record(setup.directory)
     health, reason = judge_started_cluster(setup)

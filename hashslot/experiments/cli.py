@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.formats.option_types import SETTING
-from hashslot.local.cluster_options import CommandWithSettings
+from hashslot.local.launching.cluster_options import CommandWithSettings
 from hashslot.sweeps.cli import (
     ScenarioCommand,
     check_output_files,

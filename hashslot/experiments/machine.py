@@ -6,7 +6,7 @@ import platform
 from pathlib import Path
 from typing import Any
 
-from hashslot.local.server_programs import ServerProgram
+from hashslot.local.remote_control.server_programs import ServerProgram
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.native.choice import ENGINE

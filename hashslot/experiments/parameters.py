@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from hashslot.local.suggestions import is_node_option
+from hashslot.local.launching.suggestions import is_node_option
 from hashslot.node.text.numbers import parse_memory
 from hashslot.simulation.cluster import DEFAULTS as SIMULATOR_DEFAULTS
 from hashslot.simulation.values import ScenarioError, format_name, list_values, normalize_name

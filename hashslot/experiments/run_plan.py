@@ -14,8 +14,8 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.definitions import choose_hot_slot
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, escape_commas, parse_load
 from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS
-from hashslot.local.node_options import SYNC_SETTINGS
-from hashslot.local.server_programs import ServerProgram
+from hashslot.local.launching.node_options import SYNC_SETTINGS
+from hashslot.local.remote_control.server_programs import ServerProgram
 from hashslot.simulation.values import ScenarioError, format_name, resolve_name
 from hashslot.sweeps.scenario import Scenario
 

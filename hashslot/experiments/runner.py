@@ -23,7 +23,7 @@ from hashslot.lab.load import REQUEST_TIMEOUT_S
 from hashslot.lab.monitor import ClusterNotFoundError
 from hashslot.lab.own_nodes import ActionError
 from hashslot.lab.session import LabOptions, LabParts, open_lab
-from hashslot.local.messages import NotStarted
+from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.simulation.values import ScenarioError
 from hashslot.verify.history import Operation

@@ -13,7 +13,7 @@ from hashslot.cluster.topology import plan_zones
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, parse_load
 from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS, ActionError, parse_delay_ms
-from hashslot.local.server_programs import ServerProgram
+from hashslot.local.remote_control.server_programs import ServerProgram
 from hashslot.simulation.cluster import SLOW_MS
 from hashslot.simulation.values import (
     ScenarioError,

@@ -17,8 +17,8 @@ from hashslot.experiments.run_plan import ExperimentPlan, check_memory, plan_run
 from hashslot.experiments.runner import perform_run
 from hashslot.lab.load_spec import InvalidLoadError
 from hashslot.lab.user_load import check_sources
-from hashslot.local.messages import NotStarted
-from hashslot.local.server_programs import find_server_program
+from hashslot.local.remote_control.messages import NotStarted
+from hashslot.local.remote_control.server_programs import find_server_program
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.simulation.values import ScenarioError

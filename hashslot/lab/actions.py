@@ -29,8 +29,8 @@ from hashslot.lab.load_spec import InvalidLoadError, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import ActionError, OwnNodes
-from hashslot.local.faults import InjectedFaults
-from hashslot.local.messages import NotStarted
+from hashslot.local.remote_control.faults import InjectedFaults
+from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.subprocesses import build_hashslot_command
 
 _REQUEST_TIMEOUT_S = 5.0

@@ -19,7 +19,7 @@ import click
 from hashslot.admin.options import with_connection_options
 from hashslot.formats.host_port import split_host_port
 from hashslot.formats.option_types import ADDRESS_FOR_WRITES, TAG_OPTION, OptionType
-from hashslot.local.cluster_options import (
+from hashslot.local.launching.cluster_options import (
     CommandWithSettings,
     list_given_cluster_options,
     resolve_cluster_options,
@@ -93,7 +93,7 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
     from hashslot.lab.monitor import ClusterNotFoundError
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
-    from hashslot.local.messages import NotStarted
+    from hashslot.local.remote_control.messages import NotStarted
 
     if isinstance(entry, Path):
         entry, flags["load"] = None, f"file={escape_commas(str(entry))},{flags['load'] or ''}"

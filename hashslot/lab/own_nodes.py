@@ -18,8 +18,8 @@ from hashslot.client.replies import Address, NodeReplyError
 from hashslot.formats.units import parse_duration
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
-from hashslot.local.local_cluster import LocalCluster
-from hashslot.local.node_options import SYNC_SETTINGS, format_arguments
+from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
+from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.node.access.launcher_login import CONTROL_USER
 
 FULL_COVERAGE = "cluster-require-full-coverage"

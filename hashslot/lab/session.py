@@ -33,8 +33,8 @@ from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.recording import write_frame
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
-from hashslot.local.local_cluster import LocalCluster
-from hashslot.local.server_programs import HASHSLOT, ServerProgram
+from hashslot.local.remote_control.local_cluster import LocalCluster
+from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0

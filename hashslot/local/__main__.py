@@ -11,7 +11,7 @@ def main() -> None:
     """Run a cluster's nodes, taking JSON commands on stdin and replying on stdout until stdin is closed."""
     raise_gc_thresholds()
     pin_installation()
-    from hashslot.local.control import main as run
+    from hashslot.local.remote_control.control import main as run
 
     run()
     sys.stdout.flush()

@@ -1,4 +1,4 @@
-"""Compatibility aliases for the names that moved to `hashslot.local.launcher_process`."""
+"""Compatibility aliases for the names that moved to `hashslot.local.remote_control.launcher_process`."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -6,8 +6,8 @@ from typing import Any
 from msgspec import to_builtins
 
 from hashslot.local.__main__ import main
-from hashslot.local.launcher_process import PYTHON_ARGS, LauncherProcess
-from hashslot.local.messages import LauncherAction, LauncherCommand, LauncherReply, LaunchOptions, NotStarted
+from hashslot.local.remote_control.launcher_process import PYTHON_ARGS, LauncherProcess
+from hashslot.local.remote_control.messages import LauncherAction, LauncherCommand, LauncherReply, LaunchOptions, NotStarted
 from hashslot.node.base.subprocesses import build_python_command
 
 COMMAND = tuple(build_python_command(PYTHON_ARGS)[0])

@@ -1,7 +1,7 @@
 """Compatibility aliases for the names that moved to `hashslot.testing`."""
 
-from hashslot.local.messages import NodeHandle, NotStarted
-from hashslot.local.node_options import resolve_replica_count
+from hashslot.local.launching.node_options import resolve_replica_count
+from hashslot.local.remote_control.messages import NodeHandle, NotStarted
 from hashslot.testing.options import DataLoader, format_settings
 from hashslot.testing.parts.group import Key
 from hashslot.testing.parts.request_faults import InjectedFault

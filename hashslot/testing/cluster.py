@@ -6,8 +6,8 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from hashslot.local.messages import NodeHandle
-from hashslot.local.node_options import SYNC_SETTINGS
+from hashslot.local.launching.node_options import SYNC_SETTINGS
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.cluster_clients import ClusterClientFactory
 from hashslot.testing.endpoints import format_url
 from hashslot.testing.options import DataLoader, Version, format_target, resolve_cluster_size

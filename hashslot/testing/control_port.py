@@ -18,11 +18,11 @@ from dataclasses import dataclass, field
 
 from hashslot.formats.units import has_time_unit
 from hashslot.gossip.ids import Address
-from hashslot.local import control
 from hashslot.local.errors import LaunchError
-from hashslot.local.launcher import Launcher
-from hashslot.local.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
-from hashslot.local.readiness import format_address
+from hashslot.local.launching.launcher import Launcher
+from hashslot.local.launching.readiness import format_address
+from hashslot.local.remote_control import control
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
 from hashslot.node.base.system_errors import describe_listen_error
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.commands.arguments import parse_integer

@@ -131,7 +131,7 @@ class SessionServers:
 
     def describe_lost_launcher(self) -> str:
         """Return an error message if the launcher of any running servers has exited, and otherwise ""."""
-        from hashslot.local.messages import NotStarted
+        from hashslot.local.remote_control.messages import NotStarted
 
         for servers, fixture in self.running.items():
             try:

@@ -7,8 +7,8 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from hashslot.local.messages import LaunchOptions
-from hashslot.local.node_options import REPEATABLE_DIRECTIVES, resolve_node_count, resolve_replica_count
+from hashslot.local.launching.node_options import REPEATABLE_DIRECTIVES, resolve_node_count, resolve_replica_count
+from hashslot.local.remote_control.messages import LaunchOptions
 
 DataLoader = Callable[[Any], object]
 """A function that receives a redis-py client and writes data through it."""
@@ -59,7 +59,7 @@ def resolve_cluster_size(shards: int | None, nodes: int | None, replicas: int | 
     if shards is not None and not isinstance(shards, int):
         raise ValueError(f"The number of shards must be a whole number, not {shards!r}.")
     if target:
-        from hashslot.local.target_options import fit_to_target  # Imported late, because they delay the start.
+        from hashslot.local.launching.target_options import fit_to_target  # Imported late, because they delay the start.
         from hashslot.node.settings.target_file import load_target
 
         fitted = fit_to_target(LaunchOptions(nodes, replicas, shards=shards), load_target(target))
@@ -79,7 +79,7 @@ def check_setting_names(names: Iterable[str], function: Callable[..., object]) -
     """
     for name in names:
         # Imported only if there are settings, because it delays the start.
-        from hashslot.local.suggestions import find_nearest_option, is_node_option
+        from hashslot.local.launching.suggestions import find_nearest_option, is_node_option
 
         dashed = name.replace("_", "-").lower()
         if is_node_option(dashed):

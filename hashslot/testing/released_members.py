@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from hashslot.local.launcher_process import LauncherChannel
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.launcher_process import LauncherChannel
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.testing.parts.assembly import ServerParts
 from hashslot.testing.parts.group import Key

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.endpoints import ClientT
 from hashslot.testing.options import DataLoader, Version, format_target
 from hashslot.testing.parts.assembly import ServerParts, assemble_parts

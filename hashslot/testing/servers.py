@@ -12,8 +12,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from hashslot.formats.units import has_time_unit
-from hashslot.local.launcher_process import LauncherChannel
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.launcher_process import LauncherChannel
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.testing.durations import Duration, convert_to_ms, convert_to_seconds

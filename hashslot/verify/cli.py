@@ -18,7 +18,7 @@ import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, with_connection_options
 from hashslot.formats.option_types import ADDRESS_FOR_WRITES, Duration
-from hashslot.local.cluster_options import (
+from hashslot.local.launching.cluster_options import (
     CommandWithSettings,
     list_given_cluster_options,
     resolve_cluster_options,
@@ -63,7 +63,7 @@ def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flag
     """
     import asyncio
 
-    from hashslot.local.messages import NotStarted
+    from hashslot.local.remote_control.messages import NotStarted
     from hashslot.verify.run import VerifyError
 
     options = _build_options(access, entry, flags)

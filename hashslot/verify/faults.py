@@ -17,7 +17,7 @@ from hashslot.health.node_status import STATUS_REQUESTS, get_layout, parse_statu
 from hashslot.health.observed import NodeEntry, NodesReply
 from hashslot.health.summary import build_observed_cluster
 from hashslot.health.verdict import list_obstacles
-from hashslot.local.local_cluster import LocalCluster
+from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload
 

@@ -13,7 +13,7 @@ from hashslot.client.asynchronous import AsyncConnection, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.health.observed import parse_nodes_reply
-from hashslot.local.local_cluster import LocalCluster
+from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.faults import FaultRunner
 from hashslot.verify.history import Outcome

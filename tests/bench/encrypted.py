@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from hashslot.local.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
+from hashslot.local.launching.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 from tests.bench.load import run
 from tests.bench.requests import REQUESTS, generate_setup_requests
 from tests.bench.servers import start_servers

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from hashslot.cli.main import main
 from hashslot.formats.addresses import ServerAddress
 from hashslot.formats.option_types import COUNTS, SETTING, Duration
-from hashslot.local.cluster_options import CommandWithSettings
+from hashslot.local.launching.cluster_options import CommandWithSettings
 
 
 def walk_commands(group: click.Group, prefix: str = "") -> Iterator[tuple[str, click.Command]]:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec import Struct
 
-from hashslot.local.certificates import ensure_certificates
+from hashslot.local.launching.certificates import ensure_certificates
 
 HOSTS = ("127.0.0.1", "localhost")
 

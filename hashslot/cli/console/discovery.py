@@ -8,7 +8,7 @@ from typing import Any
 from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions
 from hashslot.cli.console.connection import Endpoint
 from hashslot.client.defaults import get_default_port
-from hashslot.local.run_directory import LocalServerError, read_records
+from hashslot.local.records.run_directory import LocalServerError, read_records
 
 
 def find_local_endpoints(options: ConsoleOptions) -> list[Endpoint]:

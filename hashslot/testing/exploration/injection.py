@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import msgspec
 
-from hashslot.local.messages import NodeHandle, NotStarted
+from hashslot.local.remote_control.messages import NodeHandle, NotStarted
 from hashslot.node.net.clock import monotonic_ms, ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint

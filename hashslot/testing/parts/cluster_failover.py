@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 
 from hashslot.client.replies import NodeReplyError
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.cluster_topology import ClusterTopology
 from hashslot.testing.parts.cluster_writes import ClusterWriteGuard
 from hashslot.testing.parts.failover import FailoverPolicy

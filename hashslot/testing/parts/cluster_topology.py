@@ -15,7 +15,7 @@ from hashslot.health.node_status import (
     parse_status,
 )
 from hashslot.health.observed import NodeEntry, NodesReply, parse_nodes_reply
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import Key, NodeGroup, wait_until
 from hashslot.testing.parts.topology import GroupTopology
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.cluster_topology import ClusterTopology
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.network import GroupNetwork

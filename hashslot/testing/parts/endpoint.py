@@ -9,8 +9,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from hashslot.client.replies import Address
-from hashslot.local.messages import NodeHandle
 from hashslot.local.ports import PortReservation
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import NodeGroup
 
 

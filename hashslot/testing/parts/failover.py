@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.network import GroupNetwork
 
 

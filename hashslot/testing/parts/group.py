@@ -11,10 +11,10 @@ from typing import Any
 
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Request, parse_info_fields
-from hashslot.local.launcher_process import LauncherChannel, LauncherProcess
-from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
-from hashslot.local.node_options import REHEARSE_SETTINGS, format_arguments
-from hashslot.local.node_processes import NodeProcesses
+from hashslot.local.launching.node_options import REHEARSE_SETTINGS, format_arguments
+from hashslot.local.remote_control.launcher_process import LauncherChannel, LauncherProcess
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
+from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
 from hashslot.node.net.clock import ticks_ns
@@ -73,7 +73,7 @@ class NodeGroup:
         details = self.details
         self.connections.credentials = [CONTROL_USER, details.secret]
         if details.tls:
-            from hashslot.local.tls_setup import build_client_context
+            from hashslot.local.launching.tls_setup import build_client_context
 
             self.connections.tls = build_client_context(details.tls, details.tls_key_password)
         self.starts += 1

@@ -1,4 +1,4 @@
-"""Sends the nodes of test servers the requests of `hashslot/local/faults.py` that apply their network faults."""
+"""Sends the nodes of test servers the requests of `local/remote_control/faults.py` that apply their network faults."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from hashslot.client.replies import Request
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.topology import GroupTopology
 

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from hashslot.client.replies import NodeReplyError
-from hashslot.local.faults import InjectedFaults
-from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.faults import InjectedFaults
+from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from hashslot.client.replies import parse_info_fields
 from hashslot.health.node_status import Layout
-from hashslot.local.faults import NodeConditions
-from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.faults import NodeConditions
+from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.testing.parts.cluster_topology import RENEWAL_TIMEOUT_S, ClusterTopology
 from hashslot.testing.parts.group import NodeGroup, wait_until
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from operator import itemgetter
 
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.history import FaultHistory
 from hashslot.testing.parts.topology import GroupTopology

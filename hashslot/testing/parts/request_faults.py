@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Literal, get_args
 
 from hashslot.client.replies import NodeReplyError, Request
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.state.adjustable_clock import seconds_to_ms
 from hashslot.testing.parts.group import Key, NodeGroup

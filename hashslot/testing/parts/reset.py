@@ -6,7 +6,7 @@ import warnings
 from dataclasses import dataclass, field
 from typing import Any
 
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.clock import ServerClock
 from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy

@@ -8,7 +8,7 @@ from statistics import mode
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.testing.parts.cluster_topology import ClusterTopology
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.history import FaultHistory

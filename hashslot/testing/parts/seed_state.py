@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from hashslot.client.replies import Request
-from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.testing.parts.clock import ServerClock

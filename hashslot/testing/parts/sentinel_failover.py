@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from hashslot.client.replies import Request
 from hashslot.health.node_status import are_replicas_online
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until
 from hashslot.testing.parts.history import FaultHistory

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.testing.parts.cluster_topology import ClusterTopology
 from hashslot.testing.parts.group import Key, NodeGroup, wait_until

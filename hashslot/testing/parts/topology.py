@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import cast
 
 from hashslot.client.replies import Address
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import Key, NodeGroup
 
 NodeName = NodeHandle | int | Address | Key

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hashslot.local.messages import NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import NodeGroup, wait_until
 from hashslot.testing.parts.network import GroupNetwork
 from hashslot.testing.parts.topology import GroupTopology

@@ -89,7 +89,7 @@ def test_hostnames_are_announced_before_they_are_preferred(cluster):
 def test_replica_that_cannot_reach_the_others_gets_its_previous_settings_back(cluster, monkeypatch):
     cluster.start("--shards", 1, "--replicas", 1, "--cluster-node-timeout", 2000)
     pid = cluster.execute(cluster.port, "INFO")["process_id"]
-    monkeypatch.setattr("hashslot.local.startup.READY_TIMEOUT_S", 10.0)
+    monkeypatch.setattr("hashslot.local.launching.startup.READY_TIMEOUT_S", 10.0)
     output = run("restart", "--bind-source-addr", "::1", "--yes", status=1)
     assert "runs with its previous settings again" in output and "has restarted" not in output
     assert cluster.execute(cluster.port, "INFO")["process_id"] == pid

@@ -14,8 +14,8 @@ import redis
 from click.testing import CliRunner
 
 from hashslot.cli.main import main
-from hashslot.local.cluster_dir import ClusterManifest, read_manifest, write_manifest
-from hashslot.local.run_directory import list_run_files, open_run_directory
+from hashslot.local.launching.cluster_dir import ClusterManifest, read_manifest, write_manifest
+from hashslot.local.records.run_directory import list_run_files, open_run_directory
 from hashslot.node.base.hidden_passwords import mask_passwords
 from tests.support.processes.forked import fork
 from tests.support.processes.polling import until

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
 from hashslot.cli.main import main
-from hashslot.local.run_directory import has_launcher
-from hashslot.local.start_requests import RunningLauncher
+from hashslot.local.launching.start_requests import RunningLauncher
+from hashslot.local.records.run_directory import has_launcher
 from tests.support.faults.disks import SmallDisk
 from tests.support.processes.polling import until
 from tests.support.processes.ports import find_free_port_range, is_listening

@@ -12,7 +12,7 @@ from hashslot.experiments.metrics import METRIC_LABELS
 from hashslot.experiments.parameters import DEFAULTS
 from hashslot.experiments.schedule import STEP_OPTIONS
 from hashslot.lab.definitions import CACHE_LOAD
-from hashslot.local.server_programs import HASHSLOT, parse_server_version
+from hashslot.local.remote_control.server_programs import HASHSLOT, parse_server_version
 from tests.support.manual import read_page
 
 SERVERS = {"hashslot": HASHSLOT, "old": parse_server_version("Redis server v=7.0.15 sha=0", "old")}

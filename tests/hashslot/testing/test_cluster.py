@@ -19,7 +19,7 @@ import redis
 from redis.exceptions import MovedError
 
 from hashslot import Cluster, NotStarted, Server
-from hashslot.local.messages import LauncherCommand
+from hashslot.local.remote_control.messages import LauncherCommand
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
 from tests.support.processes.up import is_alive
@@ -286,9 +286,12 @@ def test_not_started_explains_the_problem() -> None:
 
 
 def test_launcher_that_loses_the_race_for_a_port_names_the_conflict(monkeypatch: pytest.MonkeyPatch) -> None:
-    unchecked = "from hashslot.local import control, ports; ports.find_bind_problem = lambda *a, **k: ''; control.main()"
+    unchecked = (
+        "from hashslot.local import ports; ports.find_bind_problem = lambda *a, **k: ''; "
+        "from hashslot.local.remote_control.control import main; main()"
+    )
     with Server(port=free_port()) as winner:
-        monkeypatch.setattr("hashslot.local.launcher_process.PYTHON_ARGS", ("-c", unchecked))
+        monkeypatch.setattr("hashslot.local.remote_control.launcher_process.PYTHON_ARGS", ("-c", unchecked))
         monkeypatch.setenv("PYTEST_XDIST_WORKER", "gw1")
         with pytest.raises(NotStarted, match=rf"(?s){winner.port}.*Address already in use.*cannot share a fixed port"):
             Server(port=winner.port).start()
@@ -360,7 +363,7 @@ def test_nodes_and_files_are_removed_when_the_program_is_killed(tmp_path: Path, 
     program = f"""
         import sys, time
         from hashslot import Cluster
-        from hashslot.local import launcher_process
+        from hashslot.local.remote_control import launcher_process
 
         if not {forks}:
             launcher_process.PYTHON_ARGS = ("-c", {WITHOUT_FORK!r})

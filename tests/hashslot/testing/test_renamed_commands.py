@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from hashslot import factories
-from hashslot.local.node_options import format_arguments
+from hashslot.local.launching.node_options import format_arguments
 from hashslot.node.runtime.configuration import read_config
 from hashslot.testing.cluster import Cluster
 from hashslot.testing.options import format_settings

@@ -11,7 +11,7 @@ import redis
 
 from hashslot import Cluster, SentinelGroup, Server
 from hashslot.client.blocking import BlockingConnection
-from hashslot.local.messages import NotStarted
+from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.settings.target_file import load_target
 from tests.support.tools import ROOT
 

@@ -25,9 +25,10 @@ from click.testing import CliRunner
 from hashslot.__main__ import run_command_line
 from hashslot.cli.main import main
 from hashslot.gossip.ids import Address
-from hashslot.local import certificates, ports, supervisor
-from hashslot.local.launcher import Launcher
-from hashslot.local.messages import LaunchOptions
+from hashslot.local import ports, supervisor
+from hashslot.local.launching import certificates
+from hashslot.local.launching.launcher import Launcher
+from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
 from hashslot.node.persistence import storage

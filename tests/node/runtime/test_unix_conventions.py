@@ -14,7 +14,7 @@ import pytest
 import redis
 
 from hashslot import Cluster
-from hashslot.local.certificates import ensure_certificates
+from hashslot.local.launching.certificates import ensure_certificates
 from tests.support.harness import Harness
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port

@@ -92,7 +92,11 @@ def test_wheel_adds_one_ordinary_typed_package(tmp_path):
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200, check=False).stdout
     assert 'Module "hashslot" has no attribute "Clustre"' in output and "Found 1 error" in output, output
     revealed = re.findall(r'Revealed type is "(.*)"', output.replace("builtins.", ""))
-    assert revealed == ["list[hashslot.local.messages.NodeHandle]", "list[int]", "hashslot.sweeps.report.Report"]
+    assert revealed == [
+        "list[hashslot.local.remote_control.messages.NodeHandle]",
+        "list[int]",
+        "hashslot.sweeps.report.Report",
+    ]
 
     program = "import inspect; from hashslot import simulate; print(inspect.getsource(simulate.Cluster))"
     environment = {**os.environ, "HASHSLOT_NATIVE": "0", "PYTHONPATH": sysconfig.get_path("purelib")}

@@ -14,7 +14,7 @@ import pytest
 import redis
 
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.local import cluster_dir
+from hashslot.local.launching import cluster_dir
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.settings.config import Config
 from tests.support.harness import Harness

@@ -18,7 +18,7 @@ from hashslot.cli.console import latency
 from hashslot.cli.console.arguments import OPTION_NAMES, ConsoleError, parse_arguments
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.client.options import ConnectOptions
-from hashslot.local.run_directory import record_running
+from hashslot.local.records.run_directory import record_running
 from tests.support.certificates import create_certificates
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port

@@ -1,0 +1,1 @@
+"""The record of this user's running clusters, through which `status`, `logs` and `down` find them."""
