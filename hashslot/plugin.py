@@ -18,7 +18,7 @@ import pytest
 from hashslot import factories
 
 if TYPE_CHECKING:
-    from hashslot.testing.exploration.pytest_runs import ExploredTest
+    from hashslot.testing.exploration.pytest_plugin.pytest_runs import ExploredTest
 
 redis_cluster_proc = factories.redis_cluster_proc()
 redis_cluster_noproc = factories.redis_cluster_noproc()
@@ -157,12 +157,12 @@ def _configure_exploration(config: pytest.Config) -> None:
     if config.getoption("hashslot_explore_budget", None):
         config.option.hashslot_explore = True
     if config.getoption("hashslot_explore", False):
-        from hashslot.testing.exploration.pytest_options import read_options
+        from hashslot.testing.exploration.pytest_plugin.pytest_options import read_options
 
         read_options(config)
     has_flag = any(config.getoption(dest, None) for dest in ("hashslot_explore", *_SUITE_OPTIONS, *_SUITE_FLAGS))
     if (has_flag or config.getini("hashslot_explore_accept")) and not config.getoption("hashslot_replay", None):
-        from hashslot.testing.exploration.pytest_suite import ExploredSuite
+        from hashslot.testing.exploration.pytest_plugin.pytest_suite import ExploredSuite
 
         config.pluginmanager.register(ExploredSuite(config, _EXPLORED), _SUITE_PLUGIN)
 
@@ -336,7 +336,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         finally:
             del _EXPLORED[item]
     if item not in _EXPLORED and item.config.getoption("hashslot_explore", False):
-        from hashslot.testing.exploration.pytest_phases import stop_if_interrupted
+        from hashslot.testing.exploration.pytest_plugin.pytest_phases import stop_if_interrupted
 
         stop_if_interrupted(call, factories.SESSIONS.get(item.config))
     report = (yield).get_result()
@@ -357,7 +357,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 def _get_exploration(item: pytest.Item) -> ExploredTest:
     """Return the `ExploredTest` that reruns the test `item` with faults, creating it on first use."""
-    from hashslot.testing.exploration.pytest_runs import ExploredTest
+    from hashslot.testing.exploration.pytest_plugin.pytest_runs import ExploredTest
 
     if item not in _EXPLORED:
         suite: Any = item.config.pluginmanager.get_plugin(_SUITE_PLUGIN)
@@ -391,7 +391,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
     _CALLED.remove(item)
     RUN_GETTERS.pop()
     if item in _EXPLORED:
-        from hashslot.testing.exploration.forks import exit_if_forked
+        from hashslot.testing.exploration.containment.forks import exit_if_forked
 
         exit_if_forked(_EXPLORED[item].pid, outcome.excinfo[1] if outcome.excinfo else None)
         try:
@@ -434,7 +434,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     config: Any = session.config
     is_exploring = _INTERRUPTED in config.stash or config.getoption("hashslot_explore", False)
     if is_exploring and session.exitstatus == pytest.ExitCode.INTERRUPTED:
-        from hashslot.testing.exploration.pytest_phases import tear_down_fixtures
+        from hashslot.testing.exploration.pytest_plugin.pytest_phases import tear_down_fixtures
 
         tear_down_fixtures(session, None)  # Without their servers they may fail, and pytest would then print no summary.
     if _INTERRUPTED in config.stash and hasattr(config, "workeroutput"):
@@ -495,7 +495,7 @@ def _list_summary_lines(config: Any, reports: list[Any]) -> list[str]:
     suite = config.pluginmanager.get_plugin(_SUITE_PLUGIN)
     outcomes = {report.nodeid: report.hashslot_exploration for report in reports} | (suite.outcomes if suite else {})
     if outcomes:
-        from hashslot.testing.exploration.pytest_summary import format_summary
+        from hashslot.testing.exploration.pytest_plugin.pytest_summary import format_summary
 
         lines += format_summary(outcomes, is_verbose=config.getoption("verbose") > 0)
     if _INTERRUPTED in config.stash:

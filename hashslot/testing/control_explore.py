@@ -12,9 +12,9 @@ from hashslot.node.protocol.registry import Args
 from hashslot.testing.durations import parse_seconds
 from hashslot.testing.exploration.explorer import Explorer
 from hashslot.testing.exploration.faults import ExploreOptions, RunPlan, build_options
+from hashslot.testing.exploration.findings.report import format_report
 from hashslot.testing.exploration.injection import ExplorationTarget, TracedBlock
 from hashslot.testing.exploration.recording import RunError
-from hashslot.testing.exploration.report import format_report
 from hashslot.testing.exploration.runs import NO_REQUESTS, Run
 from hashslot.testing.servers import ManagedServers
 

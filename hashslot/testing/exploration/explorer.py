@@ -14,7 +14,8 @@ from math import inf
 from typing import NamedTuple
 
 from hashslot.formats.quantities import format_count
-from hashslot.testing.exploration.effects import Baseline, SideEffect, has_asserted_repeated_delete
+from hashslot.testing.exploration.attribution.senders import list_setup_requests
+from hashslot.testing.exploration.containment.time_limit import has_hung
 from hashslot.testing.exploration.faults import (
     FAILED_CALL_FAULTS,
     LASTING_FAULTS,
@@ -26,11 +27,10 @@ from hashslot.testing.exploration.faults import (
     Injection,
     RunPlan,
 )
-from hashslot.testing.exploration.identities import FindingId, SourceIndex, has_wrong_result, name_problem
+from hashslot.testing.exploration.findings.identities import FindingId, SourceIndex, has_wrong_result, name_problem
+from hashslot.testing.exploration.judging.effects import Baseline, SideEffect, has_asserted_repeated_delete
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
-from hashslot.testing.exploration.senders import list_setup_requests
-from hashslot.testing.exploration.time_limit import has_hung
 
 Runs = Generator[RunPlan, RunResult, None]
 """Yields the plan of each run, and receives its result."""

@@ -11,8 +11,8 @@ import msgspec
 
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
-from hashslot.testing.exploration.call_sites import Call, build_call_key
-from hashslot.testing.exploration.client_errors import ClientError
+from hashslot.testing.exploration.attribution.call_sites import Call, build_call_key
+from hashslot.testing.exploration.clients.client_errors import ClientError
 from hashslot.testing.exploration.recording import Request
 
 _COUNTER = b"failed-request"

@@ -18,11 +18,17 @@ from hashslot.local.remote_control.messages import NodeHandle, NotStarted
 from hashslot.node.net.clock import monotonic_ms, ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
-from hashslot.testing.exploration.call_sites import CallLog, is_called_by_application
-from hashslot.testing.exploration.client_errors import ClientErrorLog
-from hashslot.testing.exploration.client_retries import force_retries, limit_retries
-from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff, skip_cluster_pauses, skip_refresh_wait
-from hashslot.testing.exploration.ended_tasks import record_ended_tasks
+from hashslot.testing.exploration.attribution.call_sites import CallLog, is_called_by_application
+from hashslot.testing.exploration.attribution.handlers import locate_handler, locate_missed_handler
+from hashslot.testing.exploration.clients.client_errors import ClientErrorLog
+from hashslot.testing.exploration.clients.client_retries import force_retries, limit_retries
+from hashslot.testing.exploration.clients.client_waits import (
+    EarlyTimeout,
+    skip_backoff,
+    skip_cluster_pauses,
+    skip_refresh_wait,
+)
+from hashslot.testing.exploration.containment.log_tracebacks import log_plain_tracebacks
 from hashslot.testing.exploration.failed_request import FailedRequest
 from hashslot.testing.exploration.faults import (
     FAILED_CALL_FAULTS,
@@ -35,10 +41,9 @@ from hashslot.testing.exploration.faults import (
     Injection,
     choose_duration_s,
 )
-from hashslot.testing.exploration.handlers import locate_handler, locate_missed_handler
-from hashslot.testing.exploration.log_tracebacks import log_plain_tracebacks
+from hashslot.testing.exploration.judging.ended_tasks import record_ended_tasks
+from hashslot.testing.exploration.judging.responses import observe_responses
 from hashslot.testing.exploration.recording import FiredFault, Recording, Request, Response, TraceReader
-from hashslot.testing.exploration.responses import observe_responses
 
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster

@@ -23,9 +23,8 @@ from hashslot.node.rehearse.trace import (
     Stopped,
     TraceEvent,
 )
-from hashslot.testing.exploration.call_sites import Call, CallLog
-from hashslot.testing.exploration.client_errors import ClientError
-from hashslot.testing.exploration.errors import ErrorTypes, is_explained
+from hashslot.testing.exploration.attribution.call_sites import Call, CallLog
+from hashslot.testing.exploration.clients.client_errors import ClientError
 from hashslot.testing.exploration.faults import (
     FAILED_CALL_FAULTS,
     UNAVOIDABLE_FAULTS,
@@ -34,6 +33,7 @@ from hashslot.testing.exploration.faults import (
     Fault,
     RunPlan,
 )
+from hashslot.testing.exploration.judging.errors import ErrorTypes, is_explained
 
 _DECODER: msgspec.json.Decoder[TraceEvent] = msgspec.json.Decoder(TraceEvent)
 _NUMBERED_TOKEN = re.compile(r"\b[A-Za-z]*[0-9][A-Za-z0-9]*")

@@ -15,18 +15,18 @@ from typing import TextIO
 from unittest import SkipTest
 
 from hashslot.node.net.clock import ticks_ns
-from hashslot.testing.exploration.call_sites import find_error_location
-from hashslot.testing.exploration.caught_errors import list_caught_errors
+from hashslot.testing.exploration.attribution.call_sites import find_error_location
+from hashslot.testing.exploration.containment.forks import exit_if_forked
+from hashslot.testing.exploration.containment.termination import interrupt_on_sigterm
+from hashslot.testing.exploration.containment.time_limit import RunTimeout, choose_limit_s, limit_time
 from hashslot.testing.exploration.current import RUN_GETTERS
-from hashslot.testing.exploration.errors import is_explained, list_causes, list_chains
 from hashslot.testing.exploration.explorer import Explorer, Findings
 from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
-from hashslot.testing.exploration.forks import exit_if_forked
+from hashslot.testing.exploration.findings.report import format_report, list_entries
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, ExplorationTarget, TracedBlock
+from hashslot.testing.exploration.judging.caught_errors import list_caught_errors
+from hashslot.testing.exploration.judging.errors import is_explained, list_causes, list_chains
 from hashslot.testing.exploration.recording import RunError, RunResult
-from hashslot.testing.exploration.report import format_report, list_entries
-from hashslot.testing.exploration.termination import interrupt_on_sigterm
-from hashslot.testing.exploration.time_limit import RunTimeout, choose_limit_s, limit_time
 
 AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
 

@@ -15,7 +15,7 @@ import msgspec
 
 from hashslot.node.rehearse.trace import CommandRan
 from hashslot.testing.cluster import Cluster
-from hashslot.testing.exploration.call_sites import CallLog
+from hashslot.testing.exploration.attribution.call_sites import CallLog
 from hashslot.testing.exploration.injection import ExplorationTarget
 from hashslot.testing.servers import ManagedServers
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from hashslot.cluster.slots import hash_tag
 from hashslot.plan.acceptance import AcceptedProblems
 from hashslot.plan.problems import CROSS_SLOT
-from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR
+from hashslot.testing.exploration.attribution.call_sites import LIBRARY_SEPARATOR
 
 _LENGTH_WITH_ONE_KEY = {b"MGET": 2, b"MSET": 3, b"MSETNX": 3, b"JSON.MGET": 3, b"JSON.MSET": 4}
 

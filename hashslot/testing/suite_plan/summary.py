@@ -22,7 +22,7 @@ from hashslot.plan.report import PlanReport, TagProposal
 from hashslot.plan.tags import TagRules
 from hashslot.plan.text_report import format_doubts, format_proposals, format_title
 from hashslot.plan.workload import WorkloadTotals
-from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR
+from hashslot.testing.exploration.attribution.call_sites import LIBRARY_SEPARATOR
 from hashslot.testing.suite_plan.recording import Recording, read_batches
 from hashslot.testing.suite_plan.short_batches import ShortBatches
 

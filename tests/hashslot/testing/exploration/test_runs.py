@@ -299,7 +299,9 @@ def test_crash_behind_sentinel():
 @pytest.fixture
 def count_errors(monkeypatch):
     """Makes blocks treat errors as `pytest --hashslot-explore` does."""
-    import_module("hashslot.testing.exploration.pytest_options")  # A later first import would keep the patched function.
+    import_module(
+        "hashslot.testing.exploration.pytest_plugin.pytest_options"
+    )  # A later first import would keep the patched function.
     monkeypatch.setattr(faults_module, "build_options", lambda *args: replace(build_options(*args), counts_errors=True))
 
 

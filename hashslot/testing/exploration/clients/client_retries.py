@@ -1,0 +1,134 @@
+"""Makes every client of redis-py and valkey-py retry at least once, for the option `retry`. Patches their classes.
+
+The libraries' own retry loops do the work, so a transaction under WATCH, for example, behaves as it does in production.
+Their settings are replaced where they are read, which includes existing clients and leaves no client changed.
+Only redis-py 3 has no such loop for connection errors, so its calls are repeated here.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from importlib import import_module
+from typing import Any
+
+from hashslot.testing.client_timers import PatchedView
+from hashslot.testing.exploration.clients.client_patches import Method, list_classes, wrap_methods
+from hashslot.testing.exploration.clients.client_settings import get_cluster
+
+_ERROR_HANDLERS = ("_disconnect_raise", "_disconnect_raise_connect", "_disconnect_raise_reset", "_disconnect_reset_raise")
+"""In valkey-py, and in redis-py before 6.0, these end the retries unless the connection's `retry_on_error` has the error."""
+_PIPELINE_STATE = ("command_stack", "scripts", "explicit_transaction")
+"""The attributes that a pipeline of redis-py 3 replaces after an error."""
+_CLUSTER_ATTEMPTS = "cluster_error_retry_attempts"
+
+
+@contextmanager
+def force_retries() -> Iterator[None]:
+    """Make clients repeat a command after a connection error or a timeout, inside the context."""
+    policies, clusters = list_classes("retry", "asyncio.retry"), list_classes("cluster", "asyncio.cluster")
+    with ExitStack() as patches:
+        for name in ("call_with_retry", "get_retries"):
+            patches.enter_context(wrap_methods(policies, name, _wrap_policy_method))
+        for name in _ERROR_HANDLERS:
+            patches.enter_context(wrap_methods(list_classes("client", "asyncio.client"), name, _wrap_error_handler))
+        for name in ("execute_command", "execute"):
+            patches.enter_context(wrap_methods(clusters, name, partial(_wrap_cluster_method, patches)))
+        if not any(policy.__module__ == "redis.retry" for policy in policies):
+            old = {owner.__name__: [owner] for owner in list_classes("client") if owner.__module__ == "redis.client"}
+            patches.enter_context(wrap_methods(old.get("Redis", ()), "execute_command", _repeat_call))
+            patches.enter_context(wrap_methods(old.get("Pipeline", ()), "execute", _repeat_call))
+        yield
+
+
+@contextmanager
+def limit_retries(is_futile: Callable[[], bool]) -> Iterator[None]:
+    """Make clients give up after one retry while `is_futile()`, inside the context. One without a limit keeps trying."""
+
+    def wrap(owner: type, original: Method) -> Method:
+        """Wrap `original`, a method of a client's `Retry` class."""
+
+        def call(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
+            """Call the original method on `policy`, or on a copy with fewer retries."""
+            if is_futile():
+                policy = copy.copy(policy)
+                policy._retries = min(policy._retries, 1)
+            return original(policy, *args, **kwargs)
+
+        return call
+
+    policies = list_classes("retry", "asyncio.retry")
+    with wrap_methods(policies, "call_with_retry", wrap), wrap_methods(policies, "get_retries", wrap):
+        yield
+
+
+def _list_retried_errors(owner: type) -> tuple[type[Exception], ...]:
+    """Return the connection error and the timeout error of the library that defines `owner`."""
+    library = import_module(owner.__module__.partition(".")[0])
+    return library.ConnectionError, library.TimeoutError
+
+
+def _wrap_policy_method(owner: type, original: Method) -> Method:
+    """Wrap `original`, a method of a client's `Retry` class, so that connection errors and timeouts are retried."""
+    errors = _list_retried_errors(owner)
+
+    def call(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the original `Retry` method on a copy of `policy` that allows at least one retry."""
+        retrying = copy.copy(policy)
+        retrying._retries = policy._retries or 1
+        retrying._supported_errors = (*policy._supported_errors, *errors)
+        return original(retrying, *args, **kwargs)
+
+    return call
+
+
+def _wrap_error_handler(owner: type, original: Method) -> Method:
+    """Wrap `original`, an error handler of the client class `owner`, so that connection errors and timeouts are retried."""
+    errors = _list_retried_errors(owner)
+    connection_error, timeout_error = errors
+
+    def handle(client: object, connection: Any, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the client's original error handler with a proxy for `connection` on which retries are enabled."""
+        listed = [*(getattr(connection, "retry_on_error", None) or ()), *errors]
+        # The handlers of pipelines in redis-py 4 and 5.0 allow a retry only after a timeout.
+        args = tuple(timeout_error(*each.args) if isinstance(each, connection_error) else each for each in args)
+        return original(client, PatchedView(connection, retry_on_error=listed, retry_on_timeout=True), *args, **kwargs)
+
+    return handle
+
+
+def _repeat_call(owner: type, original: Method) -> Method:
+    """Wrap `original`, with which redis-py 3 sends a command or a pipeline, so that it is repeated once after an error."""
+    errors = _list_retried_errors(owner)
+
+    def call(client: object, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the original method, and again after a connection error or a timeout. WATCH turns those into WatchError."""
+        state = {name: value for name, value in vars(client).items() if name in _PIPELINE_STATE}
+        try:
+            return original(client, *args, **kwargs)
+        except errors:
+            vars(client).update(state)
+            return original(client, *args, **kwargs)
+
+    return call
+
+
+def _wrap_cluster_method(patches: ExitStack, owner: type, original: Method) -> Method:
+    """Wrap `original`, a method with which a cluster client sends commands, so that it retries at least once.
+
+    Closing `patches` restores each client's own number of attempts.
+    """
+
+    def call(client: object, /, *args: Any, **kwargs: Any) -> Any:
+        """Raise the number of attempts of a cluster client that has no `Retry` object for them, and call the method."""
+        cluster = get_cluster(client)
+        needed = 1 if cluster is client else 2  # An asyncio pipeline counts its first attempt too.
+        attempts = getattr(cluster, _CLUSTER_ATTEMPTS, None)
+        if isinstance(attempts, int) and attempts < needed:
+            patches.callback(setattr, cluster, _CLUSTER_ATTEMPTS, attempts)
+            setattr(cluster, _CLUSTER_ATTEMPTS, needed)
+        return original(client, *args, **kwargs)
+
+    return call

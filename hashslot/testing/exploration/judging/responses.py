@@ -1,0 +1,126 @@
+"""Observes the results that a test gets from a web application or a child process. Patches HTTP clients, and `os`.
+
+No exception crosses those boundaries. A status of 500 or more, or an exit status above 0, passes an error on instead.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+from hashslot.testing.exploration.clients.client_patches import Method, find_imported_module, wrap_methods
+
+_FIRST_HTTP_ERROR = 500
+
+
+class _ResponseHook(NamedTuple):
+    """A method after which a response has its status: the `attribute` of the argument at `position`.
+
+    A status from `first_error` on reports an error.
+    """
+
+    module: str
+    owner: str
+    method: str
+    attribute: str
+    position: int = 0
+    first_error: int = _FIRST_HTTP_ERROR
+
+
+_HOOKS = (
+    _ResponseHook("http.client", "HTTPResponse", "begin", "status"),
+    _ResponseHook("httpx", "Response", "__init__", "status_code"),
+    _ResponseHook("httpx2", "Response", "__init__", "status_code"),
+    _ResponseHook("aiohttp", "ClientResponse", "start", "status"),
+    _ResponseHook("werkzeug.test", "TestResponse", "__init__", "status_code"),
+    _ResponseHook("django.test.client", "ClientMixin", "check_exception", "status_code", position=1),
+    _ResponseHook("click.testing", "Result", "__init__", "exit_code", first_error=1),
+    _ResponseHook("aiohttp", "ClientWebSocketResponse", "receive", "close_code", first_error=1001),
+    _ResponseHook("websockets.http11", "Response", "__init__", "status_code"),
+    _ResponseHook("websocket", "WebSocketBadStatusException", "__init__", "status_code"),
+)
+"""requests and urllib use `http.client`, Starlette's test client uses httpx, and Flask's uses Werkzeug."""
+
+ResponseHandler = Callable[[int], None]
+"""Receives the status of a response that reports an error, and 0 for any other response."""
+
+
+@contextmanager
+def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
+    """Call `on_response` for each HTTP response and each exit of a child process inside the context.
+
+    Only imported clients are observed. One that a test imports in its body is there from the test's second run on.
+    """
+    with ExitStack() as patches:
+        for hook in _HOOKS:
+            if isinstance(owner := getattr(find_imported_module(hook.module), hook.owner, None), type):
+                patches.enter_context(wrap_methods([owner], hook.method, partial(_wrap_response, hook, on_response)))
+        patches.enter_context(wrap_methods([subprocess.Popen], "poll", partial(_wrap_poll, on_response)))
+        patches.enter_context(_observe_waitpid(on_response))
+        if multiprocessing := find_imported_module("multiprocessing"):
+            patches.callback(multiprocessing.active_children)  # Collects the children that a failed test has not joined.
+        yield
+
+
+def _wrap_response(hook: _ResponseHook, on_response: ResponseHandler, owner: type, original: Method) -> Method:
+    """Wrap `original`, the method that `hook` names, so that it reports its response."""
+
+    def report(args: tuple[Any, ...]) -> None:
+        """Call `on_response` for the response among the method's arguments `args`."""
+        status = getattr(args[hook.position], hook.attribute, None) if hook.position < len(args) else None
+        if isinstance(status, int):
+            on_response(status if status >= hook.first_error else 0)
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        """Call the original method, and then report the response."""
+        result = original(*args, **kwargs)
+        report(args)
+        return result
+
+    async def call_async(*args: Any, **kwargs: Any) -> Any:
+        """Await the original method, and then report the response."""
+        result = await original(*args, **kwargs)
+        report(args)
+        return result
+
+    return call_async if inspect.iscoroutinefunction(original) else call
+
+
+def _wrap_poll(on_response: ResponseHandler, owner: type, original: Method) -> Method:
+    """Wrap `Popen.poll`, which does not look up `os.waitpid`, so that it reports a process that has just exited."""
+
+    def poll(process: subprocess.Popen[Any]) -> Any:
+        """Call the original method, and then `on_response` if that has found the exit."""
+        was_running = process.returncode is None
+        status = original(process)
+        if was_running and status is not None:
+            on_response(max(status, 0))
+        return status
+
+    return poll
+
+
+@contextmanager
+def _observe_waitpid(on_response: ResponseHandler) -> Iterator[None]:
+    """Report each child that `os.waitpid` collects inside the context, as subprocess and multiprocessing do."""
+    original = os.waitpid
+
+    def waitpid(pid: int, options: int, /) -> tuple[int, int]:
+        """Call the original function, and then `on_response` if a child has exited."""
+        child, status = original(pid, options)
+        if child:
+            with suppress(ValueError):  # The child has only been stopped or continued.
+                on_response(max(os.waitstatus_to_exitcode(status), 0))
+        return child, status
+
+    os.waitpid = waitpid
+    try:
+        yield
+    finally:
+        if os.waitpid is waitpid:
+            os.waitpid = original
