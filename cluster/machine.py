@@ -1,7 +1,7 @@
 """One node's cluster logic as a pure state machine: `ClusterMachine.step(event, now_ms)` returns the effects to apply.
 
 It combines the gossip state machine (links, members, failure detection) with this layer's rules: roles, slot claims,
-epochs and the cluster state. It uses no socket, file or clock; `node/net/bus.py` applies its effects.
+epochs and the cluster state. It uses no socket, file or clock; `node/net/cluster_bus/bus.py` applies its effects.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.health.zones import list_shard_zones, rank_shard_for_replica
-from hashslot.node.net.sockets import is_loopback
+from hashslot.node.net.transport.sockets import is_loopback
 from hashslot.placement.durability import format_options
 
 EMPTY_TIMEOUT_S = 5.0

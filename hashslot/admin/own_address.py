@@ -13,7 +13,7 @@ from hashslot.admin.connection import AdminConnection
 from hashslot.client.replies import reply_to_text
 from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.health.observed import NodeEntry
-from hashslot.node.net.sockets import is_loopback
+from hashslot.node.net.transport.sockets import is_loopback
 
 ANNOUNCE_SETTINGS = "cluster-announce-*"
 

@@ -14,7 +14,7 @@ from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.probe import describe_tls_rejection
-from hashslot.node.net.tls import TlsError, create_tls_contexts, handshake_in_memory
+from hashslot.node.net.transport.tls import TlsError, create_tls_contexts, handshake_in_memory
 from hashslot.node.settings.config import Config
 
 _NO_CHECK_TIME = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME

@@ -29,7 +29,7 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS
-from hashslot.node.net.sockets import is_loopback
+from hashslot.node.net.transport.sockets import is_loopback
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.parser import RequestParser

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.formats.quantities import format_count
 from hashslot.node.engine.refusal_log import DIRECTORY_NAME, count_refusals
-from hashslot.node.net.handshakes import PLAINTEXT_HINT
+from hashslot.node.net.transport.handshakes import PLAINTEXT_HINT
 
 if TYPE_CHECKING:
     from hashslot.testing.servers import ManagedServers

@@ -1,6 +1,6 @@
 """A node's atomic slot migrations: applies the effects of their state machines to data, clients and replicas.
 
-There are no sockets here. `net/migration_link.py` provides the connection of an export, and an import uses the client
+There are no sockets here. `net/peers/migration_link.py` provides the connection of an export, and an import uses the client
 connection that the source opened. A replica has import jobs too: they track its primary's imports, so that it hides the
 same slots.
 """
@@ -75,7 +75,7 @@ def encode_syncslots(subcommand: str) -> bytes:
 
 
 class MigrationNetwork(Protocol):
-    """Opens the connections that slot migration needs. Implemented in `net/migration_link.py`."""
+    """Opens the connections that slot migration needs. Implemented in `net/peers/migration_link.py`."""
 
     def connect_to_target(self, job: ExportJob) -> None:
         """Start connecting to the target node of the export `job` in the background.

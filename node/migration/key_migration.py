@@ -110,7 +110,7 @@ class _SentPayload(Struct, frozen=True):
 class MigrateBatch:
     """The keys of one MIGRATE command: encodes the requests for them and interprets the target's replies.
 
-    `deferred` is the reply to MIGRATE. The connection (`node/net/migrate_pool.py`) calls `encode_requests` for the bytes to
+    `deferred` is the reply to MIGRATE. The connection (`net/peers/migrate_pool.py`) calls `encode_requests` for the bytes to
     send, `on_reply` for each reply line, and `fail` if it is lost.
     """
 

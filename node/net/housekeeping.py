@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 
 from hashslot.node.assembly.node import Node
-from hashslot.node.net.connection import Connection
+from hashslot.node.net.clients.connection import Connection
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 

@@ -34,23 +34,23 @@ from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net import clock
-from hashslot.node.net.accepting import Listener, start_accepting
-from hashslot.node.net.bus import ClusterBus
+from hashslot.node.net.clients.connection import Connection
+from hashslot.node.net.clients.debug_sessions import DebugSessions
+from hashslot.node.net.clients.listeners import PROTECTED_MODE_ERROR, ClientListeners
 from hashslot.node.net.clock import monotonic_ms
-from hashslot.node.net.connection import Connection
+from hashslot.node.net.cluster_bus.bus import ClusterBus
 from hashslot.node.net.cron_timer import CronTimer
-from hashslot.node.net.debug_sessions import DebugSessions
-from hashslot.node.net.dropped_connections import DroppedConnections
+from hashslot.node.net.faults.dropped_connections import DroppedConnections
+from hashslot.node.net.faults.trickling_output import trickle_next_output
 from hashslot.node.net.housekeeping import Housekeeping
-from hashslot.node.net.listeners import PROTECTED_MODE_ERROR, ClientListeners
-from hashslot.node.net.migrate_pool import MigrateConnectionPool
-from hashslot.node.net.migration_link import MigrationLinks
-from hashslot.node.net.peer_pool import PeerPool
-from hashslot.node.net.replication_link import ReplicaLink
-from hashslot.node.net.sockets import ClientSockets, is_loopback, is_output_sent, raise_open_files_limit
+from hashslot.node.net.peers.migrate_pool import MigrateConnectionPool
+from hashslot.node.net.peers.migration_link import MigrationLinks
+from hashslot.node.net.peers.peer_pool import PeerPool
+from hashslot.node.net.peers.replication_link import ReplicaLink
 from hashslot.node.net.supervision import notify_ready, notify_stopping
-from hashslot.node.net.transports import TransportFactory
-from hashslot.node.net.trickling_output import trickle_next_output
+from hashslot.node.net.transport.accepting import Listener, start_accepting
+from hashslot.node.net.transport.sockets import ClientSockets, is_loopback, is_output_sent, raise_open_files_limit
+from hashslot.node.net.transport.transports import TransportFactory
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage, get_written_aof_storage
 from hashslot.node.protocol.errors import CommandError, ProtocolError, UnexpectedTlsError
@@ -129,8 +129,8 @@ class NodeServer:
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
         self._native = None
         if NATIVE:
-            from hashslot.node.net.native_clients import NativeClients
-            from hashslot.node.net.native_import import NativeImport
+            from hashslot.node.net.clients.native_clients import NativeClients
+            from hashslot.node.net.peers.native_import import NativeImport
 
             self._native = NativeClients(self)
             migration_links.attach_native(NativeImport(node.core, self._native.applier, self.send_stream))
@@ -762,5 +762,10 @@ def _now_ms() -> int:
 def preload_engine() -> None:
     """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
     if NATIVE:
-        for name in ("types.native_entries", "memory.native_memory", "net.native_clients", "net.native_import"):
+        for name in (
+            "types.native_entries",
+            "memory.native_memory",
+            "net.clients.native_clients",
+            "net.peers.native_import",
+        ):
             import_module(f"hashslot.node.{name}")

@@ -10,7 +10,7 @@ import os
 import signal
 from contextlib import suppress
 
-from hashslot.node.net.sockets import ClientSockets, ListenError, listen_for_clients
+from hashslot.node.net.transport.sockets import ClientSockets, ListenError, listen_for_clients
 from hashslot.node.settings.config import Config
 
 

@@ -37,13 +37,13 @@ from hashslot.node.commands.server.rehearse_state import record_startup_config
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
 from hashslot.node.native.choice import ENGINE
-from hashslot.node.net.bus_protection import validate_bus_protection
 from hashslot.node.net.clock import monotonic_ms
-from hashslot.node.net.cluster_settings import build_cluster_settings
+from hashslot.node.net.cluster_bus.bus_protection import validate_bus_protection
+from hashslot.node.net.cluster_bus.cluster_settings import build_cluster_settings
 from hashslot.node.net.server import NodeServer, new_event_loop
-from hashslot.node.net.sockets import RESERVED_FDS, ClientSockets, ListenError, raise_open_files_limit
 from hashslot.node.net.supervision import detect_supervisor
-from hashslot.node.net.transports import get_bus_port
+from hashslot.node.net.transport.sockets import RESERVED_FDS, ClientSockets, ListenError, raise_open_files_limit
+from hashslot.node.net.transport.transports import get_bus_port
 from hashslot.node.runtime.configuration import STDIN
 from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
 from hashslot.node.runtime.early_ports import open_missing_ports

@@ -29,7 +29,7 @@ DebugSession = Callable[["DebuggerConnection"], Reply]
 
 
 class DebugSessionHost(Protocol):
-    """The I/O side of debugging sessions, implemented in `net/debug_sessions.py`."""
+    """The I/O side of debugging sessions, implemented in `net/clients/debug_sessions.py`."""
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
         """Run the Lua debugging `session` on `client`'s connection, and then close the connection.

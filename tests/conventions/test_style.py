@@ -23,17 +23,17 @@ LONGER_FUNCTIONS: dict[str, str] = {}
 """Functions that may be longer ("module:name"), each with the reason."""
 
 EMPTY_BODIES = {
-    "hashslot.node.net.dropped_connections:resume_reading": "A dropped connection has no input.",
-    "hashslot.node.net.dropped_connections:write": "A dropped connection loses its output.",
+    "hashslot.node.net.faults.dropped_connections:resume_reading": "A dropped connection has no input.",
+    "hashslot.node.net.faults.dropped_connections:write": "A dropped connection loses its output.",
     "hashslot.node.memory.eviction:begin_round": "The Python engine's search for a key to evict has no rounds.",
     "hashslot.node.memory.key_access:tick": "The Python engine's access records have no clock.",
     "hashslot.node.memory.native_memory:forget": "A native access record is part of its key.",
     "hashslot.node.memory.native_memory:swap": "A native access record is part of its key.",
     "hashslot.node.memory.native_memory:recheck_documents": "The native allocator counts each change by itself.",
-    "hashslot.node.net.interrupted_transport:pause_reading": "The socket has been closed.",
-    "hashslot.node.net.interrupted_transport:set_protocol": "The socket has been closed.",
-    "hashslot.node.net.interrupted_transport:set_write_buffer_limits": "The socket has been closed.",
-    "hashslot.node.net.interrupted_transport:write": "The socket has been closed.",
+    "hashslot.node.net.faults.interrupted_transport:pause_reading": "The socket has been closed.",
+    "hashslot.node.net.faults.interrupted_transport:set_protocol": "The socket has been closed.",
+    "hashslot.node.net.faults.interrupted_transport:set_write_buffer_limits": "The socket has been closed.",
+    "hashslot.node.net.faults.interrupted_transport:write": "The socket has been closed.",
 }
 """Functions that do nothing, each with the reason."""
 

@@ -1,4 +1,4 @@
-# Fast paths for pub/sub messages on the cluster bus. gossip/codec.py defines their light frames, and node/net/bus.py
+# Fast paths for pub/sub messages on the cluster bus. gossip/codec.py defines their light frames, and node/net/cluster_bus/bus.py
 # decides which links may send and receive them.
 
 cdef enum:

@@ -1,4 +1,4 @@
-# A replica's connection to its primary, once the sync is complete. node/net/replication_link.py owns the socket.
+# A replica's connection to its primary, once the sync is complete. node/net/peers/replication_link.py owns the socket.
 
 cdef enum:
     UNREAD_MS = 500  # a stall lasts at least as long as a cluster's primary holds the replies to unsent writes
@@ -22,7 +22,7 @@ cdef class PrimaryStream:
     cdef SynchronousFields synchronous  # None outside cluster mode
     cdef object connection
     cdef object transport  # that of the socket, below any TLS
-    cdef object tls, session  # the `TlsSession` of node/net/encryption.py and its SSL object, or None
+    cdef object tls, session  # the `TlsSession` of node/net/transport/encryption.py and its SSL object, or None
     cdef bint has_tls_ended  # the primary has ended the session, or has sent invalid data
     cdef public ClientFields client  # that of the primary, or None while Python has earlier input or must see the next
     cdef bytes rest  # input that has been read but not applied. More input is waiting in the socket

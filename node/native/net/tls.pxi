@@ -33,7 +33,7 @@ cdef bint read_records(tls, incoming, session, want_read_error, Py_ssize_t read_
 cdef class TlsTransport(SocketTransport):
     """A client socket after its TLS handshake."""
 
-    cdef object tls  # see node/net/encryption.py; the attributes below cache its bound methods
+    cdef object tls  # see node/net/transport/encryption.py; the attributes below cache its bound methods
     cdef object incoming, write_incoming, read_plaintext, write_plaintext, read_outgoing, want_read_error
     cdef bytes ciphertext  # its last `unsent` bytes have not been sent yet
 

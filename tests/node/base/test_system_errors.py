@@ -19,7 +19,7 @@ from hashslot.local.launching.launcher import Launcher
 from hashslot.local.remote_control import control
 from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.base.system_errors import ADDRESS_IN_USE, describe_missing_package
-from hashslot.node.net.sockets import ListenError, bind_sockets
+from hashslot.node.net.transport.sockets import ListenError, bind_sockets
 
 WORDS_BY_SYSTEM = {"musl": "Address in use", "Windows": "Only one usage of each socket address is normally permitted"}
 

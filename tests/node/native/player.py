@@ -300,7 +300,7 @@ def main() -> None:
     logging.getLogger("hashslot").propagate = False
     sys.unraisablehook = lambda event: errors.texts.append(f"ignored in {event.object}: {event.exc_value!r}")
     field_tables.set_table_class(core.FieldTable)
-    for name in ("memory.native_memory", "net.native_clients", "net.native_import", "types.native_entries"):
+    for name in ("memory.native_memory", "net.clients.native_clients", "net.peers.native_import", "types.native_entries"):
         import_module(f"hashslot.node.{name}")  # Only the native engine loads it. Its functions are no leak.
     gc.freeze()
     while True:

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.net.connection import Connection
+from hashslot.node.net.clients.connection import Connection
 from tests.support.engines.connections import ClientConnection, ServedNode
 
 

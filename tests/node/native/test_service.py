@@ -12,7 +12,7 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.net.connection import Connection
+from hashslot.node.net.clients.connection import Connection
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replication.connected_replica import ReplicaPhase
 from hashslot.node.replies.gate import FOREVER_NS

@@ -30,7 +30,7 @@ from hashslot.local.launching import certificates
 from hashslot.local.launching.launcher import Launcher
 from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.native.choice import NATIVE
-from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
+from hashslot.node.net.transport.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
 from hashslot.node.persistence import storage
 from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config_file import ConfigFileError

@@ -276,7 +276,7 @@ def test_skipped_key_is_not_announced_to_a_redis_replica(migrating):
 
 def test_migrate_continues_if_all_replies_arrive_before_its_last_slice(migrating, monkeypatch):
     scheduler = migrating.nodes[C].io.scheduler
-    monkeypatch.setattr("hashslot.node.net.migrate_pool._WRITE_BYTES", 1)
+    monkeypatch.setattr("hashslot.node.net.peers.migrate_pool._WRITE_BYTES", 1)
     monkeypatch.setattr(scheduler, "start_now", lambda job: scheduler.start(lambda: None if job() is None else 50))
     assert migrating.query(C, "MIGRATE", IP, PORTS[ME], "a", 0, 1000) == b"OK"
     assert migrating.nodes[ME].node.search.indexer.list_keys_now(b"i") == []

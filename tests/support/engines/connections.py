@@ -19,8 +19,8 @@ from unittest.mock import patch
 import pytest
 
 from hashslot.node.native.choice import NATIVE
+from hashslot.node.net.clients.connection import Connection
 from hashslot.node.net.clock import CLOCK
-from hashslot.node.net.connection import Connection
 from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase

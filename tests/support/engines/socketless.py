@@ -13,7 +13,7 @@ from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.assembly.node import Node
-from hashslot.node.net.replication_link import ReplicaLink, _PrimaryConnection
+from hashslot.node.net.peers.replication_link import ReplicaLink, _PrimaryConnection
 from hashslot.node.net.server import NodeServer
 from hashslot.node.replication.state import _GETACK
 from hashslot.node.settings.config import Config

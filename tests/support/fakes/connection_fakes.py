@@ -11,8 +11,8 @@ from typing import Any, cast
 from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.engine.executor import Executor, Postponed
 from hashslot.node.keyspace.database import Database
+from hashslot.node.net.clients.connection import Connection
 from hashslot.node.net.clock import ticks_ns
-from hashslot.node.net.connection import Connection
 from hashslot.node.net.server import NodeServer
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError, ProtocolError

@@ -1,4 +1,4 @@
-"""Debugs scripts in process: `DebugClient(redis)` replaces the sockets and forks of `net/debug_sessions.py`."""
+"""Debugs scripts in process: `DebugClient(redis)` replaces the sockets and forks of `net/clients/debug_sessions.py`."""
 
 from __future__ import annotations
 

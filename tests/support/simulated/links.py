@@ -111,7 +111,7 @@ class _PacedSocket(Socket):
 
 
 class _OutboundSocket(_PacedSocket):
-    """Also offers the kernel's receive buffer, which outlives the transport (`node/net/unread.py`)."""
+    """Also offers the kernel's receive buffer, which outlives the transport (`node/net/peers/unread.py`)."""
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return _KernelSocket(self) if name == "socket" else super().get_extra_info(name, default)

@@ -16,7 +16,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import BUS_PORT_OFFSET
 from hashslot.node.migration.jobs import SlotMigrations
-from hashslot.node.net import bus
+from hashslot.node.net.cluster_bus import bus
 from hashslot.node.runtime import process
 from hashslot.node.runtime.configuration import read_config
 from tests.support.engines.fake_time import START_MS

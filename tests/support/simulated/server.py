@@ -12,7 +12,8 @@ from types import SimpleNamespace
 from hashslot.gossip.ids import random_id
 from hashslot.node.loading.aof_loader import AofLoader
 from hashslot.node.loading.rdb_loader import RdbLoader
-from hashslot.node.net import name_lookups, server, sockets
+from hashslot.node.net import server
+from hashslot.node.net.transport import name_lookups, sockets
 from hashslot.node.runtime import process
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import ProcessIdentity

@@ -10,7 +10,7 @@ from typing import Any
 
 import hiredis
 
-from hashslot.node.net.encryption import TlsSession
+from hashslot.node.net.transport.encryption import TlsSession
 from tests.support.simulated.actors import Actors, Finding
 
 Request = Sequence[bytes | str | int]

@@ -22,7 +22,7 @@ from hashslot.node.base.files import Durability
 from hashslot.node.engine import admission
 from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.migration.stream_claims import StreamClaims
-from hashslot.node.net import bus
+from hashslot.node.net.cluster_bus import bus
 from hashslot.node.persistence import storage
 from hashslot.node.queries import catalog_exchange
 from hashslot.node.queries.catalog_keeper import CatalogKeeper

@@ -19,8 +19,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from hashslot.cli.main import main
-from hashslot.node.net import handshakes
-from hashslot.node.net.handshakes import HandshakeTracker
+from hashslot.node.net.transport import handshakes
+from hashslot.node.net.transport.handshakes import HandshakeTracker
 from tests.support.certificates import CertificateSet, create_certificates
 from tests.support.processes.ports import free_port
 from tests.support.processes.servers import ServerProcess, start

@@ -266,7 +266,7 @@ class FaultRunNode(ServingNode):
         super().change_role(effect)
 
     def _close_stream(self) -> None:
-        """Close the buffered link. A real node applies the rest too (`tests/node/net/test_unread.py`)."""
+        """Close the buffered link. A real node applies the rest too (`tests/node/net/peers/test_unread.py`)."""
         stream, self.stream = self.stream, None
         if stream is not None:
             self.writes = self.writes + stream.unread

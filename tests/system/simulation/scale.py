@@ -56,7 +56,7 @@ class BusMeasurement:
 
 
 class BusMeter:
-    """Measures one node's CPU time for decoding, handling and encoding frames, like `node/net/bus.py` without sockets."""
+    """Measures one node's CPU time for decoding, handling and encoding frames, like `ClusterBus` without sockets."""
 
     def __init__(self, node: SimNode) -> None:
         self.messages = self.size = self.entries = self.cpu_ns = self.tick_ns = 0

@@ -1,0 +1,1 @@
+"""The listeners and connections of clients, on both engines."""

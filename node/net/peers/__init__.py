@@ -1,0 +1,1 @@
+"""Connections to the client ports of other nodes, for replication, migration and queries."""

@@ -1,0 +1,1 @@
+"""What all connections share: sockets, name lookups and TLS."""
