@@ -7,8 +7,8 @@ import pytest
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.gossip.messages import MessageType, Ping
 from hashslot.gossip.pings import build_gossip_entry
-from tests.cluster.three_shards import HEADERS, T, ThreeShards
 from tests.support.fakes.machines import NOW, B, C, ping
+from tests.support.fakes.three_shards import HEADERS, T, ThreeShards
 
 HOUR_MS = 3_600_000
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from hashslot.cluster.events import Tick
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import MessageFlag, MessageType
-from tests.cluster.three_shards import HEADERS, T
 from tests.support.fakes.machines import NOW, SETTINGS, B, C, D, OutboundPeer, ping, three_shard_machine
+from tests.support.fakes.three_shards import HEADERS, T
 
 OFFSET = 100
 

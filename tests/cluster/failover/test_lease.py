@@ -11,7 +11,6 @@ from hashslot.cluster.health import rejoin_delay_ms
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
-from tests.cluster.three_shards import HEADERS, T, ThreeShards
 from tests.support.fakes.machines import (
     ME,
     NOW,
@@ -25,6 +24,7 @@ from tests.support.fakes.machines import (
     slots_to_bitmap,
     three_shard_machine,
 )
+from tests.support.fakes.three_shards import HEADERS, T, ThreeShards
 
 
 def test_the_lease_counts_from_when_the_answered_ping_was_sent() -> None:

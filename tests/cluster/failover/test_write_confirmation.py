@@ -10,8 +10,8 @@ from hashslot.cluster.failover import write_confirmation
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import NOFAILOVER
 from hashslot.gossip.messages import MessageType, Ping
-from tests.cluster.three_shards import ThreeShards
 from tests.support.fakes.machines import SETTINGS, B, C, D, address, effects_of_type
+from tests.support.fakes.three_shards import ThreeShards
 
 WINDOW_MS = write_confirmation.MIN_WINDOW_MS
 GETACK_BYTES = 37
