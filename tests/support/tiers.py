@@ -31,7 +31,7 @@ GROUPS = {
     "oracle": ("system/oracle",),
     "packaging": ("deploy/test_build_native.py", "system/packaging"),
     "resources": ("bench", "system/resources"),
-    "simulation": ("hashslot/simulation", "system/simulation"),
+    "simulation": ("hashslot/simulation", "hashslot/sweeps", "system/simulation"),
     "tools": ("deploy", "hashslot"),
 }
 """The tests of each group. The most specific entry decides."""
