@@ -153,3 +153,9 @@ def test_report_survives_pickling(scenario: Any) -> None:
     restored = pickle.loads(pickle.dumps(report))
     assert restored.runs == report.runs
     assert (restored.svg(), restored.json_lines(), restored.table()) == (report.svg(), report.json_lines(), report.table())
+
+
+def test_report_that_0_6_0_has_pickled_loads() -> None:
+    report = pickle.loads((Path(__file__).with_name("of_0_6_0") / "report.pickle").read_bytes())
+    assert ["longest write outage, ms", "400"] in report.table()[1]
+    assert report.svg().startswith("<svg")
