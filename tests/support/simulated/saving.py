@@ -16,17 +16,8 @@ def saving_node(world: World, directory: Path, *points: str, port: int = 7000) -
 
 
 def wait_for_save(world: World, server: WorldNode) -> None:
-    """Advance the simulated clock until the save ends, also waiting for its real writer thread."""
-    for _ in range(20_000):
-        if not server.node.rdb_saver.in_progress:
-            return
-        save = server.node.rdb_saver._save
-        if save is not None and save.snapshot is not None and save.snapshot.finished and save.file is not None:
-            thread = save.file._thread
-            assert thread is not None
-            thread.join()
-        world.step()
-    raise AssertionError("the save does not end")
+    """Advance the simulated clock until the save ends."""
+    world.until(lambda: not server.node.rdb_saver.in_progress, 20_000)
 
 
 def info(server: WorldNode) -> dict[str, str]:

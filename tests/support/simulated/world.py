@@ -26,6 +26,7 @@ import pytest
 from hashslot.node.assembly.node import Node
 from hashslot.node.net import server
 from hashslot.node.persistence.payload import dump
+from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.settings.config import Config
@@ -45,6 +46,23 @@ class StartupFailed(Exception):
     """The node failed to start. The message is the error that it has logged."""
 
 
+def _keep_writer_threads_in_step(patch: Callable[..., None]) -> None:
+    """Make each node wait for the real thread that writes its snapshot, so that it takes no simulated time."""
+    write, commit = SnapshotFile.write_in_background, SnapshotFile.commit_in_background
+
+    def write_and_wait(file: SnapshotFile, data: bytes) -> None:
+        write(file, data)
+        while file._written < file._queued and file._thread.is_alive():
+            file._thread.join(0.0001)
+
+    def commit_and_wait(file: SnapshotFile) -> None:
+        commit(file)
+        file._thread.join()
+
+    patch(SnapshotFile, "write_in_background", write_and_wait)
+    patch(SnapshotFile, "commit_in_background", commit_and_wait)
+
+
 class _Installation(logging.Handler):
     """The changes that the worlds of one test make to this process. `tests/conftest.py` undoes them after each test."""
 
@@ -56,6 +74,7 @@ class _Installation(logging.Handler):
             self._patch, self.directory = pytest.MonkeyPatch(), tempfile.mkdtemp(prefix="hashslot-world-")
             install_simulation(world.scheduler, self._patch.setattr)
             share_heap(self._patch.setattr)
+            _keep_writer_threads_in_step(self._patch.setattr)
             self._patch.setattr(server, "NATIVE", world.is_native)
             logging.getLogger("hashslot").addHandler(self)
         elif self.world is not world:
@@ -74,7 +93,7 @@ class _Installation(logging.Handler):
             self.world = None
             self._patch.undo()
             logging.getLogger("hashslot").removeHandler(self)
-            shutil.rmtree(self.directory, ignore_errors=True)  # The thread of an unfinished save may rename its file.
+            shutil.rmtree(self.directory, ignore_errors=True)  # The thread of an aborted save may delete its file.
 
 
 INSTALLATION = _Installation()
