@@ -1,4 +1,4 @@
-"""The admin tool's planning: slot moves, layouts, parsing CLUSTER NODES, checks and repairs."""
+"""The plans for slot moves, layouts and repairs."""
 
 from __future__ import annotations
 
@@ -8,33 +8,19 @@ from collections import Counter
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminError
 from hashslot.admin.resharding import find_source_or_target
-from hashslot.cluster.slots import slots_to_ranges
 from hashslot.cluster.topology import TopologyError
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.health.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
-from hashslot.health.observed import (
-    NodeEntry,
-    NodeLookupError,
-    NodesReply,
-    NodesReplyError,
-    ObservedCluster,
-    ObservedNode,
-    parse_nodes_reply,
-)
+from hashslot.health.checks import find_problems
 from hashslot.placement import moves
 from hashslot.placement.layout import plan_layout
-from hashslot.placement.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
+from hashslot.placement.repairs import find_broken_slots, plan_repairs
 from tests.hashslot.placement.model import apply_moves
-
-NAMES = [NodeId(character * 40) for character in "abcdef012"]
-A, B, C, D = NAMES[:4]
-
+from tests.support.fakes.observed_cluster import NAMES, A, B, C, D, FakeObservedCluster, healthy_cluster
 
 # Moves ----------------------------------------------------------------------------------------------------------------
 
@@ -203,196 +189,6 @@ def test_layout_rejects_duplicate_or_too_few_nodes() -> None:
     with pytest.raises(TopologyError, match="at least 6 nodes"):
         plan_layout([HostPort("h", port) for port in range(5)], 1)
     assert len(plan_layout([item], 0, allow_few=True)) == 1
-
-
-# Observed clusters ----------------------------------------------------------------------------------------------------
-
-LINES = f"""{A} 127.0.0.1:7000@17000,alpha,shard-id=x myself,master - 0 0 3 connected 0-8191 9000 [5->-{B}] [9001-<-{B}]
-{B} ::1:7001@17001 master,fail? - 1 2 4 disconnected 8192-8999 9001-16383
-{C} :0@0 slave,noaddr {A} 0 0 3 disconnected
-{D} 127.0.0.1:7003@17003 handshake - 0 0 0 connected
-"""
-
-
-def test_cluster_nodes_reply_is_parsed() -> None:
-    view = parse_nodes_reply(LINES)
-    assert view.myself == A and view.migrating == {5: B} and view.importing == {9001: B}
-    assert view.nodes[A].hostname == "alpha" and view.nodes[A].slots == ((0, 8191), (9000, 9000))
-    assert (view.nodes[B].host, view.nodes[B].port, view.nodes[B].connected) == ("::1", 7001, False)
-    assert view.nodes[C].primary == A and not view.nodes[D].is_member
-    assert view.slot_owners()[9000] == A and view.slot_owners()[9001] == B
-
-
-@pytest.mark.parametrize("text", ["", "x", f"{A} a:b@c master - 0 0 1 connected", f"{B} h:1@2 master - 0 0 1 connected"])
-def test_malformed_cluster_nodes_reply_is_rejected(text: str) -> None:
-    with pytest.raises(NodesReplyError):
-        parse_nodes_reply(text)
-
-
-class FakeObservedCluster:
-    """Builds an `ObservedCluster` whose nodes agree until a test changes them. Config epochs are 1, 2, ... in `NAMES`
-    order.
-    """
-
-    def __init__(self, slots: dict[NodeId, list[int]], replicas: dict[NodeId, NodeId] | None = None) -> None:
-        self.slots = slots
-        self.replicas = replicas or {}
-        self.views: dict[NodeId, dict[NodeId, list[int]]] = {}
-        self.opened: dict[NodeId, tuple[dict[int, NodeId], dict[int, NodeId]]] = {}
-        self.dead: set[NodeId] = set()
-        self.mute: set[NodeId] = set()
-        self.blind: set[tuple[NodeId, NodeId]] = set()
-        self.link = "up"
-
-    def observe(self) -> ObservedCluster:
-        """Return the cluster as the admin tool would observe it."""
-        all_nodes = [*self.slots, *self.replicas]
-        members = {}
-        for node in all_nodes:
-            seen = self._node_entry(node, self.views.get(node, self.slots).get(node, []))
-            migrating, importing = self.opened.get(node, ({}, {}))
-            known = {
-                other: self._node_entry(other, self.views.get(node, self.slots).get(other, []))
-                for other in all_nodes
-                if (node, other) not in self.blind
-            }
-            host = HostPort("127.0.0.1", seen.port)
-            view = None if node in self.dead | self.mute else NodesReply(node, known, migrating, importing)
-            link = self.link if node in self.replicas else ""
-            error = "gone" if view is None else ""
-            members[node] = ObservedNode(seen, host, view, error, "ok", 9, 0, link, nodename=f"n{node[0]}")
-        return ObservedCluster(members)
-
-    def _node_entry(self, node: NodeId, slots: list[int]) -> NodeEntry:
-        index = NAMES.index(node)
-        primary = self.replicas.get(node)
-        flags = frozenset({"slave" if primary else "master", *(["fail"] if node in self.dead else [])})
-        return NodeEntry(
-            node, "127.0.0.1", 7000 + index, 17000 + index, flags, primary, index + 1, slots=tuple(slots_to_ranges(slots))
-        )
-
-
-def healthy_cluster() -> FakeObservedCluster:
-    """Return three primaries that own a third of the slots each."""
-    third = SLOT_COUNT // 3
-    return FakeObservedCluster(
-        {A: list(range(third)), B: list(range(third, 2 * third)), C: list(range(2 * third, SLOT_COUNT))}
-    )
-
-
-def problem_kinds(fake: FakeObservedCluster) -> set[str]:
-    """Return the kinds of all problems found in the cluster."""
-    return {item.kind for item in find_problems(fake.observe())}
-
-
-def test_node_is_found_by_id_prefix_address_or_name() -> None:
-    observed = healthy_cluster().observe()
-    for name in (A, "aaaa", "127.0.0.1:7000", "localhost:7000", "na"):
-        assert observed.find_node(name).id == A
-    for name in ("", "aaa", "zzzz", "127.0.0.1:7009"):
-        with pytest.raises(NodeLookupError, match="the nodes are"):
-            observed.find_node(name)
-    doubles = [
-        ObservedNode(NodeEntry(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), HostPort("h", 1))
-        for end in "01"
-    ]
-    with pytest.raises(NodeLookupError, match="matches several"):
-        ObservedCluster({item.id: item for item in doubles}).find_node("abcd")
-
-
-def test_node_is_found_by_the_first_labels_of_its_hostname_if_they_are_unique() -> None:
-    members = [
-        ObservedNode(NodeEntry(NodeId(str(number) * 40), "h", 1, 2, frozenset({"master"}), hostname=name), HostPort("h", 1))
-        for number, name in enumerate(["pod-6.nodes.default.svc", "pod-60.nodes.default.svc", "pod-6.other.svc"])
-    ]
-    observed = ObservedCluster({member.id: member for member in members})
-    for name in ("pod-6.nodes:1", "POD-6.nodes", "pod-6.nodes.default:1"):
-        assert observed.find_node(name) is members[0]
-    for name in ("pod-6.nodes:2", "pod-6.no", "pod", ":1"):
-        with pytest.raises(NodeLookupError, match="no node matches"):
-            observed.find_node(name)
-    with pytest.raises(NodeLookupError, match="matches several"):
-        observed.find_node("pod-6:1")
-
-
-# Checks ---------------------------------------------------------------------------------------------------------------
-
-
-def test_healthy_cluster_has_no_problems() -> None:
-    assert find_problems(healthy_cluster().observe()) == []
-    assert not find_broken_slots(healthy_cluster().observe()) and not plan_meetings(healthy_cluster().observe())
-
-
-def test_each_problem_is_found() -> None:
-    fake = healthy_cluster()
-    fake.slots[A].remove(7)
-    assert problem_kinds(fake) == {"uncovered"}
-    fake = healthy_cluster()
-    fake.views[B] = {**fake.slots, A: fake.slots[A][1:], C: [0, *fake.slots[C]]}
-    assert problem_kinds(fake) == {"disagreement"}
-    fake = healthy_cluster()
-    fake.views[B] = {**fake.slots, A: fake.slots[A][1:], B: [0, *fake.slots[B]]}
-    assert problem_kinds(fake) == {"two-owners", "disagreement"}
-    fake = healthy_cluster()
-    fake.opened[A] = ({3: B}, {})
-    fake.opened[B] = ({}, {3: A})
-    found = find_problems(fake.observe())
-    assert {item.kind for item in found} == {"open"} and [item.slots for item in found] == [((3, 3),), ((3, 3),)]
-    fake = healthy_cluster()
-    fake.dead.add(B)
-    assert problem_kinds(fake) == {"unreachable"} and find_blocking_problems(fake.observe())
-    fake = healthy_cluster()
-    fake.blind.add((A, B))
-    assert "strangers" in problem_kinds(fake) and plan_meetings(fake.observe()) == [PlannedMeet(A, B)]
-
-
-def test_replica_problems_are_reported() -> None:
-    fake = healthy_cluster()
-    fake.replicas = {D: A}
-    assert {(item.kind, item.severity) for item in find_problems(fake.observe())} == {("no-replica", Severity.WARNING)}
-    fake.link = "down"
-    found = find_problems(fake.observe())
-    assert has_errors(found) and found[0].kind == "link" and not find_blocking_problems(fake.observe())
-    fake.link = "syncing"
-    assert not has_errors(find_problems(fake.observe()))
-    fake.link, fake.replicas = "up", {D: NAMES[5]}
-    assert "orphan" in problem_kinds(fake)
-
-
-@pytest.mark.parametrize(
-    ("state", "warnings", "expected"),
-    [
-        ("active", (), set()),
-        ("active", ("one-copy",), {("one-copy", Severity.WARNING)}),
-        ("active", ("foreign-voters",), {("foreign-voters", Severity.WARNING)}),
-        ("fenced", ("one-copy",), {("fenced", Severity.ERROR)}),
-    ],
-)
-def test_problems_of_a_synchronous_shard_are_reported(state: str, warnings: tuple[str, ...], expected: set) -> None:
-    members = dict(healthy_cluster().observe().members)
-    members[A] = replace(members[A], sync_state=state, sync_warnings=warnings)
-    assert {(item.kind, item.severity) for item in find_problems(ObservedCluster(members))} == expected
-
-
-@pytest.mark.parametrize(
-    ("state", "remedy"), [("pending", "TAKEOVER"), ("fenced", "TAKEOVER"), ("catching-up", "TAKEOVER"), ("", "FORGET")]
-)
-def test_waiting_node_is_reported_with_the_nodes_that_it_waits_for(state: str, remedy: str) -> None:
-    members = dict(healthy_cluster().observe().members)
-    members[A] = replace(members[A], sync_state=state, sync_waiting_for=(C,))
-    (problem,) = find_problems(ObservedCluster(members))
-    assert members[C].name in problem.text and remedy in problem.advice and problem.severity is Severity.ERROR
-
-
-def test_keys_outside_their_owner_are_found() -> None:
-    found = find_problems(healthy_cluster().observe(), {A: {0: 5, 16000: 2}, C: {16000: 3}})
-    assert [(item.kind, item.nodes, item.slots) for item in found] == [("stray-keys", (A,), ((16000, 16000),))]
-
-
-def test_slots_are_formatted_as_ranges() -> None:
-    assert format_slots([5]) == "slot 5" and format_slots(range(10)) == "slots 0-9"
-    assert format_slots([*range(10), 12]) == "slots 0-9, 12 (11 in all)"
-    assert format_slots(range(0, 40, 2)).endswith(", ... (20 in all)")
 
 
 # Repairs --------------------------------------------------------------------------------------------------------------

@@ -400,11 +400,8 @@ def run_test(name):
 
 def test_page_names_existing_tests_and_each_simulated_safety_rule_can_be_disabled():
     assert {name for _, name in ROWS} <= TEST_FILES.keys()
-    simulated = {
-        name
-        for kind, name in ROWS
-        if kind == "safety" and TEST_FILES[name].parent.name in ("simulation", "cluster", "resharding", "ownership")
-    }
+    directories = {ROOT / "tests/system/simulation", ROOT / "tests/cluster"}
+    simulated = {name for kind, name in ROWS if kind == "safety" and directories & set(TEST_FILES[name].parents)}
     assert simulated - SELF_CHECKING == DISABLED.keys()
 
 
