@@ -146,7 +146,7 @@ class ClusterCore:
 
     @property
     def is_inquiring(self) -> bool:
-        """Whether this node's role and slots are only a plan, while it asks the other members for them (`inquiry.py`)."""
+        """Whether this node's role and slots are only a plan, while it asks the others for them (`startup/inquiry.py`)."""
         return self.gossip.inquiry_token != 0
 
     @property

@@ -103,7 +103,7 @@ class DropSilentLink(Struct, frozen=True):
 
 
 class InquiryEnded(Struct, frozen=True):
-    """This node has learned its role and slots (`inquiry.py`). Its loaded keys can now be checked against them."""
+    """This node has learned its role and slots (`startup/inquiry.py`). Its keys can now be checked against them."""
 
 
 Effect = (

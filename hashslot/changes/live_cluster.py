@@ -29,13 +29,13 @@ from hashslot.local import ports
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.cluster_setup import ClusterSetup
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.start_requests import RunningLauncher, lock_starts
 from hashslot.local.launching.startup import wait_for_node_id
 from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.records.description import build_cluster_record, describe_cluster
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import find_cluster_record, update_record
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.settings.config import Config
 
 _PORT_ATTEMPTS = 100

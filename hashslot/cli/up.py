@@ -31,8 +31,8 @@ from hashslot.node.base.standard_streams import reserve_standard_descriptors
 if TYPE_CHECKING:
     from hashslot.gossip.ids import Address
     from hashslot.local.launching.cluster_setup import ClusterSetup
+    from hashslot.local.launching.launch_options import LaunchOptions
     from hashslot.local.launching.launcher import Launcher
-    from hashslot.local.remote_control.messages import LaunchOptions
 
 _NOT_HEALTHY_STATUS = 1
 """The exit status if the nodes have been started and keep running, but the cluster is not healthy."""
@@ -73,8 +73,8 @@ def _build_launch_options(
     options: Sequence[str], *, sync: bool, standalone: bool, rehearse: bool, control_port: int | None, **given: Any
 ) -> LaunchOptions:
     """Return the `LaunchOptions` for the parsed options of `hashslot up`. `options` are the arguments for each node."""
+    from hashslot.local.launching.launch_options import LaunchOptions
     from hashslot.local.launching.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
-    from hashslot.local.remote_control.messages import LaunchOptions
 
     defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}

@@ -1,7 +1,7 @@
 """The demos behind the lab's buttons: scripted actions that report what they measured. Performs I/O: through `LabActions`.
 
-An experiment begins and ends with a healthy cluster. It waits for observed states instead of fixed times, so that it also
-works on a slow machine. The pauses between its steps only give the viewer time to look.
+The page and the recordings call a demo an experiment. Unlike `hashslot experiment`, it runs once, for a viewer, and pauses
+between its steps. It begins and ends with a healthy cluster, and waits for observed states instead of fixed times.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ NodeProgram = tuple[list[str], dict[str, str]]
 """The command line of a node in a new interpreter, and the environment variables to add."""
 
 START_REQUEST_FILE, START_REPLY_FILE = "start.request", "start.reply"
-"""The files in a cluster's directory through which other commands have nodes started (`start_requests.py`)."""
+"""The files in a cluster's directory through which other commands have nodes started (`launching/start_requests.py`)."""
 ORDER_FIELDS = ("action", "name", "log", "command", "program")
 STOPPED_LINE = "All nodes have stopped."
 """The launcher's last line of output, unless a node that keeps data has not shut down cleanly."""
@@ -249,7 +249,7 @@ class NodeSupervisor:
         return messages
 
     def _follow_order(self, text: str) -> list[str]:
-        """Carry out the order in `text`, which `start_requests.py` describes. Return messages for the user."""
+        """Carry out the order in `text`, which `launching/start_requests.py` describes. Return messages for the user."""
         import json
 
         try:

@@ -6,8 +6,9 @@ from typing import Any
 from msgspec import to_builtins
 
 from hashslot.local.__main__ import main
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.remote_control.launcher_process import PYTHON_ARGS, LauncherProcess
-from hashslot.local.remote_control.messages import LauncherAction, LauncherCommand, LauncherReply, LaunchOptions, NotStarted
+from hashslot.local.remote_control.messages import LauncherAction, LauncherCommand, LauncherReply, NotStarted
 from hashslot.node.base.subprocesses import build_python_command
 
 COMMAND = tuple(build_python_command(PYTHON_ARGS)[0])

@@ -7,8 +7,8 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import REPEATABLE_DIRECTIVES, resolve_node_count, resolve_replica_count
-from hashslot.local.remote_control.messages import LaunchOptions
 
 DataLoader = Callable[[Any], object]
 """A function that receives a redis-py client and writes data through it."""

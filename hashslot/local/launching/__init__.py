@@ -1,1 +1,1 @@
-"""The launcher of `hashslot up`: it prepares the nodes' options and files, starts the nodes, and supervises them."""
+"""The launcher of `hashslot up`: it prepares the nodes' options and files, and starts the nodes."""

@@ -26,6 +26,7 @@ from hashslot.local.launching import cluster_dir, relocation, tls_setup
 from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import (
     choose_admin_login,
     choose_replication_login,
@@ -43,7 +44,6 @@ from hashslot.local.launching.target_options import fit_to_target
 from hashslot.local.launching.up_line import UpLine, complete_last_line, describe_merge, merge_line
 from hashslot.local.probe import StatusProbe
 from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, write_own_record
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.base.hidden_passwords import mask_passwords

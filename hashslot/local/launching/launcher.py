@@ -29,9 +29,9 @@ from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_
 from hashslot.local.launching import cluster_dir
 from hashslot.local.launching.children import ChildNode, build_node_program, format_node_command
 from hashslot.local.launching.cluster_setup import ClusterSetup
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.start_requests import lock_starts
 from hashslot.local.launching.startup import ClusterStartup, wait_for_node_id
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.node.assembly.node import preload_commands, preload_search, warm_command_reply
 from hashslot.node.base.hidden_passwords import mask_passwords

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import resolve_node_count
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.settings.target import Target
 
 

@@ -1,1 +1,1 @@
-"""The record of this user's running clusters, through which `status`, `logs` and `down` find them."""
+"""The record of this user's running clusters: `up --detach` leaves one there, and `status`, `logs` and `down` find it."""

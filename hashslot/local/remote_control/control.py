@@ -19,10 +19,11 @@ from pathlib import Path
 from hashslot.local.errors import LaunchError, StartInterrupted
 from hashslot.local.interrupts import unblock_interrupts
 from hashslot.local.launching.children import LOG_FILE, format_node_command
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
 from hashslot.local.launching.node_options import may_restrict_default_user
 from hashslot.local.launching.tls_setup import get_client_files
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, encode_message
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, encode_message
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
 
 _START_ATTEMPTS = 3

@@ -21,16 +21,10 @@ from hashslot.client.blocking import BlockingConnection
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.gossip.ids import Address
 from hashslot.local.interrupts import unblock_interrupts
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.ports import PortReservation
-from hashslot.local.remote_control.messages import (
-    LauncherCommand,
-    LauncherReply,
-    LaunchOptions,
-    NodeHandle,
-    NotStarted,
-    encode_message,
-)
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted, encode_message
 from hashslot.node.base.subprocesses import build_hashslot_command
 
 _START_TIMEOUT_S = 30.0

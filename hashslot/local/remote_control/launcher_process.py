@@ -11,7 +11,8 @@ from typing import Protocol
 from msgspec import convert
 
 from hashslot.local.interrupts import block_interrupts
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, LaunchOptions, NotStarted, encode_message
+from hashslot.local.launching.launch_options import LaunchOptions
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NotStarted, encode_message
 from hashslot.node.base.subprocesses import build_python_command
 
 PYTHON_ARGS = ("-m", "hashslot.local")

@@ -10,9 +10,10 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.remote_control.launcher_process import LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, LaunchOptions, NodeHandle
+from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 

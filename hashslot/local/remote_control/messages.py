@@ -11,43 +11,15 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Literal
 
-from msgspec import Struct, field, to_builtins
+from msgspec import Struct, to_builtins
 
 LauncherAction = Literal["add", "remove", "kill", "start", "readdress", "stop", "continue", "status", "keep", "renew"]
 
 
 class NotStarted(Exception):
     """The servers could not be started, or are not running. The message gives the reason and a remedy."""
-
-
-class LaunchOptions(Struct, omit_defaults=True):
-    """The options of `hashslot up`. None means not specified. `options` are command-line options for every node."""
-
-    nodes: int | None = None
-    replicas: int | None = None
-    port: int | None = None
-    bind: str | None = None
-    directory: Path | None = None
-    tls: bool | None = None
-    """Use TLS for all connections, with generated certificates."""
-    zones: int | None = None
-    """The number of availability zones over which the nodes of each shard are spread."""
-    restart: bool = False
-    with_parent: bool = False
-    """Stop when the process that started the launcher exits."""
-    accept_data_loss: bool = False
-    """Make a synchronous shard serve the data that it has, if none of its nodes is known to have all."""
-    clustered: bool = True
-    """If False, each node is a standalone server."""
-    options: list[str] = field(default_factory=list)
-    sentinels: int = 0
-    """How many of the first nodes are Sentinel endpoints. They have `sentinel_settings` instead of `options`."""
-    sentinel_settings: dict[str, str] = field(default_factory=dict)
-    shards: int | None = None
-    """The size of the cluster, instead of `nodes`."""
 
 
 class LauncherCommand(Struct, frozen=True):

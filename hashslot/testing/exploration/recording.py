@@ -176,9 +176,9 @@ class Recording:
 class RunError:
     """The exception that has ended a run: its type's name, its message, and the application's file and line.
 
-    `chains` holds the types of the causes in each of its chains (`errors.py`). It is empty if they are unknown.
+    `chains` holds the types of the causes in each of its chains (`judging/errors.py`). It is empty if they are unknown.
     `is_from_client` is true if a test on the control port has reported it as an error of its client, after a fault.
-    `caught` holds the same types as `chains` for the exceptions that the test has caught (`caught_errors.py`).
+    `caught` holds the same types as `chains` for the exceptions that the test has caught (`judging/caught_errors.py`).
     """
 
     kind: str

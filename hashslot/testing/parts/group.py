@@ -11,9 +11,10 @@ from typing import Any
 
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Request, parse_info_fields
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import REHEARSE_SETTINGS, format_arguments
 from hashslot.local.remote_control.launcher_process import LauncherChannel, LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.system_errors import ADDRESS_IN_USE

@@ -1,7 +1,7 @@
 """TLS for one connection, layered between an event-loop transport and an unchanged plaintext protocol. Performs I/O.
 
 The event loop's own TLS support is not used, because nodes need two guarantees that it lacks: writes leave at a defined
-time, and every byte that arrived on a broken connection can still be read (`unread.py`).
+time, and every byte that arrived on a broken connection can still be read (`peers/unread.py`).
 """
 
 from __future__ import annotations

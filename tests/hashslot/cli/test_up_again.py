@@ -15,9 +15,9 @@ from hashslot.cli.output import describe_persistence
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching import relocation
 from hashslot.local.launching.cluster_setup import ClusterSetup
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.start_requests import RunningLauncher
 from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, read_own_record, write_own_record
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.base.files import acquire_lock
 from hashslot.node.runtime.configuration import read_config
 from tests.support.processes.polling import until

@@ -15,9 +15,9 @@ from hashslot import Server
 from hashslot.gossip.ids import Address
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
 from hashslot.local.remote_control import control
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.base.system_errors import ADDRESS_IN_USE, describe_missing_package
 from hashslot.node.net.transport.sockets import ListenError, bind_sockets
 

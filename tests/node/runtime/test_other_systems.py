@@ -27,8 +27,8 @@ from hashslot.cli.main import main
 from hashslot.gossip.ids import Address
 from hashslot.local import ports, supervisor
 from hashslot.local.launching import certificates
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
-from hashslot.local.remote_control.messages import LaunchOptions
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.transport.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
 from hashslot.node.persistence import storage

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 import redis
 
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.remote_control.launcher_process import LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, LaunchOptions
+from hashslot.local.remote_control.messages import LauncherCommand
 from tests.support.processes.cluster import ProcessCluster, tag_of
 from tests.support.processes.polling import until
 

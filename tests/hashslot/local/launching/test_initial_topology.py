@@ -1,8 +1,8 @@
 """The nodes.conf files that the launcher writes for a new cluster."""
 
 from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
-from hashslot.local.remote_control.messages import LaunchOptions
 
 
 def test_nodes_know_each_others_client_address_before_their_first_ping(tmp_path):

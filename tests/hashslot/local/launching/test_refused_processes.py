@@ -9,9 +9,9 @@ from unittest.mock import patch
 import pytest
 
 from hashslot.local.errors import LaunchError
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
 from hashslot.local.launching.start_requests import RunningLauncher
-from hashslot.local.remote_control.messages import LaunchOptions
 from tests.support.processes.polling import until
 
 

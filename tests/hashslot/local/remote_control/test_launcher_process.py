@@ -8,9 +8,9 @@ from contextlib import closing
 import pytest
 
 from hashslot.directed import NotStarted, Process
+from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.remote_control.launcher_process import LauncherProcess
 from hashslot.local.remote_control.local_cluster import LocalCluster
-from hashslot.local.remote_control.messages import LaunchOptions
 
 pytestmark = pytest.mark.real
 
