@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -80,6 +81,26 @@ def create_certificates(directory: Path) -> CertificateSet:
     """Create a new authority and node certificate in `directory`."""
     ensure_certificates(directory, HOSTS)
     return CertificateSet(directory)
+
+
+def handshake_in_memory(
+    server: ssl.SSLContext, client: ssl.SSLContext, session: ssl.SSLSession | None = None, *, host: str | None = None
+) -> ssl.SSLObject:
+    """Run a handshake between two contexts in memory, and return the client's side. The client asks for `host`.
+
+    Raises: SSLError if it fails.
+    """
+    one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
+    accepts = server.wrap_bio(one, other, server_side=True)
+    connects = client.wrap_bio(other, one, server_hostname=host, session=session)
+    for _ in range(3):
+        for side in (connects, accepts):
+            try:
+                side.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+    assert connects.version() is not None
+    return connects
 
 
 def _run_openssl(*args: str | int | Path) -> None:

@@ -95,6 +95,19 @@ def test_broken_link_causes_no_fail_while_a_majority_reaches_both_nodes() -> Non
     world.run_until(lambda: all(world.is_seen_by_all_as(node, "ok") for node in nodes), 3 * world.timeout_ms)
 
 
+def test_reports_of_primaries_without_slots_do_not_count() -> None:
+    world, voters = start_cluster(55, count=3, replicas=0)
+    empty = world.start_new_nodes(2)
+    world.meet([voters[0], *empty])
+    world.run_until(lambda: world.are_fully_meshed(world.nodes), 5 * world.timeout_ms)
+    accused, accuser, observer = voters
+    for node in (accuser, *empty):
+        world.network.partitioned_pairs.add(frozenset((node.name, accused.name)))
+    world.run(4 * world.timeout_ms)
+    assert [world.get_perceived_state(node, accused) for node in (accuser, *empty)] == ["pfail"] * 3
+    assert observer.cluster.count_failure_reports(accused.id, world.now_ms) == 1
+
+
 def test_failure_reports_expire() -> None:
     """Two of five nodes report a third as unreachable. Once they are partitioned themselves, their reports expire."""
     world, nodes = start_cluster(60, count=5, replicas=0)

@@ -15,7 +15,7 @@ from hashslot.node.net.cluster_bus.bus_protection import enforce_bus_protection,
 from hashslot.node.net.transport import cipher_suites
 from hashslot.node.net.transport.tls import TlsContexts, TlsError, create_tls_contexts
 from hashslot.node.settings.config import Config, ConfigError
-from tests.support.certificates import CertificateSet, create_certificates
+from tests.support.certificates import CertificateSet, create_certificates, handshake_in_memory
 
 ALL_SUITES = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256"
 
@@ -102,25 +102,6 @@ def test_configured_version_and_cipher_are_negotiated(
     client = handshake_in_memory(made.nodes, made.outbound)
     found = client.cipher()
     assert client.version() == version and found is not None and cipher in ("", found[0])
-
-
-def handshake_in_memory(
-    server: ssl.SSLContext, client: ssl.SSLContext, session: ssl.SSLSession | None = None
-) -> ssl.SSLObject:
-    """Run a handshake between two contexts in memory, and return the client's side.
-
-    Raises: SSLError if it fails.
-    """
-    one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
-    accepts, connects = server.wrap_bio(one, other, server_side=True), client.wrap_bio(other, one, session=session)
-    for _ in range(3):
-        for side in (connects, accepts):
-            try:
-                side.do_handshake()
-            except ssl.SSLWantReadError:
-                continue
-    assert connects.version() is not None
-    return connects
 
 
 @pytest.mark.real
