@@ -66,7 +66,8 @@ def test_reshard_fails_if_the_target_cannot_write_the_keys(disk, start_nodes, mo
     source, target = create(start_nodes(1) | start_nodes(1, *options, parent=tmp_path / "disk"))
     execute(source, "SET", KEY_IN_SLOT_0, os.urandom(100_000))
     inject(monkeypatch, resharding, "confirm_plan", disk.fill)
-    run("reshard", source, "--to", target, "--ranges", 0, "--method", method, "--yes", status=1)
+    timeout = ("--migrate-timeout", "3s") if method == "classic" else ()  # The target replies only once it has written.
+    run("reshard", source, "--to", target, "--ranges", 0, "--method", method, *timeout, "--yes", status=1)
     disk.free()
     until(lambda: execute(target, "INFO", "persistence")["aof_last_write_status"] == "ok", "writing")
     run("fix", source, "--yes")
