@@ -408,6 +408,22 @@ def test_replica_loaded_from_file_requests_failover_only_while_its_primary_waits
     assert cluster.election.stage is ElectionStage.IDLE, "the primary may be about to accept new writes"
 
 
+@pytest.mark.parametrize(("late_ms", "wins"), [(99, True), (100, False)])
+def test_named_successor_counts_votes_only_while_its_name_is_valid(late_ms: int, wins: bool) -> None:
+    """After that, its restarted primary may have accepted new writes."""
+    cluster = make_candidate()
+    cluster.on_data_loaded(cluster.shard_name, 100)
+    cluster.members[B].acked_ping_ms, cluster.members[B].lease_ms = NOW - T + 100, T
+    mark_failed(cluster, D)
+    waiting = header(B, 2, offset=10, cluster_ok=False, message_flags=MessageFlag.RECOVERING)
+    OutboundPeer(cluster, B).send(ping(waiting, kind=MessageType.PONG))
+    advance_election(cluster, NOW)
+    epoch = cluster.election.epoch
+    for node in (C, B):
+        elections.on_vote(cluster, cluster.members[node], header(node, 3, current_epoch=epoch), NOW + late_ms)
+    assert cluster.myself.is_primary == wins
+
+
 def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
     cluster = make_voter()
     assert request_vote(cluster, C) == (False, f"Failover auth denied to {C} (): it is a master node")

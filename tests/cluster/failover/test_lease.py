@@ -91,6 +91,17 @@ def after_suspend() -> ThreeShards:
     return world
 
 
+@pytest.mark.parametrize(("late_ms", "wall_jump_ms", "is_extended"), [(0, 0, True), (3 * T, 0, False), (0, 3 * T, False)])
+def test_shortcut_extends_only_a_lease_that_cannot_have_expired(late_ms: int, wall_jump_ms: int, is_extended: bool) -> None:
+    """The monotonic clock stands still while a machine is suspended, so only the wall clock may show the gap."""
+    world = ThreeShards()
+    for _ in range(10):
+        world.tick(100)
+    cluster = world.cluster
+    cluster.gossip.wall_ahead_ms += wall_jump_ms
+    assert lease.extend(cluster, [cluster.members[B], cluster.members[C]], world.now_ms + late_ms) == is_extended
+
+
 def test_answers_to_pings_sent_before_a_suspension_do_not_count() -> None:
     world = ThreeShards()
     for _ in range(10):

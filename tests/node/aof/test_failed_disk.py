@@ -70,6 +70,24 @@ def test_write_is_stored_after_a_rewrite_has_failed_on_a_full_disk(ending, tmp_p
     assert start(tmp_path).run("GET", "k") == b"1"
 
 
+@pytest.mark.parametrize("ending", ["retry", "shutdown"])
+def test_replica_stores_the_writes_that_overflowed_the_queue_of_its_full_disk(ending, monkeypatch):
+    """A replica cannot refuse writes, so it drops the queue to limit its memory."""
+    monkeypatch.setattr("hashslot.node.aof.append_only_file._QUEUED_MAX", 1000)
+    primary, replica = start_pair()
+    with fail_appends(), fail_rewrites():
+        for number in range(50):
+            primary.run("RPUSH", "list", f"{number:100}")
+            primary.world.advance(100)
+        assert replica.node.aof.writer.queued < 2000
+        assert primary.query("WAITAOF", 0, 1, 2500) == [0, 0]
+    if ending == "retry":
+        assert primary.query("WAITAOF", 0, 1, 0) == [0, 1]
+    else:
+        replica.run("SHUTDOWN")
+    assert start(replica.settings["dir"]).run("LRANGE", "list", 0, -1) == primary.run("LRANGE", "list", 0, -1)
+
+
 def test_waitaof_waits_for_the_first_base_of_an_aof_that_was_turned_on(tmp_path):
     server = start(tmp_path, appendonly="no")
     server.run("SET", "k", 1)

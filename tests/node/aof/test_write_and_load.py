@@ -325,6 +325,38 @@ def test_loading_is_not_measured_as_load_on_a_slot(tmp_path: Path) -> None:
     assert measured == [[b"INCR", b"a"]]
 
 
+@pytest.mark.parametrize("appendonly", ["yes", "no"], ids=["rewrite", "first base"])
+def test_shutdown_during_a_rewrite_keeps_all_writes(appendonly: str, tmp_path: Path) -> None:
+    server = start(tmp_path, appendonly=appendonly)
+    server.run("RPUSH", "list", "before")
+    server.run(*(("BGREWRITEAOF",) if appendonly == "yes" else ("CONFIG", "SET", "appendonly", "yes")))
+    server.run("RPUSH", "list", "during")
+    assert server.node.aof.current_rewrite is not None
+    server.run("SHUTDOWN", "NOSAVE")
+    assert start(tmp_path).run("LRANGE", "list", 0, -1) == [b"before", b"during"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        ([], "lists no files"),
+        (["file a seq 1 type b", "file b seq 2 type b"], "line 2: more than one base file"),
+        (["file a seq 2 type i", "file b seq 1 type i"], "line 2: incremental files are out of order"),
+        (["file a seq 1 type x"], "line 1: expected `file NAME"),
+        (["file ../a seq 1 type i"], "line 1: a file name must not contain a directory"),
+    ],
+)
+def test_invalid_manifest_stops_the_startup_and_changes_no_file(lines: list[str], reason: str, tmp_path: Path) -> None:
+    write(start(tmp_path), "SET", "a", 1)
+    close_all_nodes()
+    [manifest] = tmp_path.glob("*/*.manifest")
+    manifest.write_text("".join(f"{line}\n" for line in lines))
+    contents = {path: path.read_bytes() for path in manifest.parent.iterdir()}
+    with pytest.raises(StartupFailed, match=reason):
+        start(tmp_path)
+    assert {path: path.read_bytes() for path in manifest.parent.iterdir()} == contents
+
+
 def test_second_rdb_preamble_without_indexes_keeps_those_of_the_base(tmp_path: Path) -> None:
     server = start(tmp_path)
     directory = server.node.aof.directory
