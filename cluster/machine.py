@@ -705,11 +705,6 @@ class ClusterMachine(ClusterCore):
     # Views and saved state --------------------------------------------------------------------------------------------
 
     @property
-    def size(self) -> int:
-        """The number of primaries that own slots (`cluster_size` in CLUSTER INFO)."""
-        return self.slotmap.owner_count
-
-    @property
     def counters(self) -> BusCounters:
         """Counts of bus messages and bytes, by message type."""
         out = self.outbox
