@@ -103,7 +103,7 @@ RULES: dict[str, BrokenRule] = {
         ),
         ("slow", "slow", "crash"),
         "is promoted over",
-        first_seed=3,
+        first_seed=46,
     ),
     "believe any stranger": BrokenRule(
         _make_patcher((inbound, "on_unverified_message", _trust_unverified_message)),
