@@ -236,15 +236,17 @@ def test_restore_fails_after_a_failover_although_the_counts_agree(backup, cluste
     assert "The restore is complete" in run(*restore).output
 
 
-def test_pieces_that_a_killed_restore_has_left_are_not_doubled(tmp_path, single, monkeypatch):
+@pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "Ctrl-C"])
+def test_pieces_of_an_interrupted_restore_are_not_doubled(tmp_path, single, monkeypatch, is_killed):
     monkeypatch.setattr(raw_values, "PIECE_BYTES", 100_000)
     source, target = single(), single()
     source.client.rpush("list", *[os.urandom(1000) for _ in range(1000)])
     run("backup", source.address, tmp_path / "backup")
-    monkeypatch.setattr(LargeKey, "abandon", lambda self: None)
+    if is_killed:
+        monkeypatch.setattr(LargeKey, "abandon", lambda self: None)
     inject(monkeypatch, LargeKey, "add", raising(KeyboardInterrupt()), call=3)
     run("restore", target.address, tmp_path / "backup", "--yes", status=130)
-    assert target.client.keys("hashslot:restoring:*") and not target.client.exists("list")
+    assert bool(target.client.keys("hashslot:restoring:*")) == is_killed and not target.client.exists("list")
     run("restore", target.address, tmp_path / "backup", "--yes")
     assert read_all(target) == read_all(source)
 
