@@ -85,10 +85,7 @@ class Reducer(ABC):
 
 
 class _Count(Reducer):
-    """COUNT. The state is [count]."""
-
-    def summarize(self, inputs: list[Any]) -> list[Any]:
-        return [len(inputs)]
+    """COUNT. The state is [count]. It reads no column, so `grouping.py` builds that state without `summarize`."""
 
     def merge(self, state: list[Any], other: list[Any]) -> None:
         state[0] += other[0]
