@@ -212,6 +212,15 @@ def test_users_are_loaded_from_and_saved_to_the_acl_file(tmp_path: Path) -> None
     assert redis.run("ACL", "LIST") == saved.splitlines()
 
 
+@pytest.mark.parametrize(("rule", "allowed"), [("db=1,2", [1, 2]), ("resetdbs", []), ("alldbs", [0, 1, 2, 3])])
+def test_database_restriction_survives_the_acl_file(rule: str, allowed: list[int], tmp_path: Path) -> None:
+    redis = create_node(f"ann on >x ~* +@all {rule}", aclfile=str(tmp_path / "users.acl"))
+    redis.run("ACL", "SAVE")
+    redis.run("ACL", "LOAD")
+    ann = connect_as(redis, "ann")
+    assert [number for number in range(4) if execute(redis, ann, "SELECT", str(number)) == "OK"] == allowed
+
+
 def test_commands_from_the_primary_bypass_acls() -> None:
     redis = create_node("root on nopass ~* +@all", "default off -@all resetkeys")
     primary = redis.connect()

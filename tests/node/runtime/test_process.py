@@ -147,6 +147,22 @@ def test_signal_causes_a_graceful_shutdown(kind: str, tmp_path: Path, number: si
         assert "bye bye" in run.text()
 
 
+def test_signal_during_an_endless_script_saves_the_earlier_writes(tmp_path: Path) -> None:
+    port = free_port()
+    options = ("--port", str(port), "--dir", str(tmp_path), "--save", "3600 1", "--busy-reply-threshold", "10")
+    with (
+        ServerRun("hashslot", tmp_path, *options).wait_until_ready() as run,
+        socket.create_connection(("127.0.0.1", port)) as client,
+    ):
+        client.sendall(b"SET x 1\r\n")
+        assert client.recv(100) == b"+OK\r\n"
+        client.sendall(b'EVAL "while true do end" 0\r\n')
+        until(lambda: "Slow script detected" in run.text(), "the script to become busy")
+        assert run.stop(signal.SIGTERM) == 0
+    with ServerRun("hashslot", tmp_path, *options).wait_until_ready(), client_of(port) as reader:
+        assert reader.exists("x")
+
+
 def test_shutdown_command(kind: str, tmp_path: Path) -> None:
     port = free_port()
     with ServerRun(kind, tmp_path, "--port", str(port), "--save", "").wait_until_ready() as run:
