@@ -102,6 +102,14 @@ def test_shortcut_extends_only_a_lease_that_cannot_have_expired(late_ms: int, wa
     assert lease.extend(cluster, [cluster.members[B], cluster.members[C]], world.now_ms + late_ms) == is_extended
 
 
+def test_shortcut_does_not_shorten_a_granted_lease() -> None:
+    world = ThreeShards()
+    world.tick(100)
+    cluster = world.cluster
+    cluster.lease.granted_ms = world.now_ms + 1
+    assert not lease.extend(cluster, [cluster.members[B], cluster.members[C]], world.now_ms + 1)
+
+
 def test_answers_to_pings_sent_before_a_suspension_do_not_count() -> None:
     world = ThreeShards()
     for _ in range(10):
