@@ -35,7 +35,8 @@ def migrate_partly(nodes, moved_count):
 
 @each_kind
 def test_target_keeps_the_moved_keys_if_the_source_is_lost(start_nodes, kind, options):
-    source, target, other = nodes = start_nodes(3, *LONG_TIMEOUT, *options, kind=kind)
+    nodes = start_nodes(3, *LONG_TIMEOUT, *options, kind=kind)
+    source, target, other = nodes
     migrate_partly(nodes, 2)
     source_id = execute(source, "CLUSTER", "MYID")
     kill(nodes[source])
@@ -49,7 +50,8 @@ def test_target_keeps_the_moved_keys_if_the_source_is_lost(start_nodes, kind, op
 @each_kind
 @pytest.mark.parametrize("moved_count", [2, 3])
 def test_keys_of_both_nodes_go_to_the_one_with_more_if_the_slot_is_unassigned(start_nodes, kind, options, moved_count):
-    source, target, other = nodes = start_nodes(3, *LONG_TIMEOUT, *options, kind=kind)
+    nodes = start_nodes(3, *LONG_TIMEOUT, *options, kind=kind)
+    source, target, other = nodes
     migrate_partly(nodes, moved_count)
     for port in nodes:
         execute(port, "CLUSTER", "DELSLOTS", SLOT)

@@ -1,4 +1,4 @@
-"""What the tools verify of a node's certificate, before they send it a password."""
+"""The tools verify a node's certificate as far as `TlsOptions` requests, before they send it a password."""
 
 from __future__ import annotations
 
