@@ -218,6 +218,7 @@ class AofWriter(AofWriterFields):
         """The number of fsyncs that took too long (aof_delayed_fsync)."""
         self.direct: DirectAppend | None = None
         """Invariant: None unless all that was appended is safe, and no job, error or change of files is pending."""
+        self._expects_direct_appends = False
         self.slow_fsync_ms = SLOW_FSYNC_MS
         self._last_fsync_ms = 0
         """How long the last fsync took."""
@@ -257,6 +258,15 @@ class AofWriter(AofWriterFields):
 
     # Appends by the native engine -------------------------------------------------------------------------------------
 
+    def expect_direct_appends(self) -> None:
+        """Record that the native engine serves this node, and will append by itself whenever `direct` allows it."""
+        self._expects_direct_appends = True
+
+    @property
+    def _is_fsync_quick(self) -> bool:
+        """Whether an fsync may run on the event loop."""
+        return HAS_PLAIN_FDATASYNC and self._last_fsync_ms < self.slow_fsync_ms
+
     def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
         """Let the native engine append to the AOF itself until `until_ms`, if this writer is idle and has no error.
 
@@ -267,8 +277,7 @@ class AofWriter(AofWriterFields):
         is_busy = self._queue or self._write_job or self._sync_job or self._is_overdue or self._is_flushing_blocking
         if file is None or is_busy or self.error or self._base_is_missing or self._flush_sleep_us or not self.gates_replies:
             return
-        is_quick = HAS_PLAIN_FDATASYNC and self._last_fsync_ms < self.slow_fsync_ms
-        if not must_sync or (is_quick and self.synced == self.written):
+        if not must_sync or (self._is_fsync_quick and self.synced == self.written):
             report_ms = min(SLOW_FSYNC_MS, latency_threshold_ms or SLOW_FSYNC_MS)
             self.direct = DirectAppend(file, must_sync, replication_id, until_ms, report_ms)
 
@@ -423,7 +432,7 @@ class AofWriter(AofWriterFields):
         self._queue.append(data)
         self.appended_offset, self.direct = offset, None
 
-    def flush(self) -> None:
+    def flush(self, *, syncs_on_loop: bool = False) -> None:
         """Write the queued data to the AOF, and start an fsync if `appendfsync` or `request_sync` calls for one."""
         if self._is_flushing_blocking:
             return
@@ -446,7 +455,7 @@ class AofWriter(AofWriterFields):
             and self.synced < self.written
             and not self.error
         ):
-            self.start_sync()
+            self.start_sync(on_loop=syncs_on_loop)
 
     def _dequeue_data(self) -> bytes:
         """Remove and return the queued data that belongs in the current AOF file. Data for a later file stays queued."""
@@ -511,11 +520,17 @@ class AofWriter(AofWriterFields):
         self._sync_requested_until = self.appended
         self.flush()
 
-    def start_sync(self) -> None:
-        """Start an fsync in a thread, unless one is running or the AOF must be rewritten first (`needs_new_base`)."""
-        if self._sync_job is None and self._file is not None and not self.needs_new_base and not self._is_flushing_blocking:
-            self._sync_started_ms = self._io.monotonic_ms()
-            self._sync_target = self.written, self.written_offset
+    def start_sync(self, *, on_loop: bool = False) -> None:
+        """Fsync in a thread or `on_loop`, unless an fsync is running or the AOF must be rewritten (`needs_new_base`)."""
+        if self._sync_job is not None or self._file is None or self.needs_new_base or self._is_flushing_blocking:
+            return
+        self._sync_started_ms = self._io.monotonic_ms()
+        self._sync_target = self.written, self.written_offset
+        if on_loop:
+            job = _DiskJob(self._file, None)
+            job()
+            self._on_sync_done(job)
+        else:
             self._sync_job = self._start_job(None, self._on_sync_done)
 
     def _on_sync_done(self, job: _DiskJob) -> None:
@@ -538,7 +553,9 @@ class AofWriter(AofWriterFields):
             job.file.close()
             self._file = self._queue[0][0]
             self._queue.popleft()
-        self.flush()
+        # With several writers, more data arrives during each fsync in a thread. Only one on the loop leaves this writer
+        # idle, so that the native engine can take over again.
+        self.flush(syncs_on_loop=self._expects_direct_appends and self.policy == "always" and self._is_fsync_quick)
         if not self._base_is_missing:
             self._on_change()
         self.on_progress()

@@ -201,7 +201,7 @@ def measure_aof(
             options = ("--appendonly", "yes", "--appendfsync", fsync, "--auto-aof-rewrite-percentage", "0")
             with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as name:
                 with start_and_load(Path(name), kind, *_OPTIONS, *options) as server:
-                    writes, _ = load.run(server, REQUESTS["SET"], 1, 1.0 if fsync == "everysec" else 0.25)
+                    writes, _ = load.run(server, REQUESTS["SET"], 1, 1.0)
                     if fsync == FSYNCS[0]:
                         with server.connect() as client:
                             client.execute("FLUSHALL")

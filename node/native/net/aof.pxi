@@ -8,6 +8,7 @@ cdef class DirectAof:
     def __cinit__(self, NativeService service, node):
         self.service, self.replication, self.writer = service, node.replication, node.aof.writer
         self.gate = node.reply_gate
+        node.aof.writer.expect_direct_appends()
 
     cdef bint is_ready(self) except -1:
         """Return whether the AOF is off, or `append` can take the next bytes of the stream."""

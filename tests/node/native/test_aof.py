@@ -1,5 +1,6 @@
 """The native engine appends to the AOF by itself, and leaves every failure to Python."""
 
+import errno
 import os
 
 import pytest
@@ -98,6 +99,38 @@ def test_fsyncs_move_to_a_thread_while_the_disk_is_slow(tmp_path, monkeypatch):
     assert "aof-fsync-always" in writer.server.node.latency.events
     writer.request("INCR n")  # Its fsync in a thread is quick again.
     assert writer.aof.writer.direct is not None
+
+
+def write_during_fsync(writer):
+    """Let Python append two writes, the second during the fsync of the first. Return where the first one ends."""
+    tail = writer.aof.writer
+    for number in range(2):
+        writer.server.run("SET", "in-python", number)
+        writer.server.node.replication.flush()
+        tail.flush()
+    assert tail.is_syncing and tail.synced < tail.written < tail.appended
+    return tail.written
+
+
+def test_engine_takes_over_again_although_a_write_arrives_during_each_fsync(tmp_path):
+    writer = Writer(tmp_path, appendfsync="always")
+    tail, first_end = writer.aof.writer, write_during_fsync(writer)
+    writer.world.until(lambda: tail.synced >= first_end)
+    assert tail.synced == tail.appended and tail.direct is not None
+
+
+def test_write_is_not_safe_if_the_fsync_before_the_engine_takes_over_fails(tmp_path, monkeypatch):
+    writer = Writer(tmp_path, appendfsync="always")
+    tail, first_end = writer.aof.writer, write_during_fsync(writer)
+
+    def fail_after_first_write(_descriptor):
+        if tail.written > first_end:
+            raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "fdatasync", fail_after_first_write)
+    writer.world.until(lambda: tail.synced >= first_end)
+    assert tail.has_fsync_failed and tail.direct is None
+    assert tail.synced == first_end and tail.synced_offset < tail.appended_offset
 
 
 @pytest.mark.parametrize(("policy", "lasting"), [("always", False), ("always", True), ("everysec", False)])
