@@ -13,7 +13,7 @@ from typing import Any
 
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions, TlsOptions
-from hashslot.client.replies import NodeReplyError, is_connection_refusal, parse_info_fields
+from hashslot.client.replies import NodeReplyError, RequestEncoder, encode_requests, is_connection_refusal, parse_info_fields
 from hashslot.formats.addresses import ServerAddress, parse_address
 from hashslot.formats.host_port import HostPort
 
@@ -140,7 +140,9 @@ class AdminConnection:
             time.sleep(_POLL_S)
         return reply
 
-    def execute_many(self, requests: Iterable[Sequence[CommandArg]], database: int = 0) -> list[Any]:
+    def execute_many(
+        self, requests: Iterable[Sequence[CommandArg]], database: int = 0, encode: RequestEncoder = encode_requests
+    ) -> list[Any]:
         """Run `requests` in `database`, in pipelines, and return their replies.
 
         An error is returned as an `ErrorReply` in the list, not raised.
@@ -151,7 +153,7 @@ class AdminConnection:
         pending = list(requests)
         replies: list[Any] = []
         for start in range(0, len(pending), _MAX_PIPELINE):
-            replies += self._execute_pipeline(pending[start : start + _MAX_PIPELINE])
+            replies += self._execute_pipeline(pending[start : start + _MAX_PIPELINE], encode)
         return replies
 
     def select(self, database: int) -> None:
@@ -176,14 +178,16 @@ class AdminConnection:
         except OSError as error:
             raise NodeUnreachable(self.host, self._explain_connection_error(error)) from None
 
-    def _execute_pipeline(self, requests: list[Sequence[CommandArg]]) -> list[Any]:
+    def _execute_pipeline(self, requests: list[Sequence[CommandArg]], encode: RequestEncoder = encode_requests) -> list[Any]:
         """Send `requests` as one pipeline and return their replies. Closes the connection on any failure.
 
         Raises: NodeUnreachable if the connection or authentication fails.
         """
         try:
-            replies = self._ensure_connected().execute_all(requests)
+            replies = self._ensure_connected().execute_all(requests, encode)
             self.has_answered = True
+            if NodeReplyError not in map(type, replies):
+                return replies
             for reply in replies:
                 if is_connection_refusal(reply):
                     raise reply

@@ -18,8 +18,8 @@ from hashslot.cluster.discarded_keys import FOOTER_BYTES
 from hashslot.health.discarded import StoredSet
 from hashslot.node.binary.crc64 import crc64
 from hashslot.node.binary.errors import RdbError
-from hashslot.node.persistence.raw_values import RawRdbReader
-from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader
+from hashslot.node.persistence.records import KeyRecord, KeyTable
 
 _CHECKSUM_BYTES = 8
 
@@ -56,16 +56,16 @@ class SetRestorer:
             writer.write_all(self._read_batches(advance))
         return writer.tally
 
-    def _read_batches(self, advance: Advance) -> Iterator[list[KeyRecord]]:
+    def _read_batches(self, advance: Advance) -> Iterator[KeyBatch]:
         """Download the file of discarded keys from its node, and yield the keys in batches.
 
         `advance` receives the number of bytes read. An incomplete file may end in the middle of a value.
         """
-        reader = RawRdbReader()
+        reader = RawRdbReader(uses_tables=True)
         for data in read_file(self._cluster, self.stored, self.stored.record.size - FOOTER_BYTES):
             try:
                 records = reader.feed(data)
             except RdbError as error:
                 raise AdminError(f"the set {self.stored.record.name} cannot be read: {error}") from None
-            yield [record for record in records if isinstance(record, KeyRecord)]
+            yield [record for record in records if isinstance(record, KeyRecord | KeyTable)]
             advance(len(data))

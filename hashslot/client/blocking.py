@@ -14,6 +14,7 @@ from hashslot.client.replies import (
     NodeReplyError,
     ReplyReader,
     Request,
+    RequestEncoder,
     build_login,
     encode_requests,
     is_connection_refusal,
@@ -74,12 +75,12 @@ class BlockingConnection:
         if is_connection_refusal(reply):
             raise reply
 
-    def execute_all(self, requests: Sequence[Request]) -> list[Any]:
+    def execute_all(self, requests: Sequence[Request], encode: RequestEncoder = encode_requests) -> list[Any]:
         """Send `requests` as a pipeline and return their replies. An error reply is returned as a `NodeReplyError`.
 
         Raises: OSError if the connection fails.
         """
-        self.send(requests)
+        self._socket.sendall(encode(requests))
         return self._read_replies(len(requests))
 
     def send(self, requests: Iterable[Request]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, TypeGuard
 
 import hiredis
@@ -11,6 +11,7 @@ from hashslot.formats.host_port import split_host_port
 
 Address = tuple[str, int]
 Request = Sequence[Any]
+RequestEncoder = Callable[[Sequence[Request]], bytes]
 
 
 class NodeReplyError(OSError):
@@ -24,7 +25,7 @@ def is_connection_refusal(reply: object) -> TypeGuard[NodeReplyError]:
 
 def encode_requests(requests: Iterable[Request]) -> bytes:
     """Return `requests` as one pipeline. Their arguments are bytes, text or numbers."""
-    return b"".join([hiredis.pack_command(tuple(request)) for request in requests])
+    return b"".join(map(hiredis.pack_command, map(tuple, requests)))
 
 
 def build_login(credentials: Sequence[str]) -> Request:

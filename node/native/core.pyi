@@ -110,6 +110,14 @@ def load_rdb_keys(
     Return the offset reached, the number of keys loaded, and whether the record at that offset is incomplete.
     """
 
+def read_raw_keys(
+    columns: tuple[list[Any], ...], versions: list[int], data: bytes, start: int, end: int, is_valkey: bool
+) -> tuple[int, bool]:
+    """Append the RDB records in `data[start:end]` to the `columns` of a KeyTable.
+
+    Return the offset reached, and whether the record at that offset is incomplete.
+    """
+
 def load_rdb_elements(table: object, tag: int, data: bytes, start: int, end: int, count: int) -> int:
     """Load up to `count` elements of a value of the RDB type `tag` into a native `table`. Return the offset reached."""
 

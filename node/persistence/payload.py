@@ -52,7 +52,7 @@ MAX_STRING = 512 * 1024 * 1024
 
 _FOOTER_BYTES = 10
 _FIELDS_PER_HPEXPIREAT = 256
-_VERSION_BY_TAG = [min_rdb_version(tag) for tag in range(256)]
+VERSION_BY_TAG = [min_rdb_version(tag) for tag in range(256)]
 
 
 def dump(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
@@ -66,7 +66,12 @@ def dump(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
 
 def wrap_encoded_value(encoded: bytes) -> bytes:
     """Return the DUMP payload of a value that is already `encoded`, type tag first."""
-    return _append_footer(encoded, _VERSION_BY_TAG[encoded[0]])
+    return _append_footer(encoded, VERSION_BY_TAG[encoded[0]])
+
+
+def unwrap_encoded_value(payload: bytes) -> bytes:
+    """Return the encoded value in a DUMP `payload`, type tag first."""
+    return payload[:-_FOOTER_BYTES]
 
 
 def _append_footer(body: bytes, version: int, tag: bytes = b"") -> bytes:

@@ -3,6 +3,8 @@
 Only the framing of a value is parsed, so a value of any module can be read. A large string, list, set, sorted set or hash
 comes in pieces, each of which is a valid value of the same type. A value that refers to a table of its file is decoded and
 encoded again, because its bytes mean nothing elsewhere.
+
+On request, the native engine collects the keys that it can read in a `KeyTable`. `list_records` defines what a table means.
 """
 
 from __future__ import annotations
@@ -15,12 +17,18 @@ from msgspec import Struct
 
 from hashslot.node.binary.errors import EmptyValue, NeedMoreData, RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_length
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.encodings import SAVERS, arrays, hashes, json, lists, sets, streams, strings, zsets
 from hashslot.node.persistence.encodings.base import ValueLoader
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, ModulePart, decode_type_id, encode_type_id, read_part
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
+from hashslot.node.persistence.payload import VERSION_BY_TAG, unwrap_encoded_value
 from hashslot.node.persistence.rdb import RdbReader, skip_module_item
-from hashslot.node.persistence.records import KeyRecord, RdbRecord
+from hashslot.node.persistence.records import KeyRecord, KeyTable, RdbRecord
+
+_read_raw_keys: Callable[[tuple[list[Any], ...], list[int], bytes, int, int, bool], tuple[int, bool]] | None = prefer_native(
+    "read_raw_keys", None
+)
 
 PIECE_BYTES = 4 << 20
 """A value that can be split is split once it has this size without compression."""
@@ -50,6 +58,18 @@ class RawValue(Struct, gc=False):
     elements: int = 0
     is_first: bool = True
     is_last: bool = True
+
+
+KeyBatch = list[KeyRecord | KeyTable]
+"""Keys that a `RawRdbReader` has read."""
+
+
+def list_records(table: KeyTable) -> list[KeyRecord]:
+    """Return the keys of `table` as a `RawRdbReader` gives them one by one, without their data for eviction."""
+    return [
+        KeyRecord(table.db, key, RawValue(unwrap_encoded_value(payload), size, elements), expire_ms or None)
+        for key, _, expire_ms, payload, size, elements in zip(*table.columns, strict=True)
+    ]
 
 
 class _SkippingCursor(RdbCursor):
@@ -159,9 +179,10 @@ class _PartialSequence:
 
     def take(self) -> RawValue:
         """Remove the items read so far, and return them encoded as a valid RDB value: one piece of the whole value."""
-        encoded = b"".join([self._head, encode_length(self._count), *self._parts])
+        head = self._head + encode_length(self._count)
+        encoded = b"".join([head, *self._parts])
         elements = 0 if encoded[0] == strings.TAG_STRING else self._count
-        value = RawValue(encoded, self.size, elements, self._is_first, not self.remaining)
+        value = RawValue(encoded, len(head) + self.size, elements, self._is_first, not self.remaining)
         self._parts, self._count, self.size, self._is_first = [], 0, 0, False
         return value
 
@@ -180,14 +201,17 @@ def _make_collection_loader(tag: int, *fields: _Field, header_bytes: int = 0) ->
                 raise EmptyValue("a collection without elements")
             cursor.partial_value = sequence
             cursor.commit()
-        start, count = cursor.pos, 0
+        start = cursor.pos
+        count = saved_bytes = 0
         try:
             while count < sequence.remaining:
                 for field in fields:
                     field(cursor)
                 cursor.mark = cursor.pos
+                saved_bytes = cursor.saved_bytes
                 count += 1
         finally:
+            cursor.saved_bytes = saved_bytes  # An incomplete element is read again.
             sequence.add(cursor, start, count)
         return sequence.take()
 
@@ -203,7 +227,7 @@ def _load_string(cursor: _SkippingCursor) -> RawValue:
     sequence = cursor.partial_value
     if sequence is None and start < cursor.end and data[start] < 64 and (stop := start + 1 + data[start]) <= cursor.end:
         cursor.pos = stop  # The most common value, without further calls.
-        return RawValue(b"\0" + data[start:stop], stop - start)
+        return RawValue(b"\0" + data[start:stop], 1 + stop - start)
     if not isinstance(sequence, _PartialSequence):
         if not (size := cursor.begin_long_string(PIECE_BYTES)):
             return _load_short_string(cursor)
@@ -375,8 +399,12 @@ class RawRdbReader(RdbReader):
         skipped_modules: The names of the other module types that have auxiliary data which gives no record.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, uses_tables: bool = False) -> None:
+        """Create a reader. With `uses_tables`, any key may come in a `KeyTable`, after the other records of its chunk."""
         super().__init__()
+        self._tables: dict[int, KeyTable] = {}
+        if uses_tables and _read_raw_keys is not None:
+            self.bulk_loader = self._read_into_table
         self._cursor = _SkippingCursor()
         self._cursor.shared = self._shared
         self.dictionary_parts: list[ModulePart] = []
@@ -393,7 +421,16 @@ class RawRdbReader(RdbReader):
         sequence = self._cursor.partial_value
         if isinstance(sequence, _PartialSequence) and sequence.size >= PIECE_BYTES:
             records.append(KeyRecord(self._db, self._key, sequence.take(), self._expire_ms))
+        records += [table for table in self._tables.values() if table.keys]
+        self._tables.clear()
         return records
+
+    def _read_into_table(self, data: bytes, start: int, end: int, db: int, is_valkey: bool) -> tuple[int, bool]:
+        """Add keys from `data[start:end]` to this chunk's table for the database `db`: see `BulkKeyLoader`."""
+        assert _read_raw_keys is not None
+        if db not in self._tables:
+            self._tables[db] = KeyTable(db)
+        return _read_raw_keys(self._tables[db].columns, VERSION_BY_TAG, data, start, end, is_valkey)
 
     def _read_module_aux_item(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
         """Read one number or string of a module's auxiliary data, and keep track of what `RdbReader` would skip."""

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec import Struct, field
 
 
 class RdbHeader(Struct):
@@ -76,6 +79,30 @@ class KeyRecord(Struct):
     size: int = 0
 
 
+class KeyTable(Struct):
+    """Whole keys of one database, in columns, so that a tool can pass them on without a Python statement for each.
+
+    An expiry time of 0 means none, as in RESTORE. `payloads` are those of DUMP. `sizes` and `elements` are as in `RawValue`.
+    """
+
+    db: int
+    keys: list[bytes] = field(default_factory=list)
+    slots: list[int] = field(default_factory=list)
+    expiry_times_ms: list[int] = field(default_factory=list)
+    payloads: list[bytes] = field(default_factory=list)
+    sizes: list[int] = field(default_factory=list)
+    elements: list[int] = field(default_factory=list)
+
+    @property
+    def columns(self) -> tuple[list[Any], ...]:
+        """The lists that have one item for each key."""
+        return self.keys, self.slots, self.expiry_times_ms, self.payloads, self.sizes, self.elements
+
+    def select(self, rows: Sequence[int]) -> KeyTable:
+        """Return a table of the keys that have the indexes `rows`."""
+        return KeyTable(self.db, *[[column[row] for row in rows] for column in self.columns])
+
+
 class EndOfFile(Struct):
     """The last record. `checksum_verified` is False if the file has no checksum."""
 
@@ -83,5 +110,15 @@ class EndOfFile(Struct):
 
 
 RdbRecord = (
-    RdbHeader | AuxField | SelectDb | ResizeDb | SlotInfo | SlotImport | FunctionRecord | ModuleAux | KeyRecord | EndOfFile
+    RdbHeader
+    | AuxField
+    | SelectDb
+    | ResizeDb
+    | SlotInfo
+    | SlotImport
+    | FunctionRecord
+    | ModuleAux
+    | KeyRecord
+    | KeyTable
+    | EndOfFile
 )

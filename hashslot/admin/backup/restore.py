@@ -8,7 +8,6 @@ although the target is no longer empty.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
 from typing import Literal, cast
 
 from hashslot.admin import display
@@ -27,8 +26,8 @@ from hashslot.admin.restoring.writer import KeyWriter
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
-from hashslot.node.persistence.raw_values import RawValue
-from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.raw_values import KeyBatch, RawValue
+from hashslot.node.persistence.records import KeyTable
 from hashslot.node.types.series.time_series import TimeSeries
 
 ExistingKeys = Literal["refuse", "keep", "replace"]
@@ -203,9 +202,11 @@ def _count_keys(primaries: Primaries) -> Counter[int]:
     return counts
 
 
-def _find_cross_slot_rules(records: Iterable[KeyRecord], found: KeyExamples) -> None:
+def _find_cross_slot_rules(records: KeyBatch, found: KeyExamples) -> None:
     """Add to `found` each time series among `records` that has a compaction rule for a key in another slot."""
     for record in records:
+        if isinstance(record, KeyTable):  # It has no values of modules.
+            continue
         encoded = cast("RawValue", record.value).encoded
         if encoded[0] != TAG_MODULE_2 or read_module_name(encoded) != "TSDB-TYPE":
             continue

@@ -14,8 +14,8 @@ from hashslot.formats.input_file import BLOCK_BYTES, InputFile, UnreadableFileEr
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import ModulePart
-from hashslot.node.persistence.raw_values import RawRdbReader
-from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RdbRecord, SlotImport
+from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader, list_records
+from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, KeyTable, RdbRecord, SlotImport
 
 ALL_SLOTS = [(0, SLOT_COUNT - 1)]
 
@@ -52,12 +52,12 @@ class ShardFile:
         self.skipped_modules: set[str] = set()
         self.has_checksum = False
 
-    def read_batches(self, advance: Advance) -> Iterator[list[KeyRecord]]:
+    def read_batches(self, advance: Advance) -> Iterator[KeyBatch]:
         """Yield the file's keys that belong to its slots, in batches. `advance` receives the number of bytes read for each.
 
         Raises: AdminError if the file is not valid.
         """
-        source, reader = InputFile(str(self.path.absolute())), RawRdbReader()
+        source, reader = InputFile(str(self.path.absolute())), RawRdbReader(uses_tables=True)
         slots, reported_bytes = set(expand_ranges(self._slots)), 0
         self.key_counts, self.foreign_keys, self.other_records = Counter(), 0, []
         try:
@@ -73,19 +73,26 @@ class ShardFile:
             raise AdminError(f"{self.path} cannot be read: {error}") from None
         self.dictionary_parts, self.skipped_modules = reader.dictionary_parts, reader.skipped_modules
 
-    def _select_keys(self, records: list[RdbRecord], slots: set[int]) -> list[KeyRecord]:
+    def _select_keys(self, records: list[RdbRecord], slots: set[int]) -> KeyBatch:
         """Return the keys among `records` that are in `slots`, and add them to `key_counts`.
 
         Slots that the file marks as being imported are removed from `slots`. Records such as functions go to
         `other_records`.
         """
         keys = [record for record in records if type(record) is KeyRecord]
+        tables = []
         if len(keys) < len(records):
             for record in records:
                 if isinstance(record, SlotImport):
                     slots.difference_update(expand_ranges(record.ranges))
                 elif isinstance(record, EndOfFile):
                     self.has_checksum = record.checksum_verified
+                elif isinstance(record, KeyTable):
+                    if slots.issuperset(record.slots) and MARKER_KEY not in record.keys:
+                        tables.append(record)
+                        self.key_counts[record.db] += len(record.keys)
+                    else:
+                        keys += list_records(record)
                 elif not isinstance(record, KeyRecord):
                     self.other_records.append(record)
         has_all_slots = len(slots) == SLOT_COUNT
@@ -94,7 +101,7 @@ class ShardFile:
         self.key_counts.update(databases)
         if len(own) < len(keys):
             self.foreign_keys += len(_list_databases(keys)) - len(databases)
-        return own
+        return [*own, *tables]
 
     @property
     def is_aof_base(self) -> bool:

@@ -11,7 +11,7 @@ from hashslot.admin.backup.shard_file import ALL_SLOTS, ShardFile, compute_sha25
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminError
 from hashslot.formats.aof_files import list_later_aof_files
-from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.raw_values import KeyBatch
 
 AOF_ADVICE = (
     "To load a whole AOF, start `hashslot node --appendonly yes --dir DIR` with a copy of it in DIR/appendonlydir, "
@@ -78,7 +78,7 @@ class RestoreSource:
             fault = "has the wrong checksum" if size == shard.size else f"has {size:,} bytes instead of {shard.size:,}"
             raise AdminError(f"{file.path} {fault}: it is damaged, or from another backup. Use another copy")
 
-    def read_batches(self, advance: Advance) -> Iterator[list[KeyRecord]]:
+    def read_batches(self, advance: Advance) -> Iterator[KeyBatch]:
         """Yield the keys of all source files in batches, reporting progress to `advance`.
 
         Raises: AdminError if a file is invalid, or its key counts differ from those in the backup's manifest.

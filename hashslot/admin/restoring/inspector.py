@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
+from operator import itemgetter
+from typing import cast
 
 from msgspec import Struct, field
 
@@ -20,8 +23,8 @@ from hashslot.admin.restoring.payloads import (
 )
 from hashslot.admin.restoring.tally import KeyExamples
 from hashslot.cluster.slots import key_slot
-from hashslot.node.persistence.raw_values import RawValue
-from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.raw_values import KeyBatch, RawValue, list_records
+from hashslot.node.persistence.records import KeyRecord, KeyTable
 
 _KEY_BYTES_MIN = 16
 """The least memory that a server needs for a key, besides its name and value."""
@@ -52,7 +55,43 @@ class PendingKey(Struct, gc=False):
 
     def estimate_most_bytes(self) -> int:
         """Return a generous estimate of the memory that a server needs in order to restore this key."""
-        return (len(self.record.key) + self.value.size) * _COPIES_MAX + (1 + self.value.elements) * _ITEM_BYTES_MAX
+        return _estimate_most_bytes(len(self.record.key) + self.value.size, 1 + self.value.elements)
+
+
+class PendingTable(Struct):
+    """Small keys that have not expired, and whose payloads their `owner` is known to accept."""
+
+    owner: AdminConnection
+    table: KeyTable
+
+    @property
+    def size(self) -> int:
+        """The bytes of the keys' names and values, without compression."""
+        return sum(map(len, self.table.keys)) + sum(self.table.sizes)
+
+    def estimate_most_bytes(self) -> int:
+        """Return a generous estimate of the memory that a server needs in order to restore these keys."""
+        return _estimate_most_bytes(self.size, len(self.table.keys) + sum(self.table.elements))
+
+    def list_keys(self) -> list[PendingKey]:
+        """Return the keys one by one, in order."""
+        return [
+            PendingKey(record, cast("RawValue", record.value), slot, record.expire_ms)
+            for record, slot in zip(list_records(self.table), self.table.slots, strict=True)
+        ]
+
+
+class PreparedBatch(Struct):
+    """The keys of a batch that can be restored, and the number that have expired."""
+
+    keys: list[PendingKey] = field(default_factory=list)
+    tables: list[PendingTable] = field(default_factory=list)
+    expired: int = 0
+
+
+def _estimate_most_bytes(size: int, items: int) -> int:
+    """Return a generous estimate of the memory for restoring `size` bytes that consist of `items` keys and elements."""
+    return size * _COPIES_MAX + items * _ITEM_BYTES_MAX
 
 
 class KeySurvey(Struct):
@@ -92,32 +131,69 @@ class KeyInspector:
         """An upper bound on the current Unix time of the server whose clock is furthest ahead."""
         return _read_clock_ms() + self._highest_offset_ms
 
-    def prepare(self, records: Iterable[KeyRecord], refused: KeyExamples) -> tuple[list[PendingKey], int]:
-        """Return those of `records` that can be restored, and the number that have expired. Add the others to `refused`.
+    def prepare(self, batch: KeyBatch, refused: KeyExamples) -> PreparedBatch:
+        """Return the keys of `batch` that can be restored. Add those that have not expired either to `refused`.
 
         Once a piece of a key is refused, its remaining pieces are left out.
 
         Raises: AdminError if an owner fails or refuses all writes.
         """
+        prepared = PreparedBatch()
+        self._prepare_records([each for each in batch if isinstance(each, KeyRecord)], prepared, refused)
+        for table in batch:
+            if isinstance(table, KeyTable):
+                self._prepare_table(table, prepared, refused)
+        return prepared
+
+    def _prepare_table(self, table: KeyTable, prepared: PreparedBatch, refused: KeyExamples) -> None:
+        """Add the keys of `table` to `prepared`, as one table for each owner unless some key needs a decision."""
+        now_ms = self.earliest_now_ms
+        if min(filter(None, table.expiry_times_ms), default=math.inf) <= now_ms:
+            live_rows = [row for row, expire_ms in enumerate(table.expiry_times_ms) if not 0 < expire_ms <= now_ms]
+            prepared.expired += len(table.keys) - len(live_rows)
+            table = table.select(live_rows)
+        for owner, own in self._split_by_owner(table).items():
+            if owner is not None and self._is_plain(owner, own):
+                prepared.tables.append(PendingTable(owner, own))
+            else:
+                self._prepare_records(list_records(own), prepared, refused)
+
+    def _split_by_owner(self, table: KeyTable) -> dict[AdminConnection | None, KeyTable]:
+        """Return the keys of `table` by the owner of their slots."""
+        owners = self.primaries.owners
+        distinct_owners = {owners[slot] for slot in set(table.slots)}
+        if len(distinct_owners) == 1:  # As usual for the file of a cluster node, which is in the order of slots.
+            return {distinct_owners.pop(): table}
+        rows_by_owner: defaultdict[AdminConnection | None, list[int]] = defaultdict(list)
+        for row, slot in enumerate(table.slots):
+            rows_by_owner[owners[slot]].append(row)
+        return {owner: table.select(rows) for owner, rows in rows_by_owner.items()}
+
+    def _is_plain(self, owner: AdminConnection, table: KeyTable) -> bool:
+        """Return whether the values of `table` are small, and `owner` is known to have their database and their types."""
+        has_database = table.db == 0 or self._has_database.get((owner, table.db), False)
+        has_types = self._chooser.plain_tags[owner].issuperset(map(itemgetter(0), table.payloads))
+        return has_database and has_types and max(table.sizes) <= _LARGE_VALUE_BYTES
+
+    def _prepare_records(self, records: Iterable[KeyRecord], prepared: PreparedBatch, refused: KeyExamples) -> None:
+        """Add each of `records` to `prepared`, or else to `refused`."""
         owners, plain_tags, now_ms = self.primaries.owners, self._chooser.plain_tags, self.earliest_now_ms
-        prepared, expired = [], 0
         for record in records:
             value: RawValue = record.value  # type: ignore[assignment]  # A cast would cost a call per key.
             expire_ms, slot, encoded = record.expire_ms, key_slot(record.key), value.encoded
             if expire_ms is not None and expire_ms <= now_ms:
-                expired += value.is_last
+                prepared.expired += value.is_last
                 continue
             pending = PendingKey(record, value, slot, expire_ms)
             is_whole = value.is_first and value.is_last
             is_plain = is_whole and encoded[0] in plain_tags[owners[slot]] and len(encoded) <= ALWAYS_ACCEPTED_BYTES
             if is_plain and not record.db:
-                prepared.append(pending)
+                prepared.keys.append(pending)
             elif self._inspect(pending, now_ms, refused):
                 if is_whole and pending.gone_ms is not None and pending.gone_ms <= now_ms:
-                    expired += 1
+                    prepared.expired += 1
                 else:
-                    prepared.append(pending)
-        return prepared, expired
+                    prepared.keys.append(pending)
 
     def _inspect(self, pending: PendingKey, now_ms: int, refused: KeyExamples) -> bool:
         """Return whether the owner of the key `pending` can store it. If it cannot, add the key to `refused`.
@@ -125,10 +201,10 @@ class KeyInspector:
         Also sets `pending.payload` where one is needed, and lowers `pending.gone_ms` for a hash whose fields all expire.
         """
         key, value = pending.record.key, pending.value
-        if value.is_first:
-            self._refused_key = None
-        elif key == self._refused_key:
+        if not value.is_first and key == self._refused_key:
             return False
+        if not value.is_last:
+            self._refused_key = None
         try:
             self._require_database(key, pending.record.db)
             has_field_expiry = value.encoded[0] in FIELD_EXPIRY_TAGS
@@ -139,7 +215,8 @@ class KeyInspector:
                 pending.payload = self._chooser.choose(key, value.encoded)
         except UnsupportedKeyError as error:
             refused.add(key, str(error))
-            self._refused_key = key
+            if not value.is_last:
+                self._refused_key = key
             return False
         return True
 
@@ -151,15 +228,19 @@ class KeyInspector:
         if not self._has_database[owner, database]:
             raise UnsupportedKeyError(f"{owner.host} has no database {database}")
 
-    def add_to_survey(self, records: Iterable[KeyRecord], survey: KeySurvey) -> None:
-        """Dry-run the restore of `records`: add the expired keys, refused keys and memory needed to `survey`.
+    def add_to_survey(self, batch: KeyBatch, survey: KeySurvey) -> None:
+        """Dry-run the restore of `batch`: add the expired keys, refused keys and memory needed to `survey`.
 
         Raises: AdminError if a primary fails or refuses all writes.
         """
-        prepared, expired = self.prepare(records, survey.refused)
-        survey.expired += expired
+        prepared = self.prepare(batch, survey.refused)
+        survey.expired += prepared.expired
         owners, needed_bytes = self.primaries.owners, survey.needed_bytes
-        for pending in prepared:
+        for each in prepared.tables:
+            if any(each.table.expiry_times_ms):
+                survey.owners_with_ttls.add(each.owner)
+            needed_bytes[each.owner] += each.size + len(each.table.keys) * _KEY_BYTES_MIN
+        for pending in prepared.keys:
             owner = owners[pending.slot] or self.primaries.find_owner(pending.record.key)
             if pending.value.size > _LARGE_VALUE_BYTES:
                 peak = needed_bytes[owner] + pending.estimate_most_bytes()

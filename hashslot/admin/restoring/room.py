@@ -13,7 +13,7 @@ from itertools import accumulate
 from msgspec import Struct
 
 from hashslot.admin.connection import AdminConnection, AdminError
-from hashslot.admin.restoring.inspector import KeySurvey, PendingKey
+from hashslot.admin.restoring.inspector import KeySurvey, PendingKey, PendingTable
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.quantities import format_bytes
 
@@ -105,13 +105,11 @@ class EvictionGuard:
 
         Raises: AdminError if it may lack room even for the first, or has evicted keys.
         """
-        if server not in self._first_states:
-            self._first_states[server] = read_memory_state(server)
-        if not self._first_states[server].evicts:
+        state = self._read_state(server)
+        if not state.evicts:
             return len(keys)
-        state = self._require_no_evictions(server)
         totals = list(accumulate(map(PendingKey.estimate_most_bytes, keys)))
-        count = bisect_right(totals, state.room - _RESERVE_BYTES) if state.evicts else len(keys)
+        count = bisect_right(totals, state.room - _RESERVE_BYTES)
         if not count:
             if not _can_evict(server, state, gets_ttls=keys[0].record.expire_ms is not None):
                 return 1  # If the key does not fit, the server refuses it.
@@ -120,6 +118,18 @@ class EvictionGuard:
                 "to take more. Raise its maxmemory, and run this command again"
             )
         return count
+
+    def has_room_for(self, pending: PendingTable) -> bool:
+        """Return whether its owner can store all of `pending` without evicting. Raises: AdminError if it has evicted."""
+        state = self._read_state(pending.owner)
+        return not state.evicts or pending.estimate_most_bytes() <= state.room - _RESERVE_BYTES
+
+    def _read_state(self, server: AdminConnection) -> MemoryState:
+        """Return the memory state of `server`, which is current if the server evicts. Raises: AdminError if it has."""
+        if server not in self._first_states:
+            self._first_states[server] = read_memory_state(server)
+        first = self._first_states[server]
+        return self._require_no_evictions(server) if first.evicts else first
 
     def require_no_evictions(self) -> None:
         """Raise AdminError if a server has evicted keys since it was first written to."""

@@ -118,6 +118,7 @@ int rdb_read_string(RdbInput *in, Slice *text, Buffer *scratch) {
     if (!size || size / 88 > compressed_size || !buffer_reserve(scratch, size)) return 0;
     if (!lzf_expand((const char *)in->pos, compressed_size, scratch->data, size)) return 0;
     in->pos += compressed_size;
+    in->saved_bytes += (int64_t)size - (int64_t)compressed_size;
     *text = (Slice){scratch->data, size};
     return 1;
 }

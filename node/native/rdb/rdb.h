@@ -71,13 +71,26 @@ int rdb_save_before_change(SlotTables *slots, uint64_t *bucket);
 /* RDB data that is being read. */
 typedef struct {
     const uint8_t *pos, *end;
-    int is_valkey;    /* whether it is from Valkey 9 or later, whose types from 22 on differ from Redis's */
-    int is_truncated; /* set when reading fails because the input ends */
+    int is_valkey;       /* whether it is from Valkey 9 or later, whose types from 22 on differ from Redis's */
+    int is_truncated;    /* set when reading fails because the input ends */
+    int64_t saved_bytes; /* what compression has saved in the strings read so far */
 } RdbInput;
 
 /* Load RDB records into their tables, and return their number. Leaves `in` at the first record that is incomplete,
  * unsupported, a duplicate or expired. If `now_ms` is -1, no key counts as expired. */
 int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *in, int64_t now_ms);
+
+/* A key whose value stays encoded. The fields are those of `RawValue`, except that `body` lacks the type `tag`. */
+typedef struct {
+    Slice name, body;
+    unsigned tag;
+    int64_t expire_at, size; /* expire_at is 0 for none */
+    uint64_t elements;
+} RawKey;
+
+/* Read an RDB record without storing it. `key->name` is valid until the next call. Return false, and leave `in` at the
+ * record, if Python must read it. The journal must be empty. */
+bool rdb_read_raw_key(RdbInput *in, RawKey *key);
 
 /* Read a value of the RDB type `tag` into a new entry that is in no table. Return NULL if Python must read it. The journal
  * must be empty. */

@@ -18,6 +18,13 @@ cdef extern from "rdb/rdb.h":
         const unsigned char *pos
         const unsigned char *end
         bint is_valkey, is_truncated
+        int64_t saved_bytes
+    ctypedef struct RawKey:
+        Slice name, body
+        unsigned tag
+        int64_t expire_at, size
+        uint64_t elements
+    bint rdb_read_raw_key(RdbInput *source, RawKey *key)
     ctypedef struct ElementSummary:
         size_t longest
         bint has_text
@@ -79,7 +86,7 @@ cdef RdbInput open_rdb_input(bytes data, Py_ssize_t start, Py_ssize_t end, bint 
     cdef const unsigned char *begin = <const unsigned char *>PyBytes_AS_STRING(data)
     if not 0 <= start <= end <= PyBytes_GET_SIZE(data):
         raise IndexError(end)
-    return RdbInput(begin + start, begin + end, is_valkey, False)
+    return RdbInput(begin + start, begin + end, is_valkey, False, 0)
 
 
 def load_rdb_keys(
@@ -97,6 +104,39 @@ def load_rdb_keys(
     load_limits(&limits, keyspace.limits)
     key_count = rdb_load_keys(&keyspace.slots, &limits, &source, -1 if now_ms is None else now_ms)
     return end - (source.end - source.pos), key_count, source.is_truncated
+
+
+cdef bytes wrap_raw_value(const RawKey *key, unsigned version):
+    """Return the DUMP payload of `key`. Same as `wrap_encoded_value` in node/persistence/payload.py."""
+    cdef size_t checked = 1 + key.body.size + 2
+    cdef bytes payload = PyBytes_FromStringAndSize(NULL, checked + 8)
+    cdef char *to = PyBytes_AS_STRING(payload)
+    to[0] = key.tag
+    memcpy(to + 1, key.body.data, key.body.size)
+    memcpy(to + checked - 2, &version, 2)  # Little-endian: the low bytes come first.
+    cdef uint64_t checksum = c_crc64(0, to, checked)
+    memcpy(to + checked, &checksum, 8)
+    return payload
+
+
+def read_raw_keys(tuple columns not None, list versions not None, bytes data not None, Py_ssize_t start, Py_ssize_t end,
+                  bint is_valkey):
+    """Append the RDB records in `data[start:end]` to the `columns` of a KeyTable. `versions` has each type's RDB version.
+
+    Stops at the first record that is incomplete or unsupported. Return its offset, and whether it is incomplete.
+    """
+    cdef RdbInput source = open_rdb_input(data, start, end, is_valkey)
+    cdef RawKey key
+    cdef list keys, slots, expiry_times_ms, payloads, sizes, elements
+    keys, slots, expiry_times_ms, payloads, sizes, elements = columns
+    while rdb_read_raw_key(&source, &key):
+        keys.append(PyBytes_FromStringAndSize(key.name.data, key.name.size))
+        slots.append(key_hash_slot(key.name.data, key.name.size))
+        expiry_times_ms.append(key.expire_at)
+        payloads.append(wrap_raw_value(&key, versions[key.tag]))
+        sizes.append(key.size)
+        elements.append(key.elements)
+    return end - (source.end - source.pos), source.is_truncated
 
 
 def load_rdb_elements(table, unsigned tag, bytes data not None, Py_ssize_t start, Py_ssize_t end, uint64_t count):

@@ -252,10 +252,12 @@ static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *d
     return kind;
 }
 
+static bool is_table_type(unsigned tag) { return tag == RDB_SET_TABLE || tag == RDB_HASH_TABLE || tag == RDB_ZSET_TABLE; }
+
 Entry *rdb_read_value(RdbInput *in, unsigned tag, const Limits *limits, const Slice *key, int64_t expire_at) {
     PyObject *table = NULL;
     Slice data = {(const char *)&table, sizeof table};
-    int is_table = tag == RDB_SET_TABLE || tag == RDB_HASH_TABLE || tag == RDB_ZSET_TABLE;
+    int is_table = is_table_type(tag);
     int kind = !is_table ? load_value(tag, in, limits, &data) : (table = rdb_read_table(in, tag, limits)) ? OBJECT : -1;
     Entry *e = kind < 0 ? NULL : entry_new(key->data, key->size, (unsigned)kind, data.size, expire_at);
     if (e) memcpy(entry_value(e), data.data, data.size);
@@ -335,4 +337,40 @@ int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *in, int
         in->is_truncated &= inserted == count;
         return total + inserted;
     }
+}
+
+/* Set the fields of *key that describe its value, of the type `key->tag`. The value is decoded only to find its end. */
+static bool read_raw_value(RdbInput *in, RawKey *key) {
+    /* With these limits, each value fits the encoding in which the file has it. */
+    static const Limits table_limits, packed_limits = {.hash_entries = INT64_MAX,
+                                                       .hash_value = INT64_MAX,
+                                                       .set_intset = INT64_MAX,
+                                                       .set_entries = INT64_MAX,
+                                                       .zset_entries = INT64_MAX,
+                                                       .list_size = -5};
+    RdbInput start = *in;
+    bool is_table = is_table_type(key->tag);
+    Entry *e = rdb_read_value(in, key->tag, is_table ? &table_limits : &packed_limits, &(Slice){"", 0}, -1);
+    if (!e) return false;
+    entry_free(e);
+    key->body = (Slice){(const char *)start.pos, (size_t)(in->pos - start.pos)};
+    key->size = 1 + (int64_t)key->body.size + in->saved_bytes - start.saved_bytes;
+    key->elements = 0;
+    if (is_table || key->tag == RDB_LIST) rdb_read_length(&start, &key->elements);
+    return true;
+}
+
+bool rdb_read_raw_key(RdbInput *in, RawKey *key) {
+    static const SlotTables no_eviction;
+    static Buffer scratch = SCRATCH_BUFFER;
+    const uint8_t *start = in->pos;
+    int64_t expire_at = -1;
+    uint32_t clock;
+    if (read_key_metadata(in, &no_eviction, &expire_at, &clock) && expire_at != 0) {
+        key->expire_at = expire_at < 0 ? 0 : expire_at;
+        key->tag = *in->pos++;
+        if (key->tag <= RDB_STREAM_8_8 && rdb_read_string(in, &key->name, &scratch) && read_raw_value(in, key)) return true;
+    }
+    in->pos = start;
+    return false;
 }

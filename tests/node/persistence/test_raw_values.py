@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import os
 import random
 
 import pytest
 
+from hashslot.cluster.slots import key_slot
 from hashslot.node.binary import listpack
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.binary.primitives import encode_length, encode_string
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence import raw_values
 from hashslot.node.persistence.encodings.modules import encode_type_id
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore, wrap_encoded_value
-from hashslot.node.persistence.raw_values import RawRdbReader
+from hashslot.node.persistence.raw_values import RawRdbReader, list_records
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.records import KeyRecord, KeyTable
 from tests.support.generators.value_shapes import SHAPES
 from tests.support.harness import Harness
 from tests.support.rdb_files import save_to_bytes
+from tests.support.seeds import FUZZ_SEED
 
 
 def read_keys(reader, data, step):
@@ -95,3 +99,83 @@ def test_hash_that_refers_to_a_template_of_its_file_is_encoded_again():
 def test_invalid_framing_is_an_error(body):
     with pytest.raises(RdbError, match="b'k' cannot be read"):
         read_keys(RawRdbReader(), build_file(body), 3)
+
+
+# Tables of the native engine --------------------------------------------------------------------------------------------
+
+SMALL_VALUES = (
+    "SET text value",
+    "SET 12345 -70000 PXAT 99999999999999",
+    f"SET {{tag}}{'k' * 70} {'compressible' * 9}",
+    "HSET packed-hash a 1 b two",
+    f"HSET hash a {'long' * 30} b 2",
+    "SADD integers 1 2 70000",
+    "SADD packed-set a b",
+    f"SADD set a {'long' * 30}",
+    "ZADD packed-zset 1 a 2.5 b",
+    f"ZADD zset 1 a 2.5 {'long' * 30}",
+    f"RPUSH list a 7 {'long' * 30}",
+    "XADD stream 1 f v",
+    "XGROUP CREATE group-in-python g 0 MKSTREAM",
+    "JSON.SET json-in-python $ [1]",
+    "SELECT 3",
+    "SET text other",
+)
+
+
+def save_small_values(version, *settings):
+    redis = Harness()
+    for line in (*settings, *SMALL_VALUES):
+        redis.run(*line.split())
+    return save_to_bytes(redis, SaveOptions(version=version))
+
+
+def read_outcome(data, step, *, uses_tables):
+    """Return the keys of `data` in sorted order, or None if it is invalid, and the number of keys that came in tables."""
+    reader, keys, in_tables = RawRdbReader(uses_tables=uses_tables), [], 0
+    try:
+        records = [record for start in range(0, len(data), step) for record in reader.feed(data[start : start + step])]
+        reader.close()
+    except RdbError:
+        return None, 0
+    for record in records:
+        if isinstance(record, KeyTable):
+            listed = list_records(record)
+            assert record.slots == [key_slot(key) for key in record.keys]
+            assert record.payloads == [wrap_encoded_value(each.value.encoded) for each in listed]
+            keys += listed
+            in_tables += len(listed)
+        elif isinstance(record, KeyRecord):
+            keys.append(record)
+    return sorted(repr((key.db, key.key, key.expire_ms, key.value)) for key in keys), in_tables
+
+
+@pytest.mark.parametrize("step", [1, 50, 1 << 20])
+@pytest.mark.parametrize("version", [10, 12, 80])
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru", "allkeys-lfu"])
+def test_tables_have_the_same_keys_as_records(policy, version, step):
+    data = save_small_values(version, f"CONFIG SET maxmemory-policy {policy}")
+    keys, in_tables = read_outcome(data, step, uses_tables=True)
+    assert (keys, 0) == read_outcome(data, step, uses_tables=False) and len(keys) == 15
+    assert in_tables == (13 if NATIVE else 0)
+
+
+@pytest.mark.parametrize("expire_ms", [0, -5])
+def test_key_that_expired_before_1970_keeps_its_expiry_time(expire_ms):
+    data = build_file(b"\xfc" + expire_ms.to_bytes(8, "little", signed=True) + b"\x00\x01k\x01v")
+    [record] = read_keys(RawRdbReader(uses_tables=True), data, 100)
+    assert record.expire_ms == expire_ms
+
+
+@pytest.mark.skipif(not NATIVE, reason="needs the native engine")
+def test_damaged_file_gives_the_same_keys_or_an_error_with_tables():
+    noise = random.Random(FUZZ_SEED)
+    files = [save_small_values(version)[:-8] + bytes(8) for version in (10, 12, 80)]  # Without a checksum.
+    for _ in range(100 * int(os.environ.get("HASHSLOT_FUZZ_ROUNDS", 20))):
+        data, step = bytearray(noise.choice(files)), noise.choice((17, 300, 1 << 20))
+        for _ in range(noise.randint(1, 3)):
+            start = noise.randrange(9, len(data) - 9)
+            data[start : start + noise.choice((0, 1, 1, 1, 5))] = noise.randbytes(noise.choice((0, 1, 1, 1, 2)))
+        expected, _ = read_outcome(bytes(data), step, uses_tables=False)
+        found, _ = read_outcome(bytes(data), step, uses_tables=True)
+        assert found == expected, data.hex()
