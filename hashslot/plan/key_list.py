@@ -5,6 +5,7 @@
     user:1,250          a key and its requests, separated by a comma, semicolon, tab or space
         250 user:1      the output of `uniq -c`
     key,type,size       a table whose header names a `key` column, and perhaps columns of counts, sizes and databases
+    time,op,key,size    a request trace (`traces.py`)
 
 Any text can be a key. So the first lines decide the form, every later line must have it, and text that looks like
 something else is refused. The header `key` settles any doubt.
@@ -17,22 +18,34 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from hashslot.plan.columns import (
+    COUNT_COLUMNS,
+    DATABASE_COLUMNS,
+    DELIMITERS,
+    KEY_COLUMNS,
+    SIZE_COLUMNS,
+    USE_HEADER,
+    KeyColumns,
+    find_column,
+    split_header,
+)
 from hashslot.plan.monitor_log import is_monitor_log, split_quoted
 from hashslot.plan.operations import find_command
 from hashslot.plan.records import KeyCount, PlanError, StoredKey, format_key
+from hashslot.plan.traces import (
+    detect_trace_header,
+    infer_trace_columns,
+    is_operation_and_key,
+)
 
-_KEY_COLUMNS = ("key", "keys", "key name", "keyname")
-_COUNT_COLUMNS = ("count", "counts", "requests", "hits", "calls", "accesses", "frequency", "freq", "weight", "n")
-_SIZE_COLUMNS = ("size", "bytes", "memory", "size in bytes")
-_DATABASE_COLUMNS = ("database", "db")
-_DELIMITERS = ("\t", ",", ";", "|", " ")
 _QUOTED = re.compile(rb' *(?:\d+\) )?(".*")\s*')
 _COUNT_FIRST = re.compile(rb" *(\d+) (.+)")
 _ANY_NUMBER = rb'"?[-+]?\d[\d., \x27\xc2\xa0\xe2\x80\xaf]{0,24}(?:[eE][-+]\d+)?"?'
 """A number as any program may write it. Only plain ones are accepted, but the others must not be taken for keys."""
 _CONTROL_BYTES = bytes(set(range(32)) - set(b"\t"))
-_USE_HEADER = "If each line is a key, add a first line that says: key"
 _TOTAL_LABELS = (b"total", b"totals", b"grand total", b"sum")
+_MAX_REMEMBERED_KEYS = 100_000
+_REQUEST_TRACE = "request trace"
 
 _LineParser = Callable[[bytes], Sequence[KeyCount | StoredKey]]
 """Returns the records on a line. Raises ValueError, with what it expected, if the line has another form."""
@@ -46,7 +59,7 @@ class AmbiguousKeysError(PlanError):
 
         `doubt` says why that is unclear, `excerpt` quotes the file, and `remedy` says what to do if they are not keys.
         """
-        super().__init__(doubt, excerpt, f"{remedy}\n{_USE_HEADER}".lstrip())
+        super().__init__(doubt, excerpt, f"{remedy}\n{USE_HEADER}".lstrip())
         self.doubt = str(self).partition("\n")[0]
 
 
@@ -71,22 +84,27 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     Raises: PlanError if the lines are not a key list, or AmbiguousKeysError if that is uncertain.
     """
     lines = [line for line in sample if line.strip()]
+    if columns := detect_trace_header(lines):
+        return KeyListForm(_REQUEST_TRACE, columns.parse, lines[0])
     if form := _detect_header(lines):
         return form
     if header := next(filter(_is_table_header, lines[1:]), None):
-        raise AmbiguousKeysError(
-            f"line {sample.index(header) + 1} looks like a table's header", "Remove the lines above it."
+        raise PlanError(
+            f"line {sample.index(header) + 1} looks like a table's header",
+            remedy=f"Remove the lines above it.\n{USE_HEADER}",
         )
     first = f"line {sample.index(lines[0]) + 1}"
     text = b"".join(lines)
     if len(text) > 64 and len(text.translate(None, _CONTROL_BYTES)) < 0.95 * len(text):
         raise PlanError(f"{first} is binary data of no known format. List binary keys with `hashslot cli --no-raw --scan`.")
-    if _holds_for_most(lines, _is_command):
+    if _holds_for_most(lines, _is_command) and not all(map(is_operation_and_key, lines)):
         raise PlanError(
             f"{first} is a command without MONITOR's time and client. Record with `hashslot cli HOST:PORT monitor > FILE`."
-            f"\n{_USE_HEADER}"
+            f"\n{USE_HEADER}"
         )
-    for delimiter in _DELIMITERS:
+    if columns := infer_trace_columns(lines):
+        return KeyListForm(_REQUEST_TRACE, columns.parse)
+    for delimiter in DELIMITERS:
         ends_in_number = re.compile(rb"\S *%b *%b[\s,;]*$" % (re.escape(delimiter.encode()), _ANY_NUMBER))
         if _holds_for_most(lines, ends_in_number.search):
             return _detect_counts(lines, delimiter, first)
@@ -102,11 +120,27 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     return KeyListForm("key list", lambda line: _parse_bare(line.rstrip())) if is_padded else BARE_KEYS
 
 
-def parse_key_list(lines: Iterable[bytes], form: KeyListForm) -> Iterator[KeyCount | StoredKey]:
-    """Yield the records on `lines`, skipping blank lines, the header, and a row such as "Total" with the sum of the others.
+def parse_key_list(lines: Iterable[bytes], form: KeyListForm, notes: list[str]) -> Iterator[KeyCount | StoredKey]:
+    """Yield the records on `lines`. If one of the first keys has a size again, leave that out, and say so in `notes`.
 
     Raises: PlanError if a line does not have the `form`.
     """
+    sized_keys: set[tuple[int, bytes]] = set()
+    repeats = 0
+    for record in _parse_lines(lines, form):
+        if isinstance(record, StoredKey) and record.memory:
+            if (record.database, record.key) in sized_keys:
+                repeats += 1
+                continue
+            if len(sized_keys) < _MAX_REMEMBERED_KEYS:
+                sized_keys.add((record.database, record.key))
+        yield record
+    if repeats:
+        notes.append(f"{repeats:,} rows repeat a key, whose size counts once; if rows are requests, add a column `time`")
+
+
+def _parse_lines(lines: Iterable[bytes], form: KeyListForm) -> Iterator[KeyCount | StoredKey]:
+    """Yield the records on `lines`, but not the header, or a row such as "Total" with the sum of the others."""
     header, total = form.header, 0
     for number, line in enumerate(lines, 1):
         if line == header:
@@ -136,14 +170,11 @@ def _holds_for_most(lines: Sequence[bytes], test: Callable[[bytes], object]) -> 
 
 
 def _is_table_header(line: bytes) -> bool:
-    """Return whether `line` names a column of keys, and one of counts or sizes."""
-    headers = (set(_split_header(line, delimiter)) for delimiter in "\t,;")
-    return any(names.intersection(_KEY_COLUMNS) and names.intersection(_COUNT_COLUMNS + _SIZE_COLUMNS) for names in headers)
-
-
-def _split_header(line: bytes, delimiter: str) -> list[str]:
-    """Return the names of the columns in `line`, in lower case and with spaces for underscores."""
-    return [name.strip(' "').lower().replace("_", " ") for name in line.decode("latin-1").split(delimiter)]
+    """Return whether `line` names a column of keys, and one of counts, sizes, times or operations."""
+    if any(delimiter in line for delimiter in b"\t,;") and detect_trace_header([line]):
+        return True
+    headers = (set(split_header(line, delimiter)) for delimiter in "\t,;")
+    return any(names.intersection(KEY_COLUMNS) and names.intersection(COUNT_COLUMNS + SIZE_COLUMNS) for names in headers)
 
 
 def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
@@ -151,11 +182,10 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
 
     Raises: PlanError if the header has several columns, but none for counts or sizes.
     """
-    for delimiter in _DELIMITERS:
-        names = _split_header(lines[0], delimiter)
+    for delimiter in DELIMITERS:
+        names = split_header(lines[0], delimiter)
         key, count, size, database = (
-            next((index for index, name in enumerate(names) if name in known), None)
-            for known in (_KEY_COLUMNS, _COUNT_COLUMNS, _SIZE_COLUMNS, _DATABASE_COLUMNS)
+            find_column(names, known) for known in (KEY_COLUMNS, COUNT_COLUMNS, SIZE_COLUMNS, DATABASE_COLUMNS)
         )
         if key is None or (delimiter == " " and count is None and size is None):
             continue
@@ -163,9 +193,13 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
             is_quoted = _holds_for_most(lines, _QUOTED.fullmatch)
             return KeyListForm("key list", _parse_quoted if is_quoted else _parse_bare, lines[0])
         if count is None and size is None:
-            raise PlanError("its header names no column `count` or `size`", format_key(lines[0]), "Rename the column.")
+            raise PlanError(
+                "its header names no column `count` or `size`",
+                format_key(lines[0]),
+                "Rename the column. If each row is a request, name a column `time` or `op`.",
+            )
         description = "key list with " + ("sizes" if count is None else "counts")
-        return KeyListForm(description, _Columns(delimiter, len(names), key, count, size, database).parse, lines[0])
+        return KeyListForm(description, KeyColumns(delimiter, len(names), key, count, size, database).parse, lines[0])
     return None
 
 
@@ -176,8 +210,8 @@ def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyLis
 
     Raises: AmbiguousKeysError if the numbers may as well be part of the keys.
     """
-    columns = _Columns(delimiter, 2, 0, 1, None)
-    if lines[0].decode("latin-1").rpartition(delimiter)[2].strip(' "').lower() in _COUNT_COLUMNS:
+    columns = KeyColumns(delimiter, 2, 0, 1, None)
+    if lines[0].decode("latin-1").rpartition(delimiter)[2].strip(' "').lower() in COUNT_COLUMNS:
         return KeyListForm("key list with counts", columns.parse, lines[0])
     if not columns.can_parse(lines[0]) and not _holds_for_most(lines, columns.can_parse):
         doubt = f"{first} does not fit a key list with counts, but ends in a number"
@@ -213,60 +247,6 @@ def _parse_quoted(line: bytes) -> list[KeyCount]:
 def _parse_count_first(line: bytes) -> list[KeyCount]:
     """Return the key and its count on a `line` of `uniq -c`."""
     if (match := _COUNT_FIRST.fullmatch(line.rstrip())) is None:
-        raise ValueError(f"Expected a count and a key, as on the other lines. {_USE_HEADER}")
+        raise ValueError(f"Expected a count and a key, as on the other lines. {USE_HEADER}")
     key = _parse_quoted(match[2])[0].key if _QUOTED.fullmatch(match[2]) else match[2]
     return [KeyCount(key, int(match[1]))]
-
-
-@dataclass(frozen=True, slots=True)
-class _Columns:
-    """A table with `width` columns, and the indexes of those with the `key`, its `count`, `size` and `database`."""
-
-    delimiter: str
-    width: int
-    key: int
-    count: int | None
-    size: int | None
-    database: int | None = None
-
-    def can_parse(self, line: bytes) -> bool:
-        """Return whether `line` of a key list can be parsed with this column layout."""
-        try:
-            self.parse(line)
-        except (ValueError, csv.Error):
-            return False
-        return True
-
-    def parse(self, line: bytes) -> list[KeyCount | StoredKey]:
-        """Parse one CSV `line` of a key list, and return records with the key's request count, its size or both."""
-        text = line.decode("latin-1")
-        cells = next(csv.reader([text], delimiter=self.delimiter, skipinitialspace=True, strict=True))
-        if not any(cells):
-            return []
-        if len(cells) < self.width or any(cells[self.width :]):
-            raise ValueError(
-                f"Expected {self.width} columns. Put a key that contains {self.delimiter!r} in double quotes. {_USE_HEADER}"
-            )
-        key = cells[self.key].encode("latin-1").strip()
-        records: list[KeyCount | StoredKey] = []
-        if self.count is not None:
-            records.append(KeyCount(key, _parse_whole_number(cells[self.count])))
-        database = 0 if self.database is None else _parse_database(cells[self.database])
-        if self.size is not None or database:
-            records.append(StoredKey(database, key, 0 if self.size is None else _parse_whole_number(cells[self.size])))
-        return records
-
-
-def _parse_database(cell: str) -> int:
-    """Parse the database number in the CSV `cell`, such as "3" or "db3". An empty cell, as in a totals row, gives 0.
-
-    Raises: ValueError for any other text.
-    """
-    return _parse_whole_number(cell.strip().lower().removeprefix("db") or "0")
-
-
-def _parse_whole_number(cell: str) -> int:
-    """Return the number in `cell`. Raises: ValueError unless it is only digits, because 1.234 has two readings."""
-    if not re.fullmatch(r"\s*[0-9]{1,18}(\.0)?\s*", cell):
-        raise ValueError("Expected a whole number without separators, such as 1234.")
-    return int(cell.partition(".")[0])

@@ -7,6 +7,7 @@ stay exact. The numbers of keys, and the figures of single keys and hash tags, b
 
 from __future__ import annotations
 
+from array import array
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from itertools import compress, islice, repeat
@@ -55,6 +56,25 @@ def add_to_slots(totals: SlotTotals, usages: Iterable[tuple[bytes, KeyUsage]], f
         sizes[slot] += usage.bytes
         keys[slot] += usage.keys
         memory[slot] += usage.memory
+
+
+class SeenKeys:
+    """A Bloom filter of 32 MB. It takes a new key for a known one in less than 1 % of cases, up to 20 million keys."""
+
+    _WORD_BITS = 22
+
+    def __init__(self) -> None:
+        self._words = array("Q", [0]) * (1 << self._WORD_BITS)
+
+    def add(self, key: bytes) -> bool:
+        """Add `key`, and return whether it is new."""
+        number = xxh3_64_intdigest(key)
+        index, mask = number >> 64 - self._WORD_BITS, 0
+        for shift in range(0, 30, 6):
+            mask |= 1 << (number >> shift & 63)
+        is_new = self._words[index] & mask != mask
+        self._words[index] |= mask
+        return is_new
 
 
 class KeyTable:

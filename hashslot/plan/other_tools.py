@@ -46,6 +46,7 @@ _OUTPUTS = (
 """A regular expression for each output, its name, and how to get a usable file."""
 _CURSOR_AND_KEYS = re.compile(r"\d+(?:\n(?!\d+$).+){2,}", re.MULTILINE)
 """The raw output of SCAN, but also a complete list whose first key is a number."""
+_YCSB_SETTING = re.compile(r"^workload=\S+Workload$|^(?:record|operation)count=\d+$", re.MULTILINE)
 _SAMPLE_BYTES = 32_768
 
 
@@ -57,7 +58,11 @@ def refuse_other_output(start: bytes, notes: list[str]) -> None:
     Raises: PlanError, which names the tool, if it is one of `_OUTPUTS`.
     """
     text = b"\n".join(map(bytes.rstrip, start[:_SAMPLE_BYTES].strip().splitlines())).decode("latin-1")
-    for pattern, name, remedy in () if text.lower().startswith("key\n") else _OUTPUTS:
+    if text.lower().startswith("key\n"):
+        return
+    if _YCSB_SETTING.search(text):
+        raise PlanError(f"it is a workload file of YCSB, which has settings but no keys. Run the workload. {_RECORD}")
+    for pattern, name, remedy in _OUTPUTS:
         if re.search(pattern, text, re.MULTILINE):
             raise PlanError(f"it is the output of {name}. {remedy}")
     if _CURSOR_AND_KEYS.fullmatch(text):

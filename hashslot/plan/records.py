@@ -39,6 +39,13 @@ class KeyCount(Struct, gc=False):
     requests: int
 
 
+class TracedRequest(KeyCount, gc=False):
+    """A row of a request trace. `command` is GET, SET or DEL. `size` is that of the key's value, or 0 if it is unknown."""
+
+    command: bytes
+    size: int
+
+
 class StoredKey(Struct, gc=False):
     """A key in a data set, which takes about `memory` bytes. Only an RDB file gives its `value` and its TTL."""
 

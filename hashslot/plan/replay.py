@@ -17,7 +17,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, islice
+from itertools import accumulate, islice, repeat
 from random import Random
 from typing import Any
 
@@ -32,13 +32,13 @@ from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.records import FunctionRecord
 from hashslot.plan.operations import LoggedOperation, group_operations
 from hashslot.plan.problems import DATABASE, uses_other_database
-from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SourceRecord, StoredKey
+from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SourceRecord, StoredKey, TracedRequest
 from hashslot.plan.replay_requests import REDIRECT, RETRY, ReplayUnit, RequestBuilder, classify_replies
 from hashslot.plan.sources import AOF, WorkloadSource
 from hashslot.plan.tags import TagRules
 
 UNTIMED_RATE = 1000
-"""The requests per second, at speed 1, of a source without times: a key list or an AOF."""
+"""The requests per second, at speed 1, of a source without times: a key list, a trace or an AOF."""
 _TICK_S = 0.01
 _UNITS_PER_TURN = 100
 """The event loop gets a turn after this many operations."""
@@ -50,6 +50,7 @@ _MAX_LAG_S = 1.0
 _RETRY_INTERVAL_S = 0.1
 _MAX_LATENCIES = 100_000
 _MAX_SHUFFLED_KEYS = 100_000
+_MAX_TRACED_VALUE_BYTES = 16 << 20
 _DUMP_OPTIONS = SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)
 """Redis 7.0 cannot restore the sets and streams of later versions."""
 
@@ -311,9 +312,13 @@ def _open_file(name: str | os.PathLike[str], expected: tuple[type, ...], problem
 def _convert_to_requests(records: Iterator[SourceRecord], random: Random) -> Iterator[SourceRecord]:
     """Yield `records` for a replay, turning each key's request count into about that many GET requests.
 
-    The keys are drawn at random in proportion to their counts. If every count is 1, they keep their order.
+    The keys are drawn at random in proportion to their counts. If every count is 1, they keep their order, as the
+    requests of a trace do.
     """
     for record in records:
+        if isinstance(record, TracedRequest):
+            yield from repeat(_build_traced_request(record), record.requests)
+            continue
         if not isinstance(record, KeyCount):
             yield record
             continue
@@ -322,3 +327,15 @@ def _convert_to_requests(records: Iterator[SourceRecord], random: Random) -> Ite
         is_log = all(count.requests == 1 for count in counts)
         for count in counts if is_log else (random.choices(counts, cum_weights=sums)[0] for _ in range(sums[-1])):
             yield LoggedRequest(0, None, 0, b"", [b"GET", count.key])
+
+
+def _build_traced_request(traced: TracedRequest) -> LoggedRequest:
+    """Return the request that stands for a row of a trace. Raises: PlanError if its value is too large to be sent."""
+    args = [traced.command, traced.key]
+    if traced.command == b"SET":
+        if traced.size > _MAX_TRACED_VALUE_BYTES:
+            raise PlanError(
+                f"it writes a value of {traced.size:,} bytes. Remove the rows above {_MAX_TRACED_VALUE_BYTES:,}."
+            )
+        args.append(b"x" * traced.size)
+    return LoggedRequest(0, None, 0, b"", args)

@@ -4,9 +4,9 @@
     for record in source.read():  # LoggedRequest, KeyCount, StoredKey, SlotStatistics or FunctionRecord
         ...
 
-A source is a MONITOR log, a key list, an RDB file, an AOF (a file, its manifest or its directory), saved slot statistics,
-or the address of a running server. Files may be compressed, and `-` is standard input. The format is detected from the
-contents, and only a block of the input is in memory at a time.
+A source is a MONITOR log, a key list, a request trace, an RDB file, an AOF (a file, its manifest or its directory), saved
+slot statistics, or the address of a running server. Files may be compressed, and `-` is standard input. The format is
+detected from the contents, and only a block of the input is in memory at a time.
 """
 
 from __future__ import annotations
@@ -182,7 +182,7 @@ class WorkloadSource:
             form = BARE_KEYS
             self.notes.append(f"each line was read as one key, although {error.doubt}")
         self.format = form.description
-        return parse_key_list(chain(sample, lines), form)
+        return parse_key_list(chain(sample, lines), form, self.notes)
 
 
 def _join_blocks(blocks: Iterator[bytes]) -> bytes:

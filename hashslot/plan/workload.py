@@ -5,17 +5,17 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 
 from hashslot.admin.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.slots import key_slot
 from hashslot.node.settings.target import Target
 from hashslot.plan.acceptance import AcceptedProblems
 from hashslot.plan.groups import OperationGroups, format_command
-from hashslot.plan.key_table import MAX_KEYS, KeyTable, SlotTotals, create_slot_totals
+from hashslot.plan.key_table import MAX_KEYS, KeyTable, SeenKeys, SlotTotals, create_slot_totals
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation, group_operations
 from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_database, find_problems
-from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey, TracedRequest
 from hashslot.plan.refusals import find_refusals
 from hashslot.plan.sources import WorkloadSource
 from hashslot.plan.tags import TagRules
@@ -94,6 +94,11 @@ class WorkloadTotals:
         """Whether operations without a problem have become so many that only a sample of them is still recorded."""
         return self._working_count >= _WORKING_SAMPLED_FROM
 
+    @cached_property
+    def _sized_keys(self) -> SeenKeys:
+        """The keys whose size a trace has given. The table of keys cannot tell, because it forgets most of a large trace."""
+        return SeenKeys()
+
     def add_source(self, source: WorkloadSource) -> None:
         """Read the whole file or server `source`, and add its requests and keys to these totals.
 
@@ -127,6 +132,8 @@ class WorkloadTotals:
                 usage.uses += item.requests
                 usage.requests += item.requests
                 self._listed += item.requests
+                if isinstance(item, TracedRequest) and item.size and self._sized_keys.add(item.key):
+                    usage.memory += item.size
             elif isinstance(item, StoredKey):
                 self.keys.usage[item.key].memory += item.memory
                 if item.database and not self.accepted.accept(DATABASE, "", [item.key]):

@@ -137,6 +137,13 @@ def test_key_list_is_sent_as_reads(cluster: ProcessCluster, tmp_path: Path) -> N
     assert stats.served == 1000 and 850 < stats.by_node[cluster.addresses[0]] < 950
 
 
+def test_trace_is_sent_in_order_with_its_operations_and_sizes(cluster: ProcessCluster, tmp_path: Path) -> None:
+    rows = ["op,key,size,op_count", f"set,{FAR},5,1", f"set,{NEAR},70,1", f"get,{NEAR},70,3", f"delete,{FAR},0,1"]
+    (tmp_path / "trace.csv").write_text("\n".join(rows))
+    assert replay(cluster, tmp_path / "trace.csv").served == 6
+    assert cluster.execute(0, "STRLEN", NEAR) == 70 and cluster.execute(2, "EXISTS", FAR) == 0
+
+
 def test_replay_follows_a_slot_move_and_outlasts_a_failover(tmp_path: Path) -> None:
     moving, failing = key_in_shard(0).decode(), key_in_shard(1).decode()
     log = write_log(tmp_path, "MULTI", f"INCR {moving}", "EXEC", f"INCR {failing}", gap_s=0.005)

@@ -19,8 +19,10 @@ from hashslot.node.text.quoting import quote_bytes
 from hashslot.plan.files import split_lines
 from hashslot.plan.monitor_log import split_quoted
 from hashslot.plan.operations import group_operations
-from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey, TracedRequest
 from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.tags import TagRules
+from hashslot.plan.workload import WorkloadTotals
 from tests.hashslot.plan.logs import format_log
 
 LOG = format_log("SET café 'a \"b\" c'", "[2 [::1]:5000] GET ' '", "[0 lua] get x", "[0 unix:/tmp/my redis.sock] PING")
@@ -121,6 +123,83 @@ def test_header_declares_sizes_or_keys_that_look_like_counts(read: Read) -> None
     assert read("a,5\ntotal,2\n") == [KeyCount(b"a", 5), KeyCount(b"total", 2)]
     assert read("GET /a\ntotal\nGET /b\n") == [KeyCount(b"GET /a", 1), KeyCount(b"total", 1), KeyCount(b"GET /b", 1)]
     assert read("{a}b\nREDIS0011:x\n") == [KeyCount(b"{a}b", 1), KeyCount(b"REDIS0011:x", 1)]
+
+
+TRACE = [("set", "a:1", 70), ("get", "a:1", 70), ("get", "b", 0), ("delete", "a:1", 0), ("set", "b", 5)]
+
+
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [
+        ("key,op,size,op_count,key_size", "{key},{OP},{size},1,40"),
+        ("op_time,key,key_size,op,op_count,size,cache_hits,ttl", "60403847{n},{key},40,{OP},1,{size},0,7200"),
+        ("Timestamp;Op;Key;Size", "2026-01-01T10:00:0{n}Z;{op};{key};{size}"),
+        ("timestamp,anonymized key,key size,value size,client id,operation,TTL", "{n},{key},40,{size},7,{op},0"),
+        ("", "{n},{key},40,{size},7,{op},0"),
+        ("", "170000000{n}.5\t{op}\t{key}\t{size}"),
+        ("", "2026-01-01 10:00:0{n} {OP} {key} {size}"),
+        ("# time, object, size, next_access_vtime", "{n}, {key}, {size}, -1"),
+        ("key,size", "{key},{size}"),
+        ("", "170000000{n} {key}"),
+        ("", "{OP} {key}"),
+        ("", "{op},{key}"),
+    ],
+)
+def test_trace_gives_a_request_for_each_row(read: Read, header: str, row: str) -> None:
+    rows = [row.format(n=n, op=op, OP=op.upper(), key=key, size=size) for n, (op, key, size) in enumerate(TRACE)]
+    has_operations, has_sizes = "{op}" in row.lower(), "{size}" in row
+    assert read("\n".join([header, *rows])) == [
+        TracedRequest(key.encode(), 1, op[:3].upper().encode() if has_operations else b"GET", size if has_sizes else 0)
+        for op, key, size in TRACE
+    ]
+
+
+def test_trace_may_have_counts_redis_commands_and_commas_in_keys(read: Read) -> None:
+    assert read("key,op,op_count\n7,HSET,3\n") == [TracedRequest(b"7", 3, b"SET", 0)]
+    assert read("0,a,b,3,9,1,gets,0\n") == [TracedRequest(b"a,b", 1, b"GET", 9)]
+    assert read("1668757755,5\n1668757756,2\n") == [KeyCount(b"1668757755", 5), KeyCount(b"1668757756", 2)]
+
+
+def test_size_of_a_key_that_repeats_late_counts_once_with_a_note(tmp_path: Path) -> None:
+    (tmp_path / "input").write_text("key,size\n" + "".join(f"k{number % 300},10\n" for number in range(400)))
+    source = WorkloadSource(tmp_path / "input")
+    assert sum(record.memory for record in source.read()) == 3000
+    assert source.notes[0].startswith("100 rows repeat a key")
+
+
+@pytest.mark.parametrize("max_keys", [100, 10_000])
+def test_size_counts_once_in_all_traces_even_if_the_table_forgets_keys(tmp_path: Path, max_keys: int) -> None:
+    rows = (f"get,k{number % 2000},{0 if number < 2000 else 10}\n" for number in range(6000))
+    (tmp_path / "input").write_text("op,key,size\n" + "".join(rows))
+    workload = WorkloadTotals(TagRules(), max_keys)
+    for _ in range(2):
+        workload.add_source(WorkloadSource(tmp_path / "input"))
+    assert (workload.requests, sum(workload.keys.sum_slots()["memory"])) == (12_000, 20_000)
+
+
+@pytest.mark.parametrize(
+    ("data", "message"),
+    [
+        ("0,1305,737,13\n0,99,10,-1\n1,7,5,2\n", "seems to be a request trace"),
+        ("READ usertable user1 [ <all fields>]\n", "seems to be a request trace"),
+        ("when,op,id\n5,get,a\n6,set,b\n", "seems to be a request trace"),
+        ("when,name\n1700000000,a\n1700000001,b\n", "seems to be a request trace"),
+        ("1,a,70\n2,b,50\n", "seems to be a request trace"),
+        ("get,a,70\nget,b,50\n", "seems to be a request trace"),
+        ("LLEN a\nGET b\n", "a command without MONITOR's time"),
+        ("op,key\nget,a\nfrob,b\n", "line 3 does not fit a request trace"),
+        ('get,a\nget,"b\nget,c\n', "line 2 does not fit a request trace"),
+        ("op,key\nget,\n", "line 2 does not fit a request trace"),
+        ("My trace\ntime,op,key\n5,get,a\n", "line 2 looks like a table's header"),
+        ("# Workload A\nrecordcount=1000\nreadproportion=0.5\n", "YCSB"),
+    ],
+)
+def test_unclear_trace_is_refused_even_if_doubtful_lines_would_count_as_keys(
+    tmp_path: Path, data: str, message: str
+) -> None:
+    (tmp_path / "input").write_text(data)
+    with pytest.raises(PlanError, match=message):
+        list(WorkloadSource(tmp_path / "input", assumes_keys=True).read())
 
 
 def test_slot_statistics_are_detected(read: Read) -> None:
