@@ -14,6 +14,8 @@ from hashslot.node.state.core import NodeCore
 
 CLIENT_BYTES = 4096
 """The cost of an idle client: its connection and its state."""
+TLS_BYTES = 16 * 1024
+"""The additional cost of a TLS connection: its state in OpenSSL."""
 _NAME_BYTES = 450
 """The cost of the table entries for one blocked or watched key, or one subscribed channel or pattern."""
 CLIENT_LIMIT_MIN = 128 * 1024
@@ -28,7 +30,7 @@ def estimate_client_memory(client: Client) -> int:
     if client.subscriptions is not None:
         names += sum(map(len, client.subscriptions.names.values()))
     sizes = client.query_bytes + client.arg_bytes + client.output_bytes + get_queued_bytes(client)
-    return CLIENT_BYTES + sizes + _NAME_BYTES * names
+    return CLIENT_BYTES + (TLS_BYTES if client.tls else 0) + sizes + _NAME_BYTES * names
 
 
 def get_queued_bytes(client: Client) -> int:

@@ -124,8 +124,12 @@ cdef class PrimaryStream:
         """Replace the received `data` with its plaintext, and return that size. It can be larger by one TLS record."""
         cdef list parts = []
         cdef Py_ssize_t read_size = SHORT_READ if size < SHORT_READ else TLS_RECORD_MAX
-        self.tls.incoming.write(data[:size])
-        self.has_tls_ended = not read_records(self.tls, self.tls.incoming, self.session, self.tls.WANT_READ, read_size, parts)
+        incoming = self.tls.incoming
+        try:
+            incoming.write(data[:size])
+            self.has_tls_ended = not read_records(self.tls, incoming, self.session, self.tls.WANT_READ, read_size, parts)
+        finally:
+            self.tls.release_buffers()
         cdef bytes plaintext = b"".join(parts)
         memcpy(data, PyBytes_AS_STRING(plaintext), len(plaintext))
         return len(plaintext)
@@ -193,7 +197,6 @@ cdef class PrimaryStream:
             args += b"SYNC", b"%d" % link
         data = encode_request(args)
         if self.tls is not None:
-            self.session.write(data)
-            data = self.tls.outgoing.read()
+            data = self.tls.encrypt(data)
         self.transport.write(data)
         return 0

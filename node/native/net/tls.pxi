@@ -34,7 +34,7 @@ cdef class TlsTransport(SocketTransport):
     """A client socket after its TLS handshake."""
 
     cdef object tls  # see node/net/transport/encryption.py; the attributes below cache its bound methods
-    cdef object incoming, write_incoming, read_plaintext, write_plaintext, read_outgoing, want_read_error
+    cdef object incoming, outgoing, write_incoming, read_plaintext, write_plaintext, read_outgoing, want_read_error
     cdef bytes ciphertext  # its last `unsent` bytes have not been sent yet
 
     cdef int attach_tls(self, tls) except -1:
@@ -43,7 +43,7 @@ cdef class TlsTransport(SocketTransport):
         self.incoming, self.write_incoming = tls.incoming, tls.incoming.write
         session = get_ssl_object(tls)
         self.read_plaintext, self.write_plaintext = session.read, session.write
-        self.read_outgoing = tls.outgoing.read
+        self.outgoing, self.read_outgoing = tls.outgoing, tls.outgoing.read
         self.want_read_error = tls.WANT_READ
         return 0
 
@@ -72,23 +72,29 @@ cdef class TlsTransport(SocketTransport):
     cdef int decrypt_and_serve(self, bytes data) except -1:
         """Decrypt received bytes and execute the requests. Optimized for a single short record."""
         cdef Py_ssize_t read_size = SHORT_READ if len(data) < SHORT_READ else TLS_RECORD_MAX
-        cdef bytes plaintext
+        cdef bytes plaintext = b""
         cdef bint at_eof = False
-        self.write_incoming(data)
         try:
+            self.write_incoming(data)
             plaintext = self.read_plaintext(read_size)
+            at_eof = not plaintext
+            if len(plaintext) == read_size or (plaintext and self.incoming.pending):
+                parts = [plaintext]
+                at_eof = not read_records(
+                    self.tls, self.incoming, get_ssl_object(self.tls), self.want_read_error, TLS_RECORD_MAX, parts
+                )
+                plaintext = b"".join(parts)
         except self.want_read_error:
-            return 0
+            pass
         except Exception as error:  # invalid TLS data
+            self.tls.release_buffers()
             return self.disconnect(error)
-        if not plaintext:
-            self.close()
-            return 0
-        if len(plaintext) == read_size or self.incoming.pending:
-            parts = [plaintext]
-            at_eof = not read_records(self.tls, self.incoming, get_ssl_object(self.tls), self.want_read_error, TLS_RECORD_MAX, parts)
-            plaintext = b"".join(parts)
-        self.serve_plaintext(plaintext)
+        if at_eof or self.outgoing.pending:
+            self.tls.release_buffers()
+            self.queue_ciphertext(self.tls.take_pending_output())
+            self.update_epoll()
+        if plaintext:
+            self.serve_plaintext(plaintext)
         if at_eof:
             self.close()
         return 0
@@ -111,12 +117,14 @@ cdef class TlsTransport(SocketTransport):
             if not self.unsent:
                 ready = min(self.out.size - self.sent, ENCRYPT_MAX)
                 if not ready:
+                    self.ciphertext = b""
                     break
                 try:
                     for start in range(0, ready, TLS_RECORD_MAX):
                         self.write_plaintext(self.out.data[self.sent + start : self.sent + min(ready, start + TLS_RECORD_MAX)])
                     self.queue_ciphertext(self.read_outgoing())
                 except Exception as error:  # the session has failed on invalid input
+                    self.tls.release_buffers()
                     return self.disconnect(error)
                 self.on_sent(ready)
                 continue
@@ -150,7 +158,7 @@ cdef class TlsTransport(SocketTransport):
     def finish_disconnect(self, error):
         SocketTransport.finish_disconnect(self, error)
         # Frees a lot of memory before the cycle collector would.
-        self.tls = self.incoming = self.write_incoming = None
+        self.tls = self.incoming = self.outgoing = self.write_incoming = None
         self.read_plaintext = self.write_plaintext = self.read_outgoing = None
 
     def get_write_buffer_size(self):

@@ -10,6 +10,7 @@ import asyncio
 import os
 import socket
 import ssl
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
@@ -22,6 +23,20 @@ _ENCRYPT_MAX_BYTES = 1 << 18
 """The bytes encrypted at a time. A `MemoryBIO` keeps its largest size, and `used_memory` does not count it."""
 
 
+class _SharedBuffers(threading.local):
+    """The buffers through which all TLS sessions of a thread exchange ciphertext with OpenSSL.
+
+    A `MemoryBIO` never shrinks, so a pair for each session would keep the memory of its largest request and reply. Sharing
+    is possible because OpenSSL keeps an incomplete record itself. Both buffers are empty whenever no session uses them.
+    """
+
+    def __init__(self) -> None:
+        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+
+
+_BUFFERS = _SharedBuffers()
+
+
 class TlsSession:
     """The TLS state of one connection. It encrypts and decrypts bytes in memory, and has no socket."""
 
@@ -31,9 +46,9 @@ class TlsSession:
     def __init__(self, context: ssl.SSLContext, *, server_side: bool) -> None:
         """Create the in-memory TLS state of one connection, before its handshake.
 
-        `server_side` is True if the peer opened it.
+        `server_side` is True if the peer opened it. Only the thread that creates a session may use it.
         """
-        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.incoming, self.outgoing = _BUFFERS.incoming, _BUFFERS.outgoing
         self.session = context.wrap_bio(self.incoming, self.outgoing, server_side=server_side)
         self.ready = False
         """Whether the handshake is complete."""
@@ -42,6 +57,7 @@ class TlsSession:
         self.error: ssl.SSLError | None = None
         """The error that ended reading, if any."""
         self._detached = False
+        self._pending_output = b""
 
     def decrypt(self, data: bytes) -> bytes:
         """Process bytes from the peer, including the handshake, and return the plaintext that they complete.
@@ -64,20 +80,37 @@ class TlsSession:
             pass
         except ssl.SSLError as error:
             self.error = error
+        finally:
+            self.release_buffers()
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def encrypt(self, data: bytes | bytearray | memoryview[Any]) -> bytes:
         """Encrypt `data` and return the bytes to send, preceded by any pending protocol output."""
         view, offset = memoryview(data), 0
-        chunks: list[bytes] = []
-        while offset < len(view):
-            offset += self.session.write(view[offset : offset + _ENCRYPT_MAX_BYTES])
-            chunks.append(self.outgoing.read())
-        return b"".join(chunks) or self.take_pending_output()
+        chunks = [self.take_pending_output()] if self._pending_output else []
+        try:
+            while offset < len(view):
+                offset += self.session.write(view[offset : offset + _ENCRYPT_MAX_BYTES])
+                chunks.append(self.outgoing.read())
+        except BaseException:
+            self.release_buffers()
+            raise
+        return b"".join(chunks)
+
+    def release_buffers(self) -> None:
+        """Empty the shared buffers for the next session. Call this after each use of `session` that may leave bytes there.
+
+        Output is kept for `take_pending_output`. Input is left only after an error or close_notify, and is discarded.
+        """
+        if self.incoming.pending:
+            self.incoming.read()
+        if self.outgoing.pending:
+            self._pending_output += self.outgoing.read()
 
     def take_pending_output(self) -> bytes:
         """Remove and return the bytes that TLS itself needs to send: handshake messages, key updates and alerts."""
-        return self.outgoing.read() if self.outgoing.pending else b""
+        output, self._pending_output = self._pending_output, b""
+        return output
 
     def detach(self) -> None:
         """Mark this TLS session as taken over by a forked child, so that the parent sends no close_notify when it closes."""
@@ -89,6 +122,7 @@ class TlsSession:
             return b""
         with suppress(ssl.SSLError, OSError):
             self.session.unwrap()
+        self.release_buffers()
         return self.take_pending_output()
 
     def get_peer_names(self, field: str) -> list[str]:

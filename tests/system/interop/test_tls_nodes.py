@@ -20,6 +20,7 @@ from redis.retry import Retry
 
 from hashslot.cli.main import main
 from hashslot.node.net.transport import handshakes
+from hashslot.node.net.transport.encryption import TlsSession
 from hashslot.node.net.transport.handshakes import HandshakeTracker
 from tests.support.certificates import CertificateSet, create_certificates
 from tests.support.processes.ports import free_port
@@ -50,6 +51,44 @@ def test_client_can_send_large_values_and_pipelines_over_tls(kind: str, tmp_path
             pipeline.set(f"k{number}", number)
             pipeline.get(f"k{number}")
         assert pipeline.execute()[1::2] == [b"%d" % number for number in range(5000)]
+
+
+def test_idle_connections_keep_little_and_count_as_client_memory(tmp_path: Path, good: CertificateSet) -> None:
+    port, value, count = free_port(), b"x" * 300_000, 100
+    with start("hashslot", tmp_path, *good.build_server_options(port)) as node, ExitStack() as held:
+        before = node.client.info("memory")["used_memory_rss"]
+        for _ in range(count):
+            client = held.enter_context(node.connect(port=port, **good.build_client_options()))
+            assert client.set("k", value) and client.get("k") == value
+        assert node.client.info("memory")["used_memory_rss"] - before < count * 100_000
+        assert int(client.client_info()["tot-mem"]) >= int(node.client.client_info()["tot-mem"]) + 16_000
+
+
+def test_invalid_input_of_one_client_does_not_disturb_another(tmp_path: Path, good: CertificateSet) -> None:
+    """All connections pass their ciphertext through the same buffers."""
+    port, context = free_port(), ssl.create_default_context(cafile=good.authority)
+    with (
+        start("hashslot", tmp_path, *good.build_server_options(port)) as node,
+        node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.build_client_options()) as client,
+    ):
+        client_id = client.client_id()
+        context.check_hostname = False
+        for valid_requests in (0, 1, 3):
+            session = TlsSession(context, server_side=False)
+            with socket.create_connection(("127.0.0.1", port), 20) as plain:
+                reply = session.decrypt(b"")
+                while not session.ready:
+                    plain.sendall(session.take_pending_output())
+                    session.decrypt(plain.recv(1 << 16))
+                plain.sendall(session.encrypt(b"PING\r\n"))
+                while not reply:
+                    reply = session.decrypt(plain.recv(1 << 16))
+                requests = [session.encrypt(b"PING\r\n") for _ in range(valid_requests)]
+                plain.sendall(b"".join(requests) + b"\x17\3\3\0\x20" + bytes(1000))
+                with suppress(ConnectionError):
+                    while plain.recv(1 << 16):
+                        pass
+            assert client.client_id() == client_id
 
 
 def test_slow_reader_gets_all_data_and_a_clean_tls_shutdown(tmp_path: Path, good: CertificateSet) -> None:

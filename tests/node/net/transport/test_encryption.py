@@ -49,17 +49,40 @@ def test_protocol_is_told_when_the_write_buffer_fills_and_drains(good: Certifica
     assert calls == ["pause", "resume"]
 
 
-def test_large_write_arrives_intact_without_growing_the_buffer_of_openssl(good: CertificateSet) -> None:
-    """That buffer never shrinks, so each replication link would keep the memory of the largest value."""
+def connect_sessions(certificates: CertificateSet) -> tuple[TlsSession, TlsSession]:
+    """Return the server's and the client's session of a new connection, after their handshake."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(good.directory / "node.crt", good.directory / "node.key")
-    trusting = ssl.create_default_context(cafile=good.authority)
+    context.load_cert_chain(certificates.directory / "node.crt", certificates.directory / "node.key")
+    trusting = ssl.create_default_context(cafile=certificates.authority)
     trusting.check_hostname = False
-    sender = TlsSession(context, server_side=True)
-    receiver = TlsSession(trusting, server_side=False)
+    server = TlsSession(context, server_side=True)
+    client = TlsSession(trusting, server_side=False)
     for _ in range(3):
-        receiver.decrypt(sender.take_pending_output())
-        sender.decrypt(receiver.take_pending_output())
+        client.decrypt(server.take_pending_output())
+        server.decrypt(client.take_pending_output())
+    return server, client
+
+
+def test_sessions_share_their_buffers_without_mixing_their_bytes(good: CertificateSet) -> None:
+    """Partial records alternate with those of another connection, and with connections that fail or end early."""
+    random = Random(0)
+    pairs = [connect_sessions(good) for _ in range(2)]
+    values = [random.randbytes(50_000) for _ in pairs]
+    streams = [client.encrypt(value) for (_, client), value in zip(pairs, values, strict=True)]
+    received = [b"", b""]
+    for start in range(0, len(streams[0]), 7001):
+        for index, (server, _) in enumerate(pairs):
+            received[index] += server.decrypt(streams[index][start : start + 7001])
+            other, peer = connect_sessions(good)
+            other.decrypt((peer.create_close_notify() if index else b"") + b"\x17\3\3\0\x20" + bytes(1000))
+            assert other.ended if index else other.error and other.take_pending_output()
+    assert received == values
+    assert pairs[0][0].incoming is pairs[1][0].incoming and pairs[0][0].outgoing is pairs[1][0].outgoing
+
+
+def test_large_write_arrives_intact_without_growing_the_buffer_of_openssl(good: CertificateSet) -> None:
+    """That buffer never shrinks, so the node would keep the memory of the largest value."""
+    sender, receiver = connect_sessions(good)
     outgoing = sender.outgoing
     sizes: list[int] = []
 
