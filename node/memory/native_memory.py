@@ -48,8 +48,7 @@ class AllocatorAccounting:
 
     def count_idle(self) -> int:
         """Return the bytes lost to fragmentation: those that the native heap holds but does not use."""
-        live, held = core.heap_usage()
-        return held - live
+        return core.count_heap_gaps()
 
     def recheck_documents(self) -> None:
         """Do nothing: the allocator's count already reflects any change in the size of JSON documents."""

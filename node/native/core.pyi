@@ -133,6 +133,9 @@ def run_handler(keyspace: Any, args: list[bytes], *more: Any, **options: Any) ->
 def heap_usage() -> tuple[int, int]:
     """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
 
+def count_heap_gaps() -> int:
+    """Return the resident bytes that are free between the heap's blocks, including those of Python's objects."""
+
 def count_python_allocations(only_wrap: bool) -> None:
     """Include Python's allocations in `allocated_bytes` from now on."""
 

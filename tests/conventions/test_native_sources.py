@@ -23,6 +23,10 @@ COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 
 WITHOUT_PUBLIC_API = {
     ("commands/key_changes.c", "PyListObject"): "No function returns a list's capacity, and undoing must not allocate.",
+    **{
+        ("store/defrag_objects.c", name): "No function reallocates the storage of a list or dict, and a copy may reuse it."
+        for name in ("PyListObject", "ob_item", "PyDictObject", "ma_keys", "ma_values")
+    },
 }
 
 

@@ -184,8 +184,7 @@ bool graph_search(Graph *g, const char *vector, size_t effort, PointFilter accep
 /* Return the allocation size for `capacity` links. */
 static size_t links_bytes(size_t capacity) { return sizeof(Links) + capacity * sizeof(Point *); }
 
-/* Return the allocation size of a point with its vector. */
-static size_t point_bytes(const Graph *g, uint32_t layers) { return sizeof(Point) + layers * sizeof(Links *) + g->size; }
+size_t graph_point_bytes(const Graph *g, uint32_t layers) { return sizeof(Point) + layers * sizeof(Links *) + g->size; }
 
 /* Return the maximum number of links per point in a layer. The lowest layer allows twice as many. */
 static size_t max_links(const Graph *g, uint32_t level) { return level ? g->width : 2 * g->width; }
@@ -359,7 +358,7 @@ static void check_graph(const Graph *g) {
         const Point *p = g->points[i];
         assert(p->index == i && p->layers <= g->entry->layers);
         top_layer_counts[p->layers - 1]++;
-        bytes += point_bytes(g, p->layers);
+        bytes += graph_point_bytes(g, p->layers);
         for (uint32_t level = 0; level < p->layers; level++)
             if (p->links[level]) bytes += links_bytes(p->links[level]->capacity);
     }
@@ -376,14 +375,14 @@ Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t la
         g->points = points;
         g->capacity = capacity;
     }
-    Point *p = PyMem_Calloc(1, point_bytes(g, layers));
+    Point *p = PyMem_Calloc(1, graph_point_bytes(g, layers));
     if (!p) return NULL;
     p->id = id;
     p->layers = layers;
     p->index = (uint32_t)g->count;
     memcpy(point_vector(p), vector, g->size);
     g->points[g->count++] = p;
-    g->bytes += point_bytes(g, layers);
+    g->bytes += graph_point_bytes(g, layers);
     g->top_layer_counts[layers - 1]++;
     if (!g->entry || layers > g->entry->layers) g->entry = p;
     return p;
@@ -418,7 +417,7 @@ static void free_point(Graph *g, Point *p) {
         if (p->links[level]) g->bytes -= links_bytes(p->links[level]->capacity);
         PyMem_Free(p->links[level]);
     }
-    g->bytes -= point_bytes(g, p->layers);
+    g->bytes -= graph_point_bytes(g, p->layers);
     PyMem_Free(p);
 }
 
@@ -451,6 +450,19 @@ bool graph_remove(Graph *g, Point *p) {
     return !failed;
 }
 
+void graph_move_point(Graph *g, Point *from, Point *to) {
+    memcpy(to, from, graph_point_bytes(g, from->layers));
+    g->points[to->index] = to;
+    if (g->entry == from) g->entry = to;
+    for (uint32_t level = 0; level < to->layers; level++)
+        for (uint32_t i = 0; i < links_count(to, level); i++) {
+            Point **back = to->links[level]->to[i]->links[level]->to;
+            while (*back != from) back++;
+            *back = to;
+        }
+    PyMem_Free(from);
+}
+
 bool graph_copy(const Graph *g, Graph *copy) {
     *copy = *g;
     copy->count = copy->capacity = copy->bytes = 0;
@@ -459,7 +471,7 @@ bool graph_copy(const Graph *g, Graph *copy) {
     if (!copy->points) return false;
     copy->capacity = g->count + 1;
     for (size_t n = 0; n < g->count; n++) {
-        size_t size = point_bytes(g, g->points[n]->layers);
+        size_t size = graph_point_bytes(g, g->points[n]->layers);
         Point *p = PyMem_Malloc(size);
         if (!p) return false;
         memcpy(p, g->points[n], size);

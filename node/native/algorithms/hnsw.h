@@ -91,6 +91,12 @@ int graph_is_consistent(const Graph *g);
 /* Remove and free a point, and link its former neighbors to each other. Return false if out of memory. */
 bool graph_remove(Graph *g, Point *p);
 
+/* Return the allocation size of a point with `layers` layers, including its vector. */
+size_t graph_point_bytes(const Graph *g, uint32_t layers);
+
+/* Move a point to `to`, a new block of graph_point_bytes from PyMem_Malloc, and free the old block. */
+void graph_move_point(Graph *g, Point *from, Point *to);
+
 /* Copy a graph into the empty graph `copy`. Return false if out of memory. */
 bool graph_copy(const Graph *g, Graph *copy);
 

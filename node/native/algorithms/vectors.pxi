@@ -206,3 +206,58 @@ cdef class NativeVectorGraph:
         while freed < count and self.pages:
             freed += len(self.pages.popitem()[1])
         return [] if self.graph.count else None
+
+    cdef int move_point(self, Point *point) except -1:
+        """Move the blocks of a point that defragmentation is evacuating."""
+        cdef uint32_t level
+        cdef Point *moved
+        for level in range(point.layers):
+            point.links[level] = <Links *>heap_move_pinned(point.links[level])
+        if not heap_should_move_pinned(point):
+            return 0
+        moved = <Point *>PyMem_Malloc(graph_point_bytes(&self.graph, point.layers))
+        try:
+            self.register_point(point.id, moved)
+        except MemoryError:
+            PyMem_Free(moved)
+            return 0
+        graph_move_point(&self.graph, point, moved)
+        return 0
+
+
+cdef extern from "store/heap.h":
+    bint heap_should_move_pinned(const void *ptr)
+    void *heap_move_pinned(void *ptr)
+
+cdef extern from "store/defrag_objects.h":
+    ctypedef struct ObjectWalk:
+        int64_t budget
+    ctypedef bint (*ChildVisitor)(ObjectWalk *walk, object owner, Py_ssize_t *position, int depth) noexcept
+    bint defrag_child(ObjectWalk *walk, PyObject **reference, int depth)
+    void defrag_register_graph(PyTypeObject *cls, ChildVisitor visit)
+
+cdef enum:
+    POINT_MOVE_COST = 20  # in the unit of `ObjectWalk.budget`; each neighbor must be updated
+
+
+cdef bint visit_graph(ObjectWalk *walk, object owner, Py_ssize_t *position, int depth) noexcept:
+    """Move the points of a NativeVectorGraph, and then its pages. Implements `ChildVisitor`."""
+    cdef NativeVectorGraph graph = <NativeVectorGraph>owner
+    graph.graph.points = <Point **>heap_move_pinned(graph.graph.points)
+    while <size_t>position[0] < graph.graph.count:
+        graph.move_point(graph.graph.points[position[0]])
+        position[0] += 1
+        walk.budget -= POINT_MOVE_COST
+        if walk.budget <= 0:
+            return False
+    # Cython does not reveal where it keeps an attribute, so `pages` owns the reference meanwhile.
+    cdef PyObject *pages = <PyObject *>graph.pages
+    Py_INCREF(graph.pages)
+    graph.pages = None
+    cdef bint is_done = defrag_child(walk, &pages, depth + 1)
+    graph.pages = <dict>pages
+    Py_DECREF(graph.pages)
+    return is_done
+
+
+defrag_register_graph(<PyTypeObject *>NativeVectorGraph, visit_graph)

@@ -40,8 +40,7 @@ cdef extern from "store/table.h" nogil:
         uint64_t snapshot_bits
         uint64_t visited_bits
         uint32_t clock, lfu_factor, lfu_decay
-        int touch_on_write
-        bint touch_on_lookup
+        bint registered, touch_on_write, touch_on_lookup
         size_t table_bytes
     Entry *bucket_entry(uint64_t bucket)
     Table *table_leaf(Table *t, uint64_t *hash)
@@ -197,7 +196,7 @@ cdef extern from "store/zset_table.h":
     Entry *tree_entry(const TreeCursor *cursor)
     bint tree_step(TreeCursor *cursor, int step)
     bint tree_free_leaves(ZsetTree *tree, int64_t count)
-    void zset_table_init(ZsetTableStruct *t, SlotTables *members, PyObject *owner)
+    void zset_table_init(ZsetTableStruct *t, SlotTables *members, PyObject *owner, PyTypeObject *type)
     Entry *zset_table_find(const ZsetTableStruct *t, const Slice *member)
     Entry *zset_table_stage_put(ZsetTableStruct *t, const Slice *member, double score, size_t payload_size)
     void zset_table_remove(ZsetTableStruct *t, Entry *e)

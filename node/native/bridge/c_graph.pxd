@@ -39,6 +39,8 @@ cdef extern from "algorithms/hnsw.h":
     bint graph_add_link(CGraph *g, Point *a, Point *b, uint32_t level)
     bint graph_is_consistent(const CGraph *g)
     bint graph_remove(CGraph *g, Point *p)
+    size_t graph_point_bytes(const CGraph *g, uint32_t layers)
+    void graph_move_point(CGraph *g, Point *old, Point *to)
     bint graph_copy(const CGraph *g, CGraph *copy)
     void graph_free_some(CGraph *g, size_t count)
     void graph_free(CGraph *g)

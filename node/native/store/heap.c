@@ -9,6 +9,9 @@
 
 int64_t heap_live, heap_python_live, heap_resident;
 uint64_t heap_failures;
+static int64_t pinned_gaps; /* the bytes of the free blocks between the pinned ones */
+
+int64_t heap_count_gaps(void) { return heap_resident - (heap_live - heap_python_live) + pinned_gaps; }
 
 #ifndef MAP_ANONYMOUS
 #define MAP_ANONYMOUS MAP_ANON
@@ -132,8 +135,9 @@ typedef char chunk_header_fits[sizeof(Chunk) <= CHUNK_HEADER ? 1 : -1];
 
 /* Per size class, the chunks that have a free block. The class of a pinned chunk is its size class plus CLASSES. */
 static Chunk *open_chunks[2 * CLASSES];
-static Chunk *evacuating; /* the chunks that defragmentation is emptying */
-static Chunk *evacuated;  /* those that it has emptied; they are unmapped a few at a time */
+static Chunk *evacuating;       /* the chunks that defragmentation is emptying */
+static Chunk *evacuated;        /* those that it has emptied; they are unmapped a few at a time */
+static int64_t evacuated_bytes; /* the resident bytes of the chunks that the current pass has emptied */
 
 /* Return the chunk that contains a block. */
 static inline Chunk *containing_chunk(const void *block) {
@@ -222,6 +226,7 @@ static inline void *take_block(size_t size, int pinned) {
         UNPOISON(block, sizeof block);
         memcpy(&chunk->free_list, block, sizeof block);
         POISON(block, sizeof block);
+        if (pinned) pinned_gaps -= chunk->size;
     } else {
         block = (char *)chunk + chunk->touched;
         chunk->touched += chunk->size;
@@ -264,6 +269,7 @@ static inline int is_worth_retaining(const Chunk *chunk) {
 /* Unmap an empty chunk, unless it is worth retaining. */
 static void release_chunk(Chunk *chunk) {
     if (chunk->class < CLASSES) heap_resident -= chunk->touched - CHUNK_HEADER;
+    else pinned_gaps -= chunk->touched - CHUNK_HEADER;
     if (is_worth_retaining(chunk)) {
         chunk->free_list = NULL;
         chunk->touched = CHUNK_HEADER;
@@ -272,6 +278,13 @@ static void release_chunk(Chunk *chunk) {
     chunk_list_remove(chunk->is_evacuating ? &evacuated : &open_chunks[chunk->class], chunk);
     if (chunk->class >= CLASSES) set_pinned(chunk, 0);
     unmap_pages(chunk, CHUNK_SIZE);
+}
+
+/* Queue a chunk that evacuation has emptied for heap_release_evacuated. */
+static void finish_evacuation(Chunk *chunk) {
+    chunk_list_remove(&evacuating, chunk);
+    chunk_list_add(&evacuated, chunk);
+    evacuated_bytes += chunk->touched - CHUNK_HEADER;
 }
 
 void *heap_alloc(size_t size) { return size > BLOCK_MAX ? alloc_large(size) : take_block(size, 0); }
@@ -286,10 +299,8 @@ void heap_free(void *block, size_t size) {
     assert(chunk->class == size_class(size));
     return_block(chunk, block);
     if (chunk->live) return;
-    if (chunk->is_evacuating) {
-        chunk_list_remove(&evacuating, chunk);
-        chunk_list_add(&evacuated, chunk);
-    } else release_chunk(chunk);
+    if (chunk->is_evacuating) finish_evacuation(chunk);
+    else release_chunk(chunk);
 }
 
 /* Pinned blocks --------------------------------------------------------------------------------------------------------- */
@@ -309,9 +320,11 @@ int heap_free_pinned(void *block) {
     if (!is_pinned(block)) return 0;
     Chunk *chunk = containing_chunk(block);
     heap_python_live -= chunk->size;
+    pinned_gaps += chunk->size;
     return_block(chunk, block);
     if (chunk->live || chunk->is_idle || is_worth_retaining(chunk)) return 1;
-    if (idle_count == IDLE_MAX) release_chunk(chunk);
+    if (chunk->is_evacuating) finish_evacuation(chunk);
+    else if (idle_count == IDLE_MAX) release_chunk(chunk);
     else (idle_chunks[idle_count++] = chunk)->is_idle = 1;
     return 1;
 }
@@ -338,25 +351,49 @@ static void select_for_evacuation(unsigned class) {
         chunks_by_fill[fill_level(chunk)]++;
         free_blocks += chunk->capacity - chunk->live;
     }
-    uint64_t remaining = free_blocks / ((CHUNK_SIZE - CHUNK_HEADER) / class_size(class));
+    uint64_t remaining = free_blocks / ((CHUNK_SIZE - CHUNK_HEADER) / class_size(class % CLASSES));
     for (unsigned fill = 0; remaining; fill++)
         for (Chunk *chunk = chunks_by_fill[fill] ? open_chunks[class] : NULL, *next; chunk && remaining; chunk = next) {
             next = chunk->next;
             if (fill_level(chunk) != fill) continue;
             chunk_list_remove(&open_chunks[class], chunk);
-            /* No heap_free will ever release a retained chunk, because it is empty already. */
-            chunk_list_add(chunk->live ? &evacuating : &evacuated, chunk);
+            chunk_list_add(&evacuating, chunk);
             chunk->is_evacuating = 1;
+            /* No heap_free will ever release a retained chunk, because it is empty already. */
+            if (!chunk->live) finish_evacuation(chunk);
             remaining--;
         }
 }
 
 int heap_begin_defrag(void) {
-    for (unsigned class = 0; class < CLASSES; class++) select_for_evacuation(class);
+    heap_release_idle(); /* an idle chunk must not be selected, and a selected one never becomes idle */
+    evacuated_bytes = 0;
+    for (unsigned class = 0; class < 2 * CLASSES; class++) select_for_evacuation(class);
     return evacuating != NULL;
 }
 
 int heap_should_move(const void *block, size_t size) { return size <= BLOCK_MAX && containing_chunk(block)->is_evacuating; }
+
+void *heap_move(void *block, size_t size) {
+    void *to = heap_should_move(block, size) ? heap_alloc(size) : NULL;
+    if (!to) return block;
+    memcpy(to, block, size);
+    heap_free(block, size);
+    return to;
+}
+
+bool heap_should_move_pinned(const void *ptr) { return is_pinned(ptr) && containing_chunk(ptr)->is_evacuating; }
+
+void *heap_move_pinned(void *ptr) {
+    if (!heap_should_move_pinned(ptr)) return ptr;
+    const Chunk *chunk = containing_chunk(ptr);
+    size_t size = chunk->size, offset = (size_t)((char *)ptr - (const char *)chunk - CHUNK_HEADER) % size;
+    char *from = (char *)ptr - offset, *to = heap_alloc_pinned(size);
+    if (!to) return ptr;
+    memcpy(to, from, size);
+    heap_free_pinned(from);
+    return to + offset;
+}
 
 int heap_release_evacuated(void) {
     enum { CHUNKS_PER_STEP = 8 };
@@ -367,13 +404,11 @@ int heap_release_evacuated(void) {
 }
 
 int64_t heap_end_defrag(void) {
-    int64_t free_bytes = 0;
     while (evacuating) {
         Chunk *chunk = evacuating;
-        free_bytes += chunk->touched - CHUNK_HEADER - chunk->live * chunk->size;
         chunk_list_remove(&evacuating, chunk);
         chunk->is_evacuating = 0;
         chunk_list_add(&open_chunks[chunk->class], chunk);
     }
-    return free_bytes;
+    return evacuated_bytes;
 }

@@ -2,8 +2,9 @@
  *
  * Blocks of one size class share chunks of 256 KB. A block has no header, so the caller passes its size when freeing it.
  * After many blocks have been freed, the remaining ones can be compacted (store/defrag.c), so that whole chunks return to
- * the operating system. Python's objects cannot be moved, so they are "pinned" blocks in chunks of their own. A block
- * larger than BLOCK_MAX gets its own mapping. Not thread-safe: callers hold the GIL. */
+ * the operating system. Python's objects are "pinned" blocks in chunks of their own, because only those that belong to a
+ * value can be moved (store/defrag_objects.h). A block larger than BLOCK_MAX gets its own mapping. Not thread-safe: callers
+ * hold the GIL. */
 #ifndef HASHSLOT_STORE_HEAP_H
 #define HASHSLOT_STORE_HEAP_H
 
@@ -18,6 +19,9 @@ extern int64_t heap_live;        /* bytes in all allocated blocks, rounded up to
 extern int64_t heap_python_live; /* the part of heap_live that Python has allocated (store/python_allocator.h) */
 extern int64_t heap_resident;    /* the rest of heap_live plus the free blocks in between */
 extern uint64_t heap_failures;   /* how often the operating system has refused memory, for this heap or a Buffer */
+
+/* Return the resident bytes that are free between blocks, pinned or not. */
+int64_t heap_count_gaps(void);
 
 /* Allocate a 16-byte aligned block. Return NULL if out of memory. */
 void *heap_alloc(size_t size);
@@ -61,13 +65,23 @@ int heap_begin_defrag(void);
 /* Return whether a block is in a chunk that is being evacuated. */
 int heap_should_move(const void *block, size_t size);
 
+/* Move a block from heap_alloc if it should move and memory is available. Return its address. */
+void *heap_move(void *block, size_t size);
+
+/* Return whether `ptr`, which may come from any allocator, points into a pinned block that is being evacuated. */
+bool heap_should_move_pinned(const void *ptr);
+
+/* Like heap_move, for the pinned block that `ptr` points into, if any. Return the new address of that byte. */
+void *heap_move_pinned(void *ptr);
+
 /* Unmap a few of the chunks that evacuation has emptied. Return whether there were any.
  *
  * Entries are moved in hash order, so every chunk keeps some until the very end of a pass, and then all become empty at
  * once. Unmapping them there would stall the event loop in proportion to the memory recovered. */
 int heap_release_evacuated(void);
 
-/* Make the selected chunks that are not empty yet available for allocation again. Return their free bytes. */
+/* Make the selected chunks that are not empty yet available for allocation again. Return the bytes that the
+ * others have given back. */
 int64_t heap_end_defrag(void);
 
 #endif

@@ -82,6 +82,7 @@ cdef Entry *new_entry_like(const Entry *e, unsigned kind, size_t size, int64_t e
 
 cdef extern from "store/heap.h":
     int64_t heap_python_live, HEAP_EXHAUSTED
+    int64_t heap_count_gaps()
     void heap_release_idle()
     void heap_restore_reserve()
 
@@ -117,6 +118,11 @@ def is_heap_exhausted():
 def heap_usage():
     """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
     return heap_live - heap_python_live, heap_resident
+
+
+def count_heap_gaps():
+    """Return the resident bytes that are free between the heap's blocks, including those of Python's objects."""
+    return heap_count_gaps()
 
 
 def release_step():
@@ -189,7 +195,7 @@ cdef class KeyTables:
     def get_key_at(self, uint64_t index, hidden=()):
         """Return the key at position `index`, counting from 0 and skipping the slots in `hidden`."""
         cdef uint32_t slot = 0
-        if not hidden and index < self.slots.key_count and self.free_iterator.slots == NULL:
+        if not hidden and index < self.slots.key_count and self.slots.registered:
             return entry_to_key(slots_nth(&self.slots, index))
         for slot in range(self.slots.count if hidden else 0):
             if self.slots.tables[slot].count and slot not in hidden:
@@ -209,12 +215,13 @@ cdef class KeyTables:
         cdef Entry *e
         if not self.slots.key_count:
             return None
-        if self.free_iterator.slots == NULL:
-            defrag_unregister(&self.slots)
-            self.free_iterator = iterator_at(&self.slots, 0, self.slots.count, 0)
-            self.free_iterator.frees_tables = 1
+        defrag_unregister(&self.slots)
+        cdef TableIterator it = iterator_at(
+            &self.slots, self.free_cursor & 16383, self.slots.count, self.free_cursor >> CURSOR_SLOT_BITS << CURSOR_SHIFT
+        )
+        it.frees_tables = 1
         while count > 0:
-            bucket = iterator_next(&self.free_iterator)
+            bucket = iterator_next(&it)
             if bucket == NULL:
                 break
             e = bucket_entry(bucket[0])
@@ -226,6 +233,7 @@ cdef class KeyTables:
             count -= 1
             if not count & 3 and ticks_ns() > until:
                 break
+        self.free_cursor = it.hash >> CURSOR_SHIFT << CURSOR_SLOT_BITS | it.slot
         return objects
 
 

@@ -134,6 +134,9 @@ typedef struct {
 typedef struct SlotTables {
     Table *tables;
     uint32_t count;                     /* number of slots: 16384, or 1 outside cluster mode */
+    bool registered;                    /* whether it is in the list of store/defrag.c; false once it is being freed */
+    bool touch_on_write;                /* under an LRM policy, only a modification counts as an access */
+    bool touch_on_lookup;               /* whether each lookup by Python is an access (node/memory/key_access.py) */
     uint64_t key_count, expiring_count; /* all keys, and keys with an expiry time */
     int64_t earliest_expiry;            /* no key expires before this, except those that active expiry has yet to visit */
     uint64_t snapshot_bits;             /* bits of the running snapshots, plus BUCKET_ADDRESS while one runs without a bit */
@@ -142,11 +145,8 @@ typedef struct SlotTables {
     uint32_t clock;                      /* the access clock for a key that is accessed now; 0 if accesses are not tracked */
     uint32_t lfu_factor;                 /* lfu-log-factor + 1 under an LFU policy, otherwise 0 */
     uint32_t lfu_decay;                  /* lfu-decay-time */
-    int touch_on_write;                  /* under an LRM policy, only a modification counts as an access */
-    int touch_on_lookup;                 /* whether each lookup by Python is an access (node/memory/key_access.py) */
     uint32_t *group_counts; /* keys per group of 128 slots, to find the n-th key quickly; NULL if there is one slot */
     struct SlotTables *next, *prev;     /* links in the list of all instances (store/defrag.c) */
-    int registered;                     /* whether it is in that list; false once it is being freed */
     struct EvictionPool *eviction_pool; /* state of store/eviction.c; NULL until the first eviction */
     size_t table_bytes;                 /* the sum of table_bytes() over all slots */
     /* If set, defragmentation calls this after it has copied an entry and before it frees the original. */
@@ -306,11 +306,14 @@ uint64_t *iterator_next(TableIterator *it);
 
 /* Run one step of defragmentation, examining about `max_buckets` buckets. Return whether there is more to do.
  *
- * If much memory is free between entries, this moves entries out of the emptiest chunks (store/heap.h). Call it only
- * between event-loop iterations. */
+ * If much memory is free between entries, this moves entries and their Python objects out of the emptiest chunks
+ * (store/heap.h). Call it only between event-loop iterations. */
 int defrag_tables(int64_t max_buckets);
 
 /* Include these tables in defragmentation. */
 void defrag_register(SlotTables *s);
+
+/* Update defragmentation after the structure `to` has been moved from the address `from`. */
+void defrag_relink(const SlotTables *from, SlotTables *to);
 
 #endif

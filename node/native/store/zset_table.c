@@ -6,6 +6,7 @@
 
 enum { STAGED_FOR_REMOVAL = 1 }; /* a flag in the bits for the kind of an entry, which are otherwise 0 here */
 
+PyTypeObject *zset_table_type;
 Py_ssize_t zset_table_offset;
 static ptrdiff_t offset_from_members; /* from the SlotTables of a core.ZsetTable object to its ZsetTable */
 
@@ -13,9 +14,10 @@ static void on_entry_moved(SlotTables *members, const Entry *from, Entry *to) {
     tree_replace(&((ZsetTable *)(void *)((char *)members + offset_from_members))->tree, from, to);
 }
 
-void zset_table_init(ZsetTable *t, SlotTables *members, PyObject *owner) {
+void zset_table_init(ZsetTable *t, SlotTables *members, PyObject *owner, PyTypeObject *type) {
     t->members = members;
     members->on_entry_moved = on_entry_moved;
+    zset_table_type = type;
     zset_table_offset = (char *)t - (char *)owner;
     offset_from_members = (char *)t - (char *)members;
 }

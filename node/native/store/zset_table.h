@@ -16,11 +16,12 @@ typedef struct {
     struct ZsetSnapshot *snapshots; /* the running snapshots, newest first */
 } ZsetTable;
 
-/* The offset of the ZsetTable in a core.ZsetTable object. Valid once such an object exists. */
+/* The type core.ZsetTable, and the offset of the ZsetTable in its instances. Valid once such an object exists. */
+extern PyTypeObject *zset_table_type;
 extern Py_ssize_t zset_table_offset;
 
-/* Initialize the zeroed table of a new core.ZsetTable object, `owner`. */
-void zset_table_init(ZsetTable *t, SlotTables *members, PyObject *owner);
+/* Initialize the zeroed table of `owner`, a new instance of `type`, which is core.ZsetTable. */
+void zset_table_init(ZsetTable *t, SlotTables *members, PyObject *owner, PyTypeObject *type);
 
 /* Return the table of an instance of core.ZsetTable. */
 static inline ZsetTable *object_zset_table(PyObject *object) {

@@ -17,7 +17,7 @@ cdef class ZsetTable(KeyTables):
     def __cinit__(self):
         if not slots_init(&self.slots, 1):
             raise MemoryError
-        zset_table_init(&self.table, &self.slots, <PyObject *>self)
+        zset_table_init(&self.table, &self.slots, <PyObject *>self, <PyTypeObject *>ZsetTable)
 
     def __dealloc__(self):
         tree_free_leaves(&self.table.tree, 1 << 62)

@@ -342,6 +342,17 @@ void tree_replace(ZsetTree *tree, const Entry *from, Entry *to) {
     }
 }
 
+int64_t tree_move_nodes(ZsetTree *tree, int64_t rank) {
+    int64_t below = 0;
+    for (TreeNode **link = &tree->root;;) {
+        TreeNode *node = *link = heap_move(*link, node_size((*link)->is_leaf));
+        if (node->is_leaf) return below + node->count;
+        Branch *child = branches(node);
+        for (; rank >= below + child->total; child++) below += child->total;
+        link = &child->node;
+    }
+}
+
 /* Free the last leaves below `node` while *budget lasts. Return whether `node` itself was freed. */
 static int free_subtree(ZsetTree *tree, TreeNode *node, int64_t *budget) {
     for (; !node->is_leaf && node->count; node->count--)

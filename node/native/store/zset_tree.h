@@ -83,6 +83,9 @@ static inline int tree_step(TreeCursor *cursor, int step) {
 /* Make the tree refer to `to`, a copy of its entry `from`. */
 void tree_replace(ZsetTree *tree, const Entry *from, Entry *to);
 
+/* Apply heap_move to the nodes on the path to `rank`, which must exist. Return the rank at which the next leaf starts. */
+int64_t tree_move_nodes(ZsetTree *tree, int64_t rank);
+
 /* Free up to `count` leaves of a tree that is being dropped, without reading entries. Return whether any remain. */
 int tree_free_leaves(ZsetTree *tree, int64_t count);
 

@@ -6,7 +6,7 @@ from c_engine cimport *
 # store/keyspace.pxi
 cdef class KeyTables:
     cdef SlotTables slots
-    cdef TableIterator free_iterator  # progress of incremental freeing
+    cdef uint64_t free_cursor  # where incremental freeing resumes, in the format of a SCAN cursor
 
     cdef list read_page(self, TableIterator *it, Py_ssize_t count, hidden)
     cdef list free_some(self, int64_t count)

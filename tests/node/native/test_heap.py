@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import gc
 import random
+import subprocess
+import sys
 from itertools import pairwise
 
 import psutil
+import pytest
 
 from hashslot.node.protocol.resp import encode_request
+from tests.node.native import compaction_trial
+from tests.node.native.handler_comparison import seeded_random
 from tests.support.engines.connections import ServedNode, SocketClient, core
 
 SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
@@ -76,6 +81,47 @@ def test_empty_chunks_do_not_pile_up_over_many_defragmentation_passes() -> None:
             has_more = core.defrag_step(10_000)
         mapped.append(psutil.Process().memory_info().vms)
     assert mapped[-1] - mapped[1] < 20 << 20
+
+
+@pytest.mark.real
+def test_compaction_closes_the_gaps_between_values_of_every_type() -> None:
+    command = [sys.executable, "-m", compaction_trial.__name__, *compaction_trial.TRIALS]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=300)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+def test_values_stay_intact_if_they_change_between_the_steps_of_a_compaction() -> None:
+    rng = seeded_random("changes during compaction")
+    wire = ServedNode(native=True).connect()
+    lists: dict[int, list[str]] = {number: [] for number in range(8)}
+    scores: dict[int, set[str]] = {number: set() for number in range(8)}
+
+    def add(number: int) -> None:
+        texts = [f"{rng.random():.10f}" * 80 for _ in range(20)]
+        wire.execute(f"RPUSH l{number} {' '.join(texts)}", f"ZADD z{number} {' '.join(f'1 {text}' for text in texts)}")
+        lists[number] += texts
+        scores[number].update(texts)
+
+    for step in range(1600):
+        add(step % 8)
+    wire.execute("DEL " + " ".join(f"l{number} z{number}" for number in range(2, 8)))
+    steps = 0
+    while core.defrag_step(20):
+        steps += 1
+        if steps < 500:
+            number = rng.randrange(2)
+            wire.execute(f"LPOP l{number}", f"ZREM z{number} {lists[number][0]}")
+            scores[number].remove(lists[number].pop(0))
+            if rng.random() < 0.1:
+                add(number)
+
+    def read_all(command: str, count: int) -> list[str]:
+        pages = [wire.execute(f"{command} {start} {start + 99}") for start in range(0, count + 1, 100)]
+        return [text for page in pages for text in page.decode().split()[2::2]]
+
+    for number in range(2):
+        assert read_all(f"LRANGE l{number}", len(lists[number])) == lists[number]
+        assert read_all(f"ZRANGE z{number}", len(scores[number])) == sorted(scores[number])
 
 
 def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:
