@@ -52,7 +52,6 @@ def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -
     if expiry_ms is not None:
         ctx.set_expiry(key, expiry_ms)
     if type(value) is Hash and value.expiries is not None:
-        value.expiries.scheduled_ms = None
         ctx.node.expiry.schedule_fields(ctx.database, key, value)
 
 

@@ -17,7 +17,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.keyspace.dict_keyspace import DictKeyspace
-from hashslot.node.keyspace.field_expiry_queue import Check, FieldExpiryQueue
+from hashslot.node.keyspace.field_expiry_schedule import FieldExpirySchedule
 from hashslot.node.keyspace.scan import DictScanner
 from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.native.choice import prefer_native
@@ -90,7 +90,7 @@ class Database:
 
     __slots__ = (
         "_due_hidden_hashes",
-        "_field_expiry_queue",
+        "_field_schedule",
         "_limits",
         "_listings",
         "_ttl_estimate",
@@ -119,7 +119,7 @@ class Database:
         self.hidden: set[int] = set()
         """Slots whose keys must not be seen or counted, because they are still being imported or have been exported."""
         self._listings = DictScanner()
-        self._field_expiry_queue = FieldExpiryQueue()
+        self._field_schedule = FieldExpirySchedule()
         self._due_hidden_hashes: list[bytes] = []
         """Hashes that came due while their slot was hidden. Nothing expires in hidden slots."""
 
@@ -212,32 +212,28 @@ class Database:
 
         Return that time as Unix time in ms, or None if no field has an expiry time.
         """
-        expiries = value.expiries
-        next_ms = None if expiries is None else expiries.find_next_expiry_ms()
-        if expiries is None or next_ms is None:
-            return None
-        if expiries.scheduled_ms is None or next_ms < expiries.scheduled_ms:
-            expiries.scheduled_ms = next_ms
-            self._field_expiry_queue.push((next_ms, key), self._is_current)
+        next_ms = None if value.expiries is None else value.expiries.find_next_expiry_ms()
+        if next_ms is not None:
+            self._field_schedule.add(key, next_ms)
         return next_ms
 
-    def _is_current(self, check: Check) -> bool:
-        """Return whether the queued field expiry `check` is still valid: its hash exists and is scheduled for that time."""
-        when_ms, key = check
+    def _has_field_ttls(self, key: bytes) -> bool:
+        """Return whether `key` holds a hash that has a field with a TTL."""
         value = self.data.get_object(self.get_slot(key), key)
-        return type(value) is Hash and value.expiries is not None and value.expiries.scheduled_ms == when_ms
+        return type(value) is Hash and value.expiries is not None and value.expiries.find_next_expiry_ms() is not None
 
     def estimate_expiring_hashes(self) -> int:
         """Return the number of hashes that have field TTLs (`subexpiry` in INFO). Above 500, it is an estimate."""
-        if self._field_expiry_queue.next_ms is None:
-            return 0
+        return self._field_schedule.estimate_current(self._has_field_ttls)
 
-        def has_ttls(check: Check) -> bool:
-            """Return whether the queued (time, key) entry `check` is still valid, and its hash has a field with a TTL."""
-            key = check[1]
-            return self._is_current(check) and bool(self.data.get_object(self.get_slot(key), key).expiries.by_field)
+    def check_field_schedule(self) -> None:
+        """Begin a sweep of the schedule of field expiry, if many of its hashes have been deleted. Called periodically."""
+        if self._field_schedule.next_ms is not None:
+            self._field_schedule.begin_sweep_if_needed(self._has_field_ttls)
 
-        return self._field_expiry_queue.estimate_current(has_ttls)
+    def sweep_field_schedule(self) -> bool:
+        """Run one short step of that sweep, if there is one. Return whether there is more to do."""
+        return self._field_schedule.sweep_step(self._has_field_ttls)
 
     def estimate_average_ttl_ms(self, now_ms: int) -> int:
         """Return the average TTL of a sample of the keys that have one (`avg_ttl` in INFO).
@@ -260,31 +256,28 @@ class Database:
     @property
     def next_field_expiry_ms(self) -> int | None:
         """The earliest time at which a hash field may expire, as Unix time in ms; None if nothing is scheduled."""
-        return self._field_expiry_queue.next_ms
+        return self._field_schedule.next_ms
 
     def pop_due_hash(self, now_ms: int) -> tuple[bytes, Hash] | None:
         """Return the next (key, hash) that is scheduled for a check of its expired fields by `now_ms`, or None.
 
         The hash is taken off the schedule until `schedule_field_expiry` is called for it again.
         """
-        while (check := self._field_expiry_queue.pop_due(now_ms)) is not None:
-            if self._is_current(check):
-                key = check[1]
-                value = self.get_mapping(key)[key]
-                value.expiries.scheduled_ms = None
+        while (key := self._field_schedule.pop_due(now_ms)) is not None:
+            if self._has_field_ttls(key):
                 if self.hidden and self.get_slot(key) in self.hidden:
                     self._due_hidden_hashes.append(key)
                     continue
-                return key, value
+                return key, self.get_mapping(key)[key]
         return None
 
     def clear(self) -> list[Any]:
         """Remove all keys, and return the old containers so that the caller can decide when to free them."""
         for walker in self.walkers:
             walker.before_flush(self)
-        dropped = [self.data, *self._listings.clear()]
+        dropped = [self.data, self._field_schedule, *self._listings.clear()]
         self._reset_keyspace(self.data)
-        self._field_expiry_queue = FieldExpiryQueue()
+        self._field_schedule = FieldExpirySchedule()
         self._due_hidden_hashes = []
         return dropped
 
@@ -295,7 +288,7 @@ class Database:
         self.data, other.data = other.data, self.data
         self.slots, other.slots = other.slots, self.slots
         self.expires, other.expires = other.expires, self.expires
-        self._field_expiry_queue, other._field_expiry_queue = other._field_expiry_queue, self._field_expiry_queue
+        self._field_schedule, other._field_schedule = other._field_schedule, self._field_schedule
         self.hidden, other.hidden = other.hidden, self.hidden
         self._ttl_estimate, other._ttl_estimate = other._ttl_estimate, self._ttl_estimate
         self._listings.clear()

@@ -99,7 +99,7 @@ class MemoryLimiter:
         self._key_access, self._search, self._latency, self._paused_slots = key_access, search, latency, paused_slots
         self._measure_stream, self._propagate = measure_stream, propagate
         self._core, self.accounting, self._sampler = core, accounting, sampler
-        self._releaser = MemoryReleaser(accounting, core.io)
+        self._releaser = MemoryReleaser(accounting, core.databases, core.io)
         self.lazy_free = LazyFreeQueue()
         """The deleted values that have yet to be freed. The server works through them between requests."""
         self.native: NativeEviction | None = None

@@ -1,9 +1,13 @@
-"""Background work that keeps the process close to `used_memory`: closing idle JSON documents, compacting the native heap,
-and returning free memory to the operating system. None of it decides what is evicted.
+"""Background work that keeps the process close to `used_memory`: closing idle JSON documents, forgetting the field expiry
+times of deleted hashes, compacting the native heap, and returning free memory to the operating system. None of it
+decides what is evicted.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
+from hashslot.node.keyspace.database import Database
 from hashslot.node.memory.accounting import Accounting
 from hashslot.node.memory.process import read_resident_bytes, trim_heap
 from hashslot.node.state.node_io import NodeIO
@@ -17,9 +21,9 @@ _TRIM_MIN_BYTES = 4 << 20
 class MemoryReleaser:
     """Releases memory in slices of about a millisecond."""
 
-    def __init__(self, accounting: Accounting, io: NodeIO) -> None:
+    def __init__(self, accounting: Accounting, databases: Sequence[Database], io: NodeIO) -> None:
         """Create the object that returns the node's unused memory to the operating system in background steps."""
-        self._accounting, self._io = accounting, io
+        self._accounting, self._databases, self._io = accounting, databases, io
         self._ticks = 0
         self._least_slack: int | None = None
         """The least by which the process has exceeded `used_memory` since the C library's heap was last trimmed."""
@@ -30,14 +34,16 @@ class MemoryReleaser:
         `used` is `used_memory`. Called periodically.
         """
         OPEN_DOCUMENTS.begin_round()
-        if delay_ms := self._run_slice():
+        for database in self._databases:
+            database.check_field_schedule()
+        if (delay_ms := self._run_slice()) is not None:
             self._io.scheduler.start(self._run_slice, delay_ms)
         self._ticks += 1
         if self._ticks % _TRIM_EVERY_TICKS == 0:
             self._trim_if_grown(used)
 
     def _run_slice(self) -> int | None:
-        """Spend one time slice on converting idle JSON documents to text and returning free memory to the system.
+        """Spend one time slice on each kind of background work.
 
         Returns the delay in ms until the next slice, or None if no work is left.
         """
@@ -47,7 +53,21 @@ class MemoryReleaser:
             while OPEN_DOCUMENTS.close_if_idle() and io.ticks_ns() < until_ns:
                 pass
             self._accounting.recheck_documents()
-        return 1 if self._accounting.release_step() or OPEN_DOCUMENTS.has_candidates else None
+        if self._repeat(self._sweep_step) or self._repeat(self._accounting.release_step):
+            return 0  # Without a delay, the scheduler's share grows with the load that frees the memory.
+        return 1 if OPEN_DOCUMENTS.has_candidates else None
+
+    def _sweep_step(self) -> bool:
+        """Remove a few deleted hashes from a schedule of field expiry. Return whether there is more to do."""
+        return any(database.sweep_field_schedule() for database in self._databases)
+
+    def _repeat(self, step: Callable[[], bool]) -> bool:
+        """Call `step` for one time slice, or until it returns False. Return whether it has more to do."""
+        until_ns = self._io.ticks_ns() + STEP_NS
+        while step():
+            if self._io.ticks_ns() >= until_ns:
+                return True
+        return False
 
     def _trim_if_grown(self, used: int) -> None:
         """Have the C library return its free memory if a few more megabytes of the process are unused than before.

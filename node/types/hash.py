@@ -9,6 +9,7 @@ markers never occur in UTF-8, and are escaped in strings that contain them. A la
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heapify, heappop, heappush
 from itertools import groupby, islice
@@ -26,8 +27,10 @@ _ESCAPED = ((_ESCAPE, b"\xff\3"), (_FIELD, b"\xff\2"), (_VALUE, b"\xff\1"))
 _EMPTY_PACK = _FIELD
 _UNCHECKED_FIELDS_MAX, _UNCHECKED_BYTES_MAX = 512, 32 * 1024
 """A loaded hash up to this size is packed before its encoding is known. A larger one would be slow to search."""
-_DICT_EXPIRIES_MAX = shared_constant("DICT_EXPIRIES_MAX", 4096)
-_STALE_ITEMS_MAX = shared_constant("STALE_ITEMS_MAX", 64)
+_PACKED_TIMES_BYTES_MAX = shared_constant("PACKED_TIMES_BYTES_MAX", 2048)
+_TIME_DIGITS = shared_constant("PACKED_TIME_DIGITS", 12)
+_PACKED_TIME_LIMIT_MS = 16**_TIME_DIGITS
+_STALE_ITEMS_MAX = 64
 _INCREMENTAL_PUT_MAX = 8
 """Up to this many pairs of one request are inserted into a packed hash one by one; with more, it is repacked."""
 
@@ -72,50 +75,110 @@ def snapshot_expiry_times(by_field: Mapping[bytes, int]) -> Mapping[bytes, int]:
     return dict(by_field) if isinstance(by_field, dict) else cast(ExpiryTable, by_field).snapshot()
 
 
-@shared_slots("EXPIRIES", "by_field _queue scheduled_ms", is_created_in_c=True)
+def unpack_to_large_form(packed: bytes) -> Any:
+    """Return packed expiry times as an `ExpiryTable` if the engine has one, and otherwise as a dict."""
+    by_field = _unpack_times(packed)
+    return by_field if _expiry_table_class is None else _expiry_table_class(by_field)
+
+
+def _unpack_times(packed: bytes) -> dict[bytes, int]:
+    """Return the time of each field in packed expiry times."""
+    return {_unescape(item[_TIME_DIGITS + 1 :]): int(item[:_TIME_DIGITS], 16) for item in packed.split(_FIELD)[:-1]}
+
+
+@shared_slots("EXPIRIES", "_times _queue", is_created_in_c=True)
 class FieldExpiries:
     """The expiry times of the fields of one hash, in Unix milliseconds.
 
-    Attributes:
-        by_field: the expiry time of each field that has one. It starts as a dict, beside a heap of the times. Those
-            would stall the node when they grow large, so the native engine then replaces both with an `ExpiryTable`.
-        scheduled_ms: when the database will next check this hash for expired fields; None if no check is scheduled.
+    A few times are packed into one `bytes` object, in sorted order. Each item there is a time in hexadecimal digits, the
+    value marker, the escaped field and the field marker. More times are in the native engine's `ExpiryTable`, or else in
+    a dict beside a heap.
     """
 
-    __slots__ = ("_queue", "by_field", "scheduled_ms")
+    __slots__ = ("_queue", "_times")
 
-    def __init__(self, by_field: dict[bytes, int]) -> None:
-        """Start tracking the expiry times in `by_field`, and take ownership of it."""
-        self.by_field = by_field
-        self.scheduled_ms: int | None = None
-        self._rebuild_queue()
+    def __init__(self, by_field: Mapping[bytes, int]) -> None:
+        """Start tracking the expiry times in `by_field`."""
+        self._times: Any = b""
+        self._queue: list[tuple[int, bytes]] | None = None
+        """The heap of (expiry time, field) pairs, some of which may be outdated. None unless the times are in a dict."""
+        for field, expiry_ms in by_field.items():
+            self.set(field, expiry_ms)
+
+    @property
+    def by_field(self) -> Mapping[bytes, int]:
+        """The expiry time of each field that has one. Later changes may or may not show in it."""
+        return _unpack_times(self._times) if type(self._times) is bytes else self._times
+
+    def copy(self) -> FieldExpiries:
+        """Return an independent copy."""
+        clone = FieldExpiries({})
+        clone._times = self._times if type(self._times) is bytes else self._times.copy()
+        clone._rebuild_queue()
+        return clone
 
     def _rebuild_queue(self) -> None:
-        """Rebuild the heap of (expiry time, field) pairs without its outdated entries.
+        """Rebuild the heap without its outdated entries, if the times are in a dict."""
+        if type(self._times) is dict:
+            self._queue = [(ms, field) for field, ms in self._times.items()]
+            heapify(self._queue)
 
-        The heap stays empty if the times are stored in an `ExpiryTable`, which needs none.
-        """
-        self._queue = [(ms, field) for field, ms in self.by_field.items()] if type(self.by_field) is dict else []
-        heapify(self._queue)
+    def _unpack(self) -> None:
+        """Convert packed times to the form for many."""
+        self._times = unpack_to_large_form(self._times)
+        self._rebuild_queue()
+
+    def get(self, field: bytes) -> int | None:
+        """Return the expiry time of `field`, or None if it has none."""
+        times = self._times
+        if type(times) is not bytes:
+            return cast("int | None", times.get(field))
+        pos = times.find(b"\xc0%b\xc1" % (field if field.isascii() else _escape(field)))
+        return None if pos < 0 else int(times[pos - _TIME_DIGITS : pos], 16)
+
+    def discard(self, field: bytes) -> None:
+        """Remove the expiry time of `field`, if it has one."""
+        times = self._times
+        if type(times) is not bytes:
+            times.pop(field, None)
+            return
+        needle = b"\xc0%b\xc1" % (field if field.isascii() else _escape(field))
+        if (pos := times.find(needle)) >= 0:
+            self._times = times[: pos - _TIME_DIGITS] + times[pos + len(needle) :]
 
     def set(self, field: bytes, expiry_ms: int) -> None:
         """Set the expiry time of `field`. Takes amortized O(log n)."""
-        by_field = self.by_field
-        by_field[field] = expiry_ms
-        if type(by_field) is not dict:
-            return
-        heappush(self._queue, (expiry_ms, field))
-        if len(by_field) > _DICT_EXPIRIES_MAX and _expiry_table_class is not None:
-            self.by_field, self._queue = _expiry_table_class(by_field), []
-        elif len(self._queue) > 2 * len(by_field) + _STALE_ITEMS_MAX:
-            self._rebuild_queue()
+        if type(self._times) is bytes:
+            if 0 <= expiry_ms < _PACKED_TIME_LIMIT_MS:
+                self._set_packed(field, expiry_ms)
+                return
+            self._unpack()
+        self._times[field] = expiry_ms
+        if self._queue is not None:
+            heappush(self._queue, (expiry_ms, field))
+            if len(self._queue) > 2 * len(self._times) + _STALE_ITEMS_MAX:
+                self._rebuild_queue()
+
+    def _set_packed(self, field: bytes, expiry_ms: int) -> None:
+        """Set the expiry time of `field` in the packed times, and unpack them if they have become too long."""
+        self.discard(field)
+        items = self._times.split(_FIELD)
+        item = b"%0*x\xc0%b" % (_TIME_DIGITS, expiry_ms, field if field.isascii() else _escape(field))
+        insort(items, item, hi=len(items) - 1)  # The last one is empty.
+        self._times = _FIELD.join(items)
+        if len(self._times) > _PACKED_TIMES_BYTES_MAX:
+            self._unpack()
 
     def _find_earliest(self) -> tuple[bytes, int] | None:
         """Return the field that expires first and its expiry time, or None if no field has one."""
-        queue, by_field = self._queue, self.by_field
-        if type(by_field) is not dict:
-            return cast(ExpiryTable, by_field).find_earliest()
-        while queue and by_field.get(queue[0][1]) != queue[0][0]:
+        queue, times = self._queue, self._times
+        if type(times) is bytes:
+            if not times:
+                return None
+            return _unescape(times[_TIME_DIGITS + 1 : times.index(_FIELD_BYTE)]), int(times[:_TIME_DIGITS], 16)
+        if queue is None:
+            return cast(ExpiryTable, times).find_earliest()
+        while queue and times.get(queue[0][1]) != queue[0][0]:
             heappop(queue)
         return (queue[0][1], queue[0][0]) if queue else None
 
@@ -127,7 +190,7 @@ class FieldExpiries:
     def group_by_time(self, count: int) -> Iterator[tuple[int, list[bytes]]]:
         """Yield each expiry time with the fields that have it, in batches of at most `count` fields."""
         items, get_time = self.by_field.items(), itemgetter(1)
-        for expiry_ms, group in groupby(sorted(items, key=get_time) if type(self.by_field) is dict else items, get_time):
+        for expiry_ms, group in groupby(sorted(items, key=get_time) if type(self._times) is dict else items, get_time):
             while fields := [field for field, _ in islice(group, count)]:
                 yield expiry_ms, fields
 
@@ -135,9 +198,8 @@ class FieldExpiries:
         """Return up to `count` fields that have expired by `now_ms`, earliest first, and stop tracking them."""
         expired: list[bytes] = []
         while len(expired) < count and (earliest := self._find_earliest()) is not None and earliest[1] <= now_ms:
-            del self.by_field[earliest[0]]
+            self.discard(earliest[0])
             expired.append(earliest[0])
-        self._find_earliest()  # Drops the removed time from the heap; native handlers decline while it is there.
         return expired
 
 
@@ -191,7 +253,7 @@ class Hash(RandomSampling):
         clone.store = store.copy() if not isinstance(store, bytes) else store
         clone.table = self.table
         if self.expiries is not None:
-            clone.expiries = FieldExpiries(self.expiries.by_field.copy())
+            clone.expiries = self.expiries.copy()
         return clone
 
     # Reading ------------------------------------------------------------------------------------------------------
@@ -348,14 +410,14 @@ class Hash(RandomSampling):
                 return False
             self.store = store[:pos] + store[store.index(_FIELD, pos + 1) :]
         if self.expiries is not None:
-            self.expiries.by_field.pop(field, None)
+            self.expiries.discard(field)
         return True
 
     # Field expiry -----------------------------------------------------------------------------------------------------
 
     def get_expiry_ms(self, field: bytes) -> int | None:
         """Return the expiry time of `field` in Unix milliseconds, or None if it has none."""
-        return None if self.expiries is None else self.expiries.by_field.get(field)
+        return None if self.expiries is None else self.expiries.get(field)
 
     def expire_at(self, field: bytes, expiry_ms: int) -> None:
         """Set the expiry time of the existing `field` to `expiry_ms`, in Unix milliseconds.
@@ -368,9 +430,9 @@ class Hash(RandomSampling):
 
     def persist(self, fields: Iterable[bytes]) -> None:
         """Remove the expiry times of `fields`."""
-        if self.expiries is not None and self.expiries.by_field:
+        if self.expiries is not None:
             for field in fields:
-                self.expiries.by_field.pop(field, None)
+                self.expiries.discard(field)
 
     def is_expired(self, field: bytes, now_ms: int) -> bool:
         """Return whether `field` has an expiry time that is at or before `now_ms`."""

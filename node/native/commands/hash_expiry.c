@@ -113,11 +113,11 @@ static void schedule_expiry(const Call *call, const HashRef *hash) {
     for (size_t i = 0; i < sizeof held / sizeof *held; i++) Py_XDECREF(held[i]);
 }
 
-/* End a write that returns `result`, and schedule the hash if a field now expires before its next check. */
+/* End a write that returns `result`, and schedule the hash if a field now expires before all others did. The
+ * database already checks it by the time at which the first of those expires. */
 static int end_field_write(Call *call, FieldWrite *write, int result) {
     if (!journal_end(result)) return DECLINED;
-    if (write->expire_at >= 0 && write->changed_count && call->client
-        && !is_hash_scheduled_by(&write->hash, write->expire_at))
+    if (write->expire_at >= 0 && write->changed_count && call->client && write->expire_at < write->hash.next_expiry)
         schedule_expiry(call, &write->hash);
     return DONE;
 }

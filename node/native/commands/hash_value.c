@@ -52,35 +52,49 @@ static int unescape(Slice *text) {
 
 /* Lookup ---------------------------------------------------------------------------------------------------------------- */
 
-/* Return the table of `hash->expiry_times` if that is a NativeExpiryTable, or NULL if it is a dict. */
+/* Return the table of `hash->expiry_times` if that is a NativeExpiryTable, or NULL if they are packed. */
 static inline ZsetTable *get_expiry_table(const HashRef *hash) {
-    return PyDict_CheckExact(hash->expiry_times) ? NULL : object_zset_table(hash->expiry_times);
+    return PyBytes_CheckExact(hash->expiry_times) ? NULL : object_zset_table(hash->expiry_times);
 }
 
 /* Return the time in an entry of a NativeExpiryTable. */
 static inline int64_t get_table_time(const Entry *e) { return (int64_t)load8(entry_payload(e).data); }
 
+/* Return the time of the item at `item` in packed expiry times (`FieldExpiries` in node/types/hash.py). */
+static int64_t get_packed_time(const char *item) {
+    int64_t time = 0;
+    for (int i = 0; i < PACKED_TIME_DIGITS; i++) time = time * 16 + (item[i] & 15) + (item[i] >= 'a' ? 9 : 0);
+    return time;
+}
+
+/* Return the item of an escaped field in packed expiry times, or NULL if it has none. */
+static const char *find_packed_time(const Slice *times, const Slice *field) {
+    const char *found = find_delimited(times->data, times->size, VALUE_MARK, field, FIELD_MARK);
+    return found ? found - PACKED_TIME_DIGITS : NULL;
+}
+
 /* Set `hash->expiry_times` from a FieldExpiries. Return false if its earliest time has passed, or if the caller `writes`
  * and a snapshot may be reading the times. */
 static int open_expiries(const Call *call, PyObject *expiries, int writes, HashRef *hash) {
-    if (!is_instance_of(&EXPIRIES_CLASS, expiries)) return 0;
-    PyObject *queue = attr_get(expiries, &EXPIRIES_CLASS, EXPIRIES_QUEUE);
-    hash->expiry_times = attr_get(expiries, &EXPIRIES_CLASS, EXPIRIES_BY_FIELD);
+    if (!is_instance_of(&EXPIRIES_CLASS, expiries) || attr_get(expiries, &EXPIRIES_CLASS, EXPIRIES_QUEUE) != Py_None)
+        return 0;
+    hash->expiry_times = attr_get(expiries, &EXPIRIES_CLASS, EXPIRIES_TIMES);
     const ZsetTable *table = get_expiry_table(hash);
-    if (table) {
+    if (table && writes && Py_REFCNT(hash->expiry_times) > 1) return 0;
+    if (table && zset_table_count(table)) {
         TreeCursor cursor;
-        if (writes && Py_REFCNT(hash->expiry_times) > 1) return 0;
-        if (!zset_table_count(table)) return 1;
         tree_seek(&table->tree, 0, &cursor);
-        return get_table_time(tree_entry(&cursor)) > call->now_ms;
-    }
-    return !PyList_GET_SIZE(queue) || PyLong_AsLongLong(PyTuple_GET_ITEM(PyList_GET_ITEM(queue, 0), 0)) > call->now_ms;
+        hash->next_expiry = get_table_time(tree_entry(&cursor));
+    } else if (!table && PyBytes_GET_SIZE(hash->expiry_times))
+        hash->next_expiry = get_packed_time(PyBytes_AS_STRING(hash->expiry_times));
+    return hash->next_expiry > call->now_ms;
 }
 
 int open_hash(Call *call, Request *r, int writes, HashRef *hash) {
     hash->packed = (Slice){"\xc1", 1};
     hash->fields = NULL;
     hash->object = hash->expiry_times = NULL;
+    hash->next_expiry = INT64_MAX;
     hash->is_hashtable = 0;
     if (!open_key(call, r, 1, writes, &hash->key)) return 0;
     const Entry *e = hash->key.entry;
@@ -137,6 +151,7 @@ int hash_get(const HashRef *hash, const Slice *field, Slice *value) {
 }
 
 int hash_get_expiry(const HashRef *hash, const Slice *field, int64_t *expire_at) {
+    static Buffer scratch = SCRATCH_BUFFER;
     *expire_at = -1;
     if (!hash->expiry_times) return DONE;
     if (get_expiry_table(hash)) {
@@ -144,14 +159,11 @@ int hash_get_expiry(const HashRef *hash, const Slice *field, int64_t *expire_at)
         if (e) *expire_at = get_table_time(e);
         return DONE;
     }
-    PyObject *name = slice_to_bytes(field);
-    if (!name) {
-        PyErr_Clear();
-        return DECLINED;
-    }
-    PyObject *found = PyDict_GetItem(hash->expiry_times, name);
-    if (found) *expire_at = PyLong_AsLongLong(found);
-    Py_DECREF(name);
+    Slice times = bytes_as_slice(hash->expiry_times), name;
+    if (field->size > times.size) return DONE;
+    if (!escape(field, &scratch, &name)) return DECLINED;
+    const char *item = find_packed_time(&times, &name);
+    if (item) *expire_at = get_packed_time(item);
     return DONE;
 }
 
@@ -212,16 +224,60 @@ int reply_all_fields(Call *call, const HashRef *hash, int parts) {
 
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
-int hash_persist(const HashRef *hash, const Slice *fields, int count, int step) {
+/* Insert the item of an escaped field into the packed expiry times in the draft. Return false if out of memory. */
+static bool insert_packed_time(const Slice *name, int64_t expire_at) {
+    static Buffer scratch = SCRATCH_BUFFER;
+    size_t size = PACKED_TIME_DIGITS + name->size + 2, offset = draft.size;
+    char *item = buffer_reserve(&scratch, size);
+    if (!item) return false;
+    for (int i = PACKED_TIME_DIGITS; i--; expire_at >>= 4) item[i] = "0123456789abcdef"[expire_at & 15];
+    item[PACKED_TIME_DIGITS] = VALUE_MARK;
+    memcpy(item + PACKED_TIME_DIGITS + 1, name->data, name->size);
+    item[size - 1] = FIELD_MARK;
+    while (offset) { /* from the end, because a new time is usually the latest */
+        size_t start = offset - 1;
+        while (start && draft.data[start - 1] != FIELD_MARK) start--;
+        if (compare_slices(&(Slice){draft.data + start, offset - 1 - start}, &(Slice){item, size - 1}) < 0) break;
+        offset = start;
+    }
+    return draft_splice(offset, 0, item, size);
+}
+
+/* Replace the expiry times of a hash with `times`, stealing the reference. */
+static int stage_times(HashRef *hash, PyObject *times) {
+    hash->expiry_times = times;
+    return stage_attr(attr_get(hash->object, &HASH_CLASS, HASH_EXPIRIES), &EXPIRIES_CLASS, EXPIRIES_TIMES, times);
+}
+
+/* Give `count` fields, `step` arguments apart, the time `expire_at` in packed expiry times, or none if that is -1. Return
+ * how many were changed before the times outgrew that form and became a table, or -1 if out of memory. */
+static int change_packed_times(HashRef *hash, const Slice *fields, int count, int step, int64_t expire_at) {
+    static Buffer scratch = SCRATCH_BUFFER;
+    static PyObject *unpack;
+    Slice before = bytes_as_slice(hash->expiry_times), name;
+    int done = 0;
+    if (!buffer_reserve(&draft, 1) || !draft_begin(before.data, before.size)) return -1;
+    for (; done < count && draft.size <= PACKED_TIMES_BYTES_MAX; done++) {
+        if (!escape(&fields[done * step], &scratch, &name)) return -1;
+        const char *item = find_packed_time(&(Slice){draft.data, draft.size}, &name);
+        if (item) draft_splice((size_t)(item - draft.data), PACKED_TIME_DIGITS + name.size + 2, "", 0);
+        if (expire_at >= 0 && !insert_packed_time(&name, expire_at)) return -1;
+    }
+    if (expire_at < 0 && draft.size == before.size) return done;
+    PyObject *times = slice_to_bytes(&(Slice){draft.data, draft.size});
+    if (times && draft.size > PACKED_TIMES_BYTES_MAX)
+        Py_SETREF(times, call_function(&unpack, HASH_CLASS.module, "unpack_to_large_form", times));
+    return stage_times(hash, times) ? done : -1;
+}
+
+int hash_persist(HashRef *hash, const Slice *fields, int count, int step) {
     if (!hash->expiry_times) return DONE;
     ZsetTable *table = get_expiry_table(hash);
-    for (int i = 0; table && i < count; i++) {
+    if (!table) return change_packed_times(hash, fields, count, step, -1) >= 0;
+    for (int i = 0; i < count; i++) {
         Entry *e = zset_table_find(table, &fields[i * step]);
         if (e && !zset_table_stage_removal(table, e)) return DECLINED;
     }
-    if (table || !PyDict_GET_SIZE(hash->expiry_times)) return DONE;
-    for (int i = 0; i < count; i++)
-        if (!stage_dict_removal(hash->expiry_times, slice_to_bytes(&fields[i * step]))) return DECLINED;
     return DONE;
 }
 
@@ -239,56 +295,21 @@ static int create_expiries(HashRef *hash) {
         hash->object = new_hash_object(slice_to_bytes(&hash->packed), 0);
         if (!stage_object(&hash->key, hash->object)) return DECLINED;
     }
-    PyObject *attrs[EXPIRIES_ATTRS] = {
-        [EXPIRIES_BY_FIELD] = PyDict_New(), [EXPIRIES_QUEUE] = PyList_New(0), [EXPIRIES_SCHEDULED_MS] = Py_NewRef(Py_None)};
-    hash->expiry_times = attrs[EXPIRIES_BY_FIELD];
+    hash->expiry_times = PyBytes_FromStringAndSize("", 0);
+    PyObject *attrs[EXPIRIES_ATTRS] = {[EXPIRIES_TIMES] = hash->expiry_times, [EXPIRIES_QUEUE] = Py_NewRef(Py_None)};
     return stage_attr(hash->object, &HASH_CLASS, HASH_EXPIRIES, new_instance_with(&EXPIRIES_CLASS, attrs, EXPIRIES_ATTRS));
-}
-
-static inline PyObject *get_expiries_attr(const HashRef *hash, int attr) {
-    return attr_get(attr_get(hash->object, &HASH_CLASS, HASH_EXPIRIES), &EXPIRIES_CLASS, attr);
-}
-
-/* Add (time, name) to a queue that `heapq` maintains. This needs no undoing: an item without that time in `by_field` is
- * ignored. */
-static int push_expiry(PyObject *queue, PyObject *time, PyObject *name) {
-    PyObject *item = PyTuple_Pack(2, time, name);
-    int failed = !item || PyList_Append(queue, item);
-    Py_XDECREF(item);
-    if (failed) return DECLINED;
-    PyObject **items = PySequence_Fast_ITEMS(queue);
-    Py_ssize_t pos = PyList_GET_SIZE(queue) - 1;
-    for (; pos && PyObject_RichCompareBool(item, items[(pos - 1) / 2], Py_LT) > 0; pos = (pos - 1) / 2)
-        items[pos] = items[(pos - 1) / 2];
-    items[pos] = item;
-    return DONE;
 }
 
 int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at) {
     if (!hash->expiry_times && !create_expiries(hash)) return DECLINED;
-    ZsetTable *table = get_expiry_table(hash);
-    for (int i = 0; table && i < count; i++) {
-        Entry *e = zset_table_stage_put(table, &fields[i], (double)expire_at, sizeof expire_at);
+    int done = get_expiry_table(hash) ? 0 : change_packed_times(hash, fields, count, 1, expire_at);
+    if (done < 0) return DECLINED;
+    for (; done < count; done++) {
+        Entry *e = zset_table_stage_put(get_expiry_table(hash), &fields[done], (double)expire_at, sizeof expire_at);
         if (!e) return DECLINED;
         memcpy((char *)entry_payload(e).data, &expire_at, sizeof expire_at);
     }
-    if (table) return DONE;
-    if (PyDict_GET_SIZE(hash->expiry_times) + count > DICT_EXPIRIES_MAX) return DECLINED;
-    PyObject *queue = get_expiries_attr(hash, EXPIRIES_QUEUE);
-    if (PyList_GET_SIZE(queue) >= 2 * PyDict_GET_SIZE(hash->expiry_times) + STALE_ITEMS_MAX) return DECLINED;
-    PyObject *time = PyLong_FromLongLong(expire_at);
-    int ok = time != NULL;
-    for (int i = 0; ok && i < count; i++) {
-        PyObject *name = slice_to_bytes(&fields[i]);
-        ok = stage_dict_item(hash->expiry_times, name, time) && push_expiry(queue, time, name);
-    }
-    Py_XDECREF(time);
-    return ok;
-}
-
-int is_hash_scheduled_by(const HashRef *hash, int64_t time_ms) {
-    PyObject *scheduled = get_expiries_attr(hash, EXPIRIES_SCHEDULED_MS);
-    return scheduled != Py_None && PyLong_AsLongLong(scheduled) <= time_ms;
+    return DONE;
 }
 
 /* Store the draft as a packed hash. It goes into the entry, unless the Hash has expiry times or is referenced elsewhere. */

@@ -12,7 +12,8 @@ typedef struct {
     Slice packed;           /* unless `fields` is set */
     SlotTables *fields;     /* the table, or NULL */
     PyObject *object;       /* the Hash, or NULL if the hash is packed in its entry */
-    PyObject *expiry_times; /* `FieldExpiries.by_field`, or NULL */
+    PyObject *expiry_times; /* `FieldExpiries._times`: packed in a bytes object, or a NativeExpiryTable; or NULL */
+    int64_t next_expiry;    /* the earliest of those times when the hash was opened, or INT64_MAX */
     int is_hashtable;       /* whether OBJECT ENCODING says so; a loaded table may yet become a listpack */
 } HashRef;
 
@@ -36,13 +37,10 @@ int hash_get(const HashRef *hash, const Slice *field, Slice *value);
 int hash_get_expiry(const HashRef *hash, const Slice *field, int64_t *expire_at);
 
 /* Remove the expiry times of `count` fields, which are `step` arguments apart. */
-int hash_persist(const HashRef *hash, const Slice *fields, int count, int step);
+int hash_persist(HashRef *hash, const Slice *fields, int count, int step);
 
-/* Set the expiry time of `count` fields, in Unix ms. Declines if Python must first reorganize the hash's times. */
+/* Set the expiry time of `count` fields, in Unix ms. */
 int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at);
-
-/* Return whether the database will check a hash that has expiry times for expired fields no later than at `time_ms`. */
-int is_hash_scheduled_by(const HashRef *hash, int64_t time_ms);
 
 /* Set `count` field-value pairs, keeping their expiry times, and set *created to the number of new fields. This must be the
  * last step that can fail. */

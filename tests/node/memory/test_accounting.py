@@ -95,9 +95,28 @@ def test_deleted_hashes_leave_the_schedule_of_field_expiry() -> None:
     for number in range(1000):
         redis.run("HSETEX", number, "EX", 500, "FIELDS", 1, "f", "v")
         redis.run("DEL", number)
-    assert len(redis.node.databases[0]._field_expiry_queue) < 10
+    redis.node.memory.tick()
+    while redis.io.timers:
+        redis.io.timers.pop(0)()
+    assert len(redis.node.databases[0]._field_schedule) == 1
     redis.advance(1_000_001)
     assert redis.run("DBSIZE") == 0
+
+
+@pytest.mark.skipif(not NATIVE, reason="the Python engine only estimates its memory")
+def test_hashes_with_field_ttls_are_small_and_leave_nothing_behind() -> None:
+    """Redis 8.8 takes about 310 bytes for each of these hashes."""
+    redis, count = Harness(), 5000
+    empty = measure_at_rest(redis)
+    for number in range(count):
+        redis.run("HSETEX", f"k:{number}", "EX", 3600, "FIELDS", 1, "a", "v" * 100)
+    assert measure_at_rest(redis) - empty < 700 * count
+    for number in range(count):
+        redis.run("DEL", f"k:{number}")
+    redis.node.memory.tick()
+    while redis.io.timers:
+        redis.io.timers.pop(0)()
+    assert measure_at_rest(redis) - empty < 10 * count
 
 
 def test_script_garbage_evicts_nothing() -> None:

@@ -102,6 +102,21 @@ def test_random_requests_match_the_python_handlers(entries: int, rare: float) ->
     engines.compare_all()
 
 
+def test_expiry_times_match_while_they_outgrow_their_packed_form() -> None:
+    random = seeded_random("packed expiry times")
+    engines = StrictComparison(random, (b"k",), {"hash-max-listpack-entries": 512})
+    names = [*_TEXTS, *(b"field %d" % number for number in range(150))]
+    for _ in range(10):
+        engines.check(b"DEL", b"k")
+        engines.check(b"HSET", b"k", *(text for name in names for text in (name, b"v")))
+        for _ in range(30):
+            fields = random.sample(names, random.choice((1, 1, 3, 3, 10, 20, 120)))
+            command = random.choice(([b"HEXPIRE", b"k", b"%d" % random.randrange(5, 8)], [b"HPERSIST", b"k"]))
+            engines.check(*command, b"FIELDS", b"%d" % len(fields), *fields)
+            engines.check(b"HPEXPIRETIME", b"k", b"FIELDS", b"%d" % len(names), *names)
+    engines.compare_all()
+
+
 def test_a_hash_with_an_expired_field_is_left_to_python() -> None:
     engines = StrictComparison(seeded_random("expired fields"), (b"k",))
     engines.check(b"HSET", b"k", b"a", b"1", b"b", b"2")

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.settings.config import Config
-from hashslot.node.types.hash import Hash
+from hashslot.node.types.hash import FieldExpiries, Hash
 
 TEXTS = st.one_of(
     st.binary(max_size=4),
@@ -102,3 +102,27 @@ def test_a_small_hash_is_one_object(size: int) -> None:
     assert sys.getsizeof(found) <= 64
     assert sorted(found.sample_distinct_fields(size, random.Random(1))) == found.list_fields()
     assert set(found.sample_fields(5, random.Random(1))) <= set(found.list_fields())
+
+
+@settings(deadline=None)
+@given(
+    st.lists(
+        st.tuples(TEXTS | st.binary(min_size=700, max_size=700), st.sampled_from([None, 0, 1, 7, 2**48 - 1, 2**48, 2**62]))
+    )
+)
+def test_expiry_times_behave_like_a_dict_and_expire_in_order(changes: list[tuple[bytes, int | None]]) -> None:
+    """Long fields and late times end the packed form."""
+    expiries = FieldExpiries({})
+    model: dict[bytes, int] = {}
+    for field, expiry_ms in changes:
+        if expiry_ms is None:
+            expiries.discard(field)
+            model.pop(field, None)
+        else:
+            expiries.set(field, expiry_ms)
+            model[field] = expiry_ms
+        assert expiries.get(field) == expiry_ms
+        assert expiries.find_next_expiry_ms() == min(model.values(), default=None)
+    copied = expiries.copy()
+    assert [model[field] for field in expiries.pop_expired(2**62, len(model))] == sorted(model.values())
+    assert not expiries.by_field and dict(copied.by_field) == model
