@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from hashslot.node.access import permissions
 from hashslot.node.access.catalog import CommandCatalog
@@ -90,13 +90,16 @@ class Users:
         self._config = core.config
         self.catalog = CommandCatalog(core.commands)
         self.log = AclLog()
-        self.by_name: Mapping[str, User] = {
+        self.by_name: dict[str, User] = {
             DEFAULT_USER: create_default_user(self.catalog, core.config.requirepass),
             **{
                 name: parse_user_directive(name, rules, core.config, self.catalog) for name, *rules in core.config.user_lines
             },
         }
-        """Copy-on-write: a change replaces the dict and the affected `User` objects."""
+        """A change replaces the affected `User` objects."""
+        self._clients_by_user: dict[str, set[Client]] = {}
+        """The clients that are logged in as each user but `default`, or have subscribed as that user."""
+        self._users_by_client: dict[Client, set[str]] = {}
         self.has_unsaved_changes = False
         """Whether a command has changed a user since the start, or since the ACL file was last loaded or saved."""
         self._unrestricted = _list_unrestricted(self.by_name)
@@ -154,12 +157,12 @@ class Users:
                 user.apply(rule, self.catalog, all_channels=self._allows_all_channels_by_default)
             except AclRuleError as error:
                 raise CommandError(f"ERR Error in ACL SETUSER modifier '{to_text(rule)}': {error}") from None
-        self._replace_users({**self.by_name, text: user}, {text})
+        self._replace_users({text: user}, {text})
 
     def delete(self, names: Iterable[str]) -> int:
         """Delete users (ACL DELUSER) and disconnect their clients. Return how many of `names` existed."""
         deleted = {name for name in names if name in self.by_name}
-        self._replace_users({name: user for name, user in self.by_name.items() if name not in deleted}, deleted)
+        self._replace_users({}, deleted)
         return len(deleted)
 
     def replace_all(self, users: Mapping[str, User]) -> None:
@@ -194,22 +197,25 @@ class Users:
         user = self.default.copy()
         user.apply(b"resetpass", self.catalog)
         user.apply(b">" + to_bytes(password) if password else b"nopass", self.catalog)
-        self._replace_users({**self.by_name, DEFAULT_USER: user}, {DEFAULT_USER})
+        self._replace_users({DEFAULT_USER: user}, {DEFAULT_USER})
 
     def _replace_users(self, users: dict[str, User], changed: set[str]) -> None:
-        """Make `users` the node's ACL users, and recheck the clients that are logged in as a user named in `changed`.
+        """Replace the users named in `changed` with `users`, deleting those that it lacks, and recheck their clients.
 
         Clients are disconnected if their user was deleted or they hold a subscription that is no longer allowed to the user
         that made it.
         """
-        before, self.by_name = self.by_name, users
+        before = {name: self.by_name[name] for name in changed if name in self.by_name}
+        for name in changed - users.keys():
+            del self.by_name[name]
+        self.by_name.update(users)
         self.has_unsaved_changes |= bool(changed)
         self._unrestricted -= changed
         self._unrestricted |= _list_unrestricted({name: users[name] for name in changed if name in users})
         for name in changed:
             self._permissions.pop(name, None)
             self._grants.pop(name, None)
-        for client in list(self._core.clients.values()):
+        for client in self.list_possible_clients(changed):
             if client.is_internal:
                 continue
             if is_later("8.12.0", self._core.commands.version):
@@ -218,7 +224,7 @@ class Users:
             is_revoked = any(_has_forbidden_subscription(client, before.get(name), users.get(name)) for name in owners)
             if client.user not in changed and not is_revoked:
                 continue
-            user = users.get(client.user)
+            user = self.by_name.get(client.user)
             if user is None:
                 client.user = DEFAULT_USER
                 client.authenticated = False
@@ -231,6 +237,21 @@ class Users:
             client.recheck_fast_path()
 
     # Clients ------------------------------------------------------------------------------------------------------
+
+    def list_possible_clients(self, names: Collection[str]) -> list[Client]:
+        """Return the clients that are logged in or have subscribed as one of the users `names`, and possibly others."""
+        clients = self._core.clients
+        if DEFAULT_USER in names:
+            return list(clients.values())
+        client_ids = {client.id for name in names for client in self._clients_by_user.get(name, ())}
+        return [clients[client_id] for client_id in sorted(client_ids) if client_id in clients]
+
+    def remove_client(self, client: Client) -> None:
+        """Forget the users as which `client` has logged in."""
+        for name in self._users_by_client.pop(client, ()):
+            self._clients_by_user[name].remove(client)
+            if not self._clients_by_user[name]:
+                del self._clients_by_user[name]
 
     def assign_default_user(self, client: Client) -> None:
         """Switch `client`, which has just connected or sent RESET, to the `default` user.
@@ -308,6 +329,11 @@ class Users:
     def _set_client_user(self, client: Client, user: User, *, is_controller: bool = False) -> None:
         """Mark `client` as authenticated as `user`, whose rules do not apply to it if `is_controller`."""
         client.user, client.authenticated, client.is_controller = user.name, True, is_controller
+        if client.subscriptions is None:
+            self.remove_client(client)
+        if user.name != DEFAULT_USER:
+            self._users_by_client.setdefault(client, set()).add(user.name)
+            self._clients_by_user.setdefault(user.name, set()).add(client)
         self._refresh_client_flags(client)
 
     # Requests -----------------------------------------------------------------------------------------------------

@@ -44,6 +44,7 @@ from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.loading.aof_loader import AofLoader
 from hashslot.node.loading.rdb_loader import RdbLoader
 from hashslot.node.memory.accounting import Accounting, LedgerAccounting, StreamBuffers
+from hashslot.node.memory.client_census import ClientCensus
 from hashslot.node.memory.eviction import EvictionSampler, PoolSampler
 from hashslot.node.memory.key_access import DictAccessStore, KeyAccessTracker
 from hashslot.node.memory.limit import MemoryLimiter
@@ -194,6 +195,7 @@ class Node:
         clock = AdjustableClock(ClockState() if directory is None else directory.read_clock(), self.timeout_clock)
         self.started_ms = clock.state.read(now_ms)
         self.context = context = Context(self, databases[0], self.started_ms)
+        self.census = ClientCensus(self.clients, context)
         self.pause = Pauses(flags, self.timeout_clock, lambda: self.maint_notifications.poll(), self._resume_clients)
         self.core = core = NodeCore(
             config=config, io=io, random=random, cluster=cluster, clustered=self.clustered, commands=self.commands,
@@ -237,18 +239,18 @@ class Node:
             from hashslot.node.memory.native_memory import AllocatorAccounting, NativeAccessStore, NativeSampler
 
             self.key_access = KeyAccessTracker(NativeAccessStore(config, context), *shared)
-            accounting: Accounting = AllocatorAccounting(self.clients)
+            accounting: Accounting = AllocatorAccounting(self.census)
             sampler: EvictionSampler = NativeSampler(config)
         else:
             self.key_access = KeyAccessTracker(DictAccessStore(), *shared)
             accounting = LedgerAccounting(
-                self.databases, self.clients, self.io, self._measure_stream, lambda: self.memory.on_data_changed(),
+                self.databases, self.census, self.io, self._measure_stream, lambda: self.memory.on_data_changed(),
                 self.search.count_bytes,
             )  # fmt: skip
             sampler = PoolSampler(config, self.key_access, self.random)
         self.memory: MemoryLimiter = MemoryLimiter(
             self.core, accounting, sampler, self.key_access, self.search, self.latency, paused_slots, self._measure_stream,
-            lambda database, args: self.propagator.propagate(database, args),
+            lambda database, args: self.propagator.propagate(database, args), self.census,
         )  # fmt: skip
 
     def _create_storage(self, now_ms: int) -> None:
@@ -385,11 +387,14 @@ class Node:
         if self.config.loaded_target is not None:
             client.set_slow_path_flag(SlowPathFlags.TARGETED, True)
         self.clients[client.id] = client
+        self.census.note_change(client)
         return client
 
     def remove_client(self, client: Client) -> None:
         """Remove a disconnected client from the node and all its subsystems."""
         self.clients.pop(client.id, None)
+        self.census.remove(client)
+        self.users.remove_client(client)
         self.watches.end(client)
         self.blocking.remove_client(client)
         self.stop_pushes(client)
@@ -421,6 +426,8 @@ class Node:
         except CommandError as error:
             self.stats.record_error(error.code)
             return error
+        finally:
+            self.census.note_change(client)
 
     def _resume_clients(self) -> None:
         """Retry the requests of paused clients, after a pause has ended."""

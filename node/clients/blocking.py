@@ -7,20 +7,28 @@ A blocking command is written as if it did not block. If it finds no data, it en
 The client is then blocked. When one of the keys holds a value of type `kind`, the command runs again, in the order in
 which the clients blocked. It either finds data or calls `ctx.block` again, and the client keeps waiting. Inside MULTI a
 client cannot block, so `ctx.block` returns the timeout reply at once. Redis 7.2 works the same way (`blocked.c`).
+
+The requests on a key are queued by what they wait for, so that a change costs nothing for those that it cannot serve.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
+from functools import partial
+from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.routing import DOWN, UNBOUND
+from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.slots import key_slot
 from hashslot.node.base.logs import log
+from hashslot.node.base.priority_queue import PriorityQueue
 from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.clients.stream_demands import EVENTS_THAT_KEEP_CONSUMERS, StreamDemand, describe_stream_read
 from hashslot.node.keyspace.database import Database
 from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.protocol.deferred import Deferred
@@ -34,6 +42,7 @@ from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.timeout_clock import TimeoutClock
 from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
+from hashslot.node.types.streams.groups import ConsumerGroup
 from hashslot.node.types.streams.stream import Stream
 from hashslot.node.types.zset import ZSet
 
@@ -57,6 +66,9 @@ class BlockedRequest(Struct, eq=False):
         args: The request to run again.
         kind: The value type that one of the keys must have to trigger a retry. None retries on any change, which XREADGROUP
             needs because it fails when its stream is deleted.
+        number: Its position in the order in which all clients blocked.
+        demand: What selects its queue on each key: `kind`, or for a stream more than that.
+        consumer: The consumer's name in XREADGROUP.
     """
 
     client: Client
@@ -67,8 +79,45 @@ class BlockedRequest(Struct, eq=False):
     deferred: Deferred
     deadline_ms: int | None
     timeout_reply: Reply
+    number: int
+    demand: StreamDemand | type | None
+    consumer: bytes | None
     retry_ms: int | None = None
     """When to retry even if no key has changed."""
+    slot: int | None = None
+    """The slot of its keys, once `_list_in_foreign_slots` has needed it."""
+
+
+class WaitQueue:
+    """The requests with the same demand on one key, by client, in the order in which they blocked.
+
+    At the Unix time `skipped_ms`, those with numbers up to `skipped_number` were spared a futile retry. In XREADGROUP,
+    it would have set the `seen-time` of their consumers in `skipped_groups`.
+    """
+
+    def __init__(self) -> None:
+        """Create an empty queue."""
+        self.requests: OrderedDict[Client, BlockedRequest] = OrderedDict()
+        self.skipped_ms = self.skipped_number = 0
+        self.skipped_groups: list[ConsumerGroup] = []
+
+    def get_first(self) -> BlockedRequest:
+        """Return the request that has waited longest."""
+        return self.requests[next(iter(self.requests))]
+
+    def update_seen_time(self, waiter: BlockedRequest) -> None:
+        """Give the consumer of the request `waiter` the `seen-time` that its last skipped retry would have set."""
+        if waiter.consumer is not None and waiter.number <= self.skipped_number:
+            for group in self.skipped_groups:
+                if (consumer := group.consumers.get(waiter.consumer)) is not None:
+                    consumer.seen_ms = max(consumer.seen_ms, self.skipped_ms)
+
+    def update_seen_times(self) -> None:
+        """Call `update_seen_time` for all requests, and forget the skipped retry."""
+        if self.skipped_groups:
+            for waiter in self.requests.values():
+                self.update_seen_time(waiter)
+            self.skipped_groups = []
 
 
 class BlockedClients:
@@ -91,13 +140,28 @@ class BlockedClients:
         self._cluster, self._context, self._databases, self._executor = cluster, context, databases, executor
         self._io, self._observers, self._pubsub = io, observers, pubsub
         self._clock = clock
-        self.observed_keys: dict[BlockingKey, dict[Client, BlockedRequest]] = {}
-        """The clients blocked on each key, in the order in which they blocked."""
+        self.observed_keys: dict[BlockingKey, dict[object, WaitQueue]] = {}
+        """The queues of each key, by demand. None of them is empty."""
         self._by_client: dict[Client, BlockedRequest] = {}
+        self._last_number = 0
+        self._by_slot: dict[int, dict[int, BlockedRequest]] = {}
+        """The requests that have their `slot` set, by number. `_slot_bits` is a bitmap of these slots."""
+        self._slot_bits = 0
+        self._timed: dict[int, BlockedRequest] = {}
+        """The requests that have a deadline or a retry time, by number. `_due_times` has the earlier of the two."""
+        self._due_times = PriorityQueue()
+        self._timers_ms: set[int] = set()
+        """The times for which a timer is running. Timers cannot be cancelled, so they are reused."""
+        self._deletable_keys: dict[BlockingKey, int] = {}
+        """The number of requests on each key that its deletion unblocks."""
+        self.timeout_count = 0
+        """The number of clients blocked with a timeout (INFO clients_in_timeout_table)."""
         self.ready_keys: deque[BlockingKey] = deque()
         """Keys with blocked clients that have changed since the last `serve_ready_keys`."""
         self.replaced_keys: set[BlockingKey] = set()
         """The ready keys whose database was flushed or swapped."""
+        self._unsettled_keys: set[BlockingKey] = set()
+        """The ready keys that may have lost consumers, so that no request on a stream may be skipped."""
         self.next_due_ms = LLONG_MAX
         """No request times out or is retried before this time. One timer is set for it, instead of one per request."""
 
@@ -109,12 +173,7 @@ class BlockedClients:
     @property
     def deletable_key_count(self) -> int:
         """The number of keys whose deletion unblocks a client, as in XREADGROUP (INFO total_blocking_keys_on_nokey)."""
-        return len({key for waiter in self._by_client.values() if waiter.kind is None for key in waiter.keys})
-
-    @property
-    def timeout_count(self) -> int:
-        """The number of clients blocked with a timeout (INFO clients_in_timeout_table)."""
-        return sum([waiter.deadline_ms is not None for waiter in self._by_client.values()])
+        return len(self._deletable_keys)
 
     # Blocking and unblocking ------------------------------------------------------------------------------------------
 
@@ -136,29 +195,80 @@ class BlockedClients:
         index, deferred = client.database.index, Deferred(True)
         awaited = tuple({(index, key): None for key in keys})
         deadline_ms = self._clock.read_ms() + timeout_ms if timeout_ms else None
-        waiter = BlockedRequest(client, command, args, awaited, kind, deferred, deadline_ms, at_timeout)
+        demand: StreamDemand | type | None = kind
+        consumer = None
+        if kind is None or kind is Stream:
+            demand, consumer = describe_stream_read(client, args, len(keys))
+        self._last_number += 1
+        waiter = BlockedRequest(
+            client, command, args, awaited, kind, deferred, deadline_ms, at_timeout, self._last_number, demand, consumer
+        )
         self._by_client[client] = waiter
         client.blocked_key_count, client.arg_bytes = len(awaited), sum(map(len, args))
         for key in awaited:
-            self.observed_keys.setdefault(key, {})[client] = waiter
+            self._enqueue(waiter, key)
         if len(self._by_client) == 1:
             self._observers.set_observing(self, True)
         if deadline_ms is not None:
+            self.timeout_count += 1
+            self._update_due_time(waiter)
             self._schedule_tick(deadline_ms)
         return deferred
 
+    def _enqueue(self, waiter: BlockedRequest, key: BlockingKey) -> None:
+        """Append the request `waiter` to its queue on `key`."""
+        queues = self.observed_keys.setdefault(key, {})
+        queue = queues.get(waiter.demand)
+        if queue is None:
+            queue = queues[waiter.demand] = WaitQueue()
+        queue.requests[waiter.client] = waiter
+        if waiter.kind is None:
+            self._deletable_keys[key] = self._deletable_keys.get(key, 0) + 1
+
+    def _dequeue(self, waiter: BlockedRequest, key: BlockingKey) -> None:
+        """Remove the request `waiter` from its queue on `key`."""
+        queues = self.observed_keys[key]
+        queue = queues[waiter.demand]
+        queue.update_seen_time(waiter)
+        del queue.requests[waiter.client]
+        if not queue.requests:
+            del queues[waiter.demand]
+            if not queues:
+                del self.observed_keys[key]
+        if waiter.kind is None:
+            self._deletable_keys[key] -= 1
+            if not self._deletable_keys[key]:
+                del self._deletable_keys[key]
+
+    def _update_due_time(self, waiter: BlockedRequest) -> None:
+        """Record when `tick` must next look at the request `waiter`, if ever."""
+        due_ms = waiter.deadline_ms
+        if waiter.retry_ms is not None and (due_ms is None or waiter.retry_ms < due_ms):
+            due_ms = waiter.retry_ms
+        if due_ms is not None:
+            self._timed[waiter.number] = waiter
+            self._due_times.put(waiter.number, due_ms)
+
     def _schedule_tick(self, time_ms: int) -> None:
         """Make sure that `tick` checks the blocked requests at `time_ms`, or earlier."""
-        if time_ms < self.next_due_ms:
-            self.next_due_ms = time_ms
+        if time_ms >= self.next_due_ms:
+            return
+        self.next_due_ms = time_ms
+        if time_ms not in self._timers_ms:
+            self._timers_ms.add(time_ms)
             # One extra ms, because clocks count whole ms.
-            self._io.call_later(max(0, time_ms - self._clock.read_ms()) + 1, self.check_timeouts)
+            self._io.call_later(max(0, time_ms - self._clock.read_ms()) + 1, partial(self._on_timer, time_ms))
+
+    def _on_timer(self, time_ms: int) -> None:
+        """Handle the timer that was set for `time_ms`."""
+        self._timers_ms.discard(time_ms)
+        self.check_timeouts()
 
     def _schedule_next_tick(self) -> None:
         """Set the timer for the next blocked request that times out, or that asked to run again (XREADGROUP CLAIM)."""
-        times = [ms for waiter in self._by_client.values() for ms in (waiter.deadline_ms, waiter.retry_ms) if ms is not None]
         self.next_due_ms = LLONG_MAX
-        self._schedule_tick(min(times, default=LLONG_MAX))
+        if (due_ms := self._due_times.find_lowest()) is not None:
+            self._schedule_tick(due_ms)
 
     def schedule_retry(self, client: Client, unix_ms: int) -> None:
         """Retry the client's blocked request at `unix_ms` even if no key changes. Does nothing if it is not blocked."""
@@ -167,6 +277,7 @@ class BlockedClients:
         if waiter is None or (waiter.retry_ms is not None and waiter.retry_ms <= time_ms):
             return
         waiter.retry_ms = time_ms
+        self._update_due_time(waiter)
         self._schedule_tick(time_ms)
 
     def unblock(self, client: Client, reply: Reply) -> bool:
@@ -216,10 +327,16 @@ class BlockedClients:
             return
         client.blocked_key_count = client.arg_bytes = 0
         for key in waiter.keys:
-            waiting = self.observed_keys[key]
-            del waiting[client]
-            if not waiting:
-                del self.observed_keys[key]
+            self._dequeue(waiter, key)
+        if self._timed.pop(waiter.number, None) is not None:
+            self._due_times.discard(waiter.number)
+        if waiter.deadline_ms is not None:
+            self.timeout_count -= 1
+        if waiter.slot is not None:
+            del self._by_slot[waiter.slot][waiter.number]
+            if not self._by_slot[waiter.slot]:
+                del self._by_slot[waiter.slot]
+                self._slot_bits ^= 1 << waiter.slot
         if not self._by_client:
             self._observers.set_observing(self, False)
 
@@ -234,11 +351,15 @@ class BlockedClients:
         now_ms = self._clock.read_ms()
         if now_ms < self.next_due_ms:
             return
-        for waiter in list(self._by_client.values()):
+        for number in self._due_times.pop_up_to(now_ms):
+            waiter = self._timed.pop(number, None)
+            if waiter is None:
+                continue
             if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms:
                 self.unblock(waiter.client, waiter.timeout_reply)
-            elif waiter.retry_ms is not None and waiter.retry_ms <= now_ms:
+            else:
                 waiter.retry_ms = None
+                self._update_due_time(waiter)
                 self._retry(waiter)
         self._schedule_next_tick()
 
@@ -247,15 +368,18 @@ class BlockedClients:
         for waiter in self._by_client.values():
             if waiter.retry_ms is not None:
                 waiter.retry_ms = self._clock.read_ms()
+                self._update_due_time(waiter)
+        self._timers_ms.clear()
         self._schedule_next_tick()
 
-    def recheck_routing(self) -> None:
+    def recheck_routing(self, only_lost_slots: bool = False) -> None:
         """Unblock clients with an error if this node can no longer serve their request.
 
-        Call this when the node's role, its slots or the cluster state have changed.
+        Call this when the node's role or the cluster state has changed, or with `only_lost_slots` when it has lost slots.
         """
         cluster = self._cluster
-        for waiter in list(self._by_client.values()):
+        spares_own_slots = only_lost_slots and cluster is not None and cluster.ok
+        for waiter in self._list_in_foreign_slots() if spares_own_slots else self.list_requests():
             if cluster is not None and not cluster.ok:  # Even if reads are allowed, no write will wake the client.
                 self.unblock(waiter.client, make_refusal(DOWN.text))
             else:
@@ -263,8 +387,21 @@ class BlockedClients:
 
     def on_slots_changed(self) -> None:
         """Unblock the clients whose keys' slot has a new owner with MOVED, and those whose slot has none."""
-        for waiter in list(self._by_client.values()):
+        for waiter in self._list_in_foreign_slots():
             self._redirect_if_moved(waiter, ("MOVED", UNBOUND.text))
+
+    def _list_in_foreign_slots(self) -> list[BlockedRequest]:
+        """Return the requests whose slot this cluster node does not own, in the order in which they blocked."""
+        assert self._cluster is not None
+        for waiter in reversed(self._by_client.values()):
+            if waiter.slot is not None:
+                break
+            slot = waiter.slot = key_slot(waiter.keys[0][1])
+            self._by_slot.setdefault(slot, {})[waiter.number] = waiter
+            self._slot_bits |= 1 << slot
+        foreign_bits = self._slot_bits & ~self._cluster.slotmap.bits(self._cluster.myself.id)
+        found = [item for slot in bits_to_slots(foreign_bits) for item in self._by_slot[slot].items()]
+        return [waiter for _, waiter in sorted(found)]
 
     def _redirect_if_moved(self, waiter: BlockedRequest, beginnings: tuple[str, ...]) -> None:
         """Unblock the request `waiter` if routing it again gives an error with one of the `beginnings`.
@@ -285,13 +422,20 @@ class BlockedClients:
         """If clients are blocked on the changed `key`, queue their requests to be retried after the current command."""
         changed = (database.index, key)
         if changed in self.observed_keys:
-            self.mark_ready(changed, event == "expired")
+            self.mark_ready(changed, event)
 
-    def mark_ready(self, key: BlockingKey, has_expired: bool) -> None:
-        """Queue the requests that are blocked on `key` to be retried."""
+    def mark_ready(self, key: BlockingKey, event: str) -> None:
+        """Queue the requests that are blocked on `key` to be retried, after the keyspace `event`."""
         self.ready_keys.append(key)
-        if has_expired:  # Expiry can happen without a write command, which would serve the key.
+        if key in self._deletable_keys and event not in EVENTS_THAT_KEEP_CONSUMERS:
+            self._unsettle(key)
+        if event == "expired":  # Expiry can happen without a write command, which would serve the key.
             self._io.call_later(0, self.check_timeouts)
+
+    def _unsettle(self, key: BlockingKey) -> None:
+        """Have all requests on the ready `key` retried, because its stream may have been replaced or lost consumers."""
+        self._unsettled_keys.add(key)
+        self.update_seen_times(key[0], key[1])
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """Schedule a retry for clients blocked on keys of `database`, which is being flushed or swapped with `by`.
@@ -307,6 +451,8 @@ class BlockedClients:
         ]
         self.ready_keys.extend(changed)
         self.replaced_keys.update(changed)
+        for key in changed:
+            self._unsettle(key)
 
     # Serving ------------------------------------------------------------------------------------------------------
 
@@ -317,13 +463,58 @@ class BlockedClients:
             self.visit_ready_waiters(self.serve_waiter)
 
     def visit_ready_waiters(self, serve: Callable[[BlockedRequest, BlockingKey], object]) -> None:
-        """Empty `ready_keys`, calling `serve(request, key)` for each request that is still blocked on one of them."""
+        """Empty `ready_keys`, calling `serve(request, key)` for the requests that one of them may serve, oldest first."""
         while self.ready_keys:
             ready_key = self.ready_keys.popleft()
-            for waiter in list(self.observed_keys.get(ready_key, {}).values()):
-                if self._by_client.get(waiter.client) is waiter:
-                    serve(waiter, ready_key)
+            may_skip = ready_key not in self._unsettled_keys
+            self._unsettled_keys.discard(ready_key)
+            if ready_key in self.observed_keys:
+                self._visit_queues(ready_key, serve, may_skip)
             self.replaced_keys.discard(ready_key)
+
+    def _visit_queues(
+        self, key: BlockingKey, serve: Callable[[BlockedRequest, BlockingKey], object], may_skip: bool
+    ) -> None:
+        """Call `serve` for the requests on `key` in the order in which they blocked, until none of the rest can succeed."""
+        turns: list[tuple[int, BlockedRequest, WaitQueue | None]] = []  # With its queue, a request stands for all of that.
+        for queue in self.observed_keys[key].values():
+            waiter = queue.get_first()
+            turns.append((waiter.number, waiter, queue))
+        heapify(turns)
+        while turns:
+            _, waiter, rest = heappop(turns)
+            if self._by_client.get(waiter.client) is waiter:
+                serve(waiter, key)
+            if rest is None or not rest.requests:
+                continue
+            first = rest.get_first()
+            if first is not waiter:
+                heappush(turns, (first.number, first, rest))
+            elif may_skip and isinstance(waiter.demand, StreamDemand):
+                rest.skipped_ms = self._context.now_ms
+                rest.skipped_number = self._last_number
+                rest.skipped_groups = self._list_groups(waiter, waiter.demand.group)
+            elif waiter.kind is None or self._has_type(waiter.kind, key[0], key[1]):
+                for other in rest.requests.values():  # The first may wait for a reason of its own, such as a migration.
+                    if other is not waiter:
+                        heappush(turns, (other.number, other, None))
+
+    def _list_groups(self, waiter: BlockedRequest, name: bytes | None) -> list[ConsumerGroup]:
+        """Return the consumer groups called `name` of the streams that the request `waiter` reads."""
+        groups = []
+        for index, key in waiter.keys:
+            stream = self._databases[index].get_mapping(key).get(key)
+            if type(stream) is Stream and name in stream.groups:
+                groups.append(stream.groups[name])
+        return groups
+
+    def update_seen_times(self, index: int, key: bytes) -> None:
+        """Bring the `seen-time` of the consumers that are blocked on `key` in database `index` up to date, as for XINFO."""
+        for queue in self.observed_keys.get((index, key), {}).values():
+            first = queue.get_first()
+            if first.consumer is not None:
+                for awaited in first.keys:  # The retry may have been skipped on any of their keys.
+                    self.observed_keys[awaited][first.demand].update_seen_times()
 
     def serve_waiter(self, waiter: BlockedRequest, ready_key: BlockingKey) -> None:
         """Retry the request `waiter` if `ready_key`, which has changed, now holds what it waits for."""
@@ -345,6 +536,7 @@ class BlockedClients:
         Call this when a slot or key migration that had paused writes lets them run again, or when keys have been loaded.
         """
         self.ready_keys.extend(self.observed_keys)
+        self._unsettled_keys.update(self._deletable_keys)
         self.serve_ready_keys()
 
     def _retry(self, waiter: BlockedRequest) -> None:

@@ -8,14 +8,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from hashslot.node.base.priority_queue import PriorityQueue
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.client import Client
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.text.numbers import LLONG_MAX
 
+_NO_OFFSET = -LLONG_MAX
 _TIMER_MAX_MS = 60_000
 """Timers cannot be cancelled, so a longer timeout takes several."""
+
+
+Condition = tuple[int, bool, bool]
+"""What must have reached a waiter's offset: its `replicas`, `fsynced` and `on_disk`."""
 
 
 class OffsetWaiter:
@@ -36,6 +42,8 @@ class OffsetWaiter:
         self.deferred = Deferred(True)
         self.offset, self.replicas, self.deadline_ms, self.client = offset, replicas, deadline_ms, client
         self.reply, self.fsynced, self.on_disk = reply, fsynced, on_disk
+        self.number = 0
+        """Its position in the order in which all waits began."""
 
 
 class ReplyGate:
@@ -54,7 +62,12 @@ class ReplyGate:
         self.next_due_ms = LLONG_MAX
         """When the timer for the timeouts fires."""
         self._io = io
-        self._waiting: list[OffsetWaiter] = []
+        self._waiting: dict[int, OffsetWaiter] = {}
+        """The waiters by number. The queues hold these numbers."""
+        self._by_deferred: dict[Deferred, OffsetWaiter] = {}
+        self._offsets: dict[Condition, PriorityQueue] = {}
+        self._deadlines = PriorityQueue()
+        self._last_number = 0
         self._on_progress: Callable[[], None] = lambda: None
 
     def call_on_progress(self, listener: Callable[[], None]) -> None:
@@ -93,12 +106,36 @@ class ReplyGate:
 
     def _add(self, waiter: OffsetWaiter) -> Deferred:
         """Start the wait of `waiter` unless it is satisfied already, and return its reply."""
-        if self._is_satisfied(waiter):
+        condition = waiter.replicas, waiter.fsynced, waiter.on_disk
+        if waiter.offset <= self._find_reached_offset(condition):
             self.send_reply(waiter)
-        else:
-            self._waiting.append(waiter)
+            return waiter.deferred
+        self._last_number += 1
+        waiter.number = self._last_number
+        self._waiting[waiter.number] = self._by_deferred[waiter.deferred] = waiter
+        if condition not in self._offsets:
+            self._offsets[condition] = PriorityQueue()
+        self._offsets[condition].put(waiter.number, waiter.offset)
+        if waiter.deadline_ms is not None:
+            self._deadlines.put(waiter.number, waiter.deadline_ms)
             self._schedule_tick(waiter.deadline_ms)
         return waiter.deferred
+
+    def _take(self, numbers: list[int]) -> list[OffsetWaiter]:
+        """Remove and return the waiters with these `numbers`."""
+        waiters = []
+        for number in numbers:
+            waiter = self._waiting.pop(number)
+            waiters.append(waiter)
+            del self._by_deferred[waiter.deferred]
+            if waiter.deadline_ms is not None:
+                self._deadlines.discard(number)
+            condition = waiter.replicas, waiter.fsynced, waiter.on_disk
+            if (offsets := self._offsets.get(condition)) is not None:
+                offsets.discard(number)
+                if not offsets:
+                    del self._offsets[condition]
+        return waiters
 
     def send_reply(self, waiter: OffsetWaiter) -> None:
         """Resolve the reply of `waiter`, whose wait has ended."""
@@ -136,9 +173,7 @@ class ReplyGate:
 
     def fail_fsync_waits(self, error: Reply) -> None:
         """Reply `error` to each WAITAOF that asks for a local fsync, because the AOF has been turned off."""
-        failed = [waiter for waiter in self._waiting if waiter.fsynced]
-        self._waiting = [waiter for waiter in self._waiting if not waiter.fsynced]
-        for waiter in failed:
+        for waiter in self._take([number for number, waiter in self._waiting.items() if waiter.fsynced]):
             waiter.deferred.resolve(error)
 
     def time_out(self, deferred: Deferred) -> bool:
@@ -146,19 +181,21 @@ class ReplyGate:
 
         Return False if `deferred` belongs to no pending WAIT or WAITAOF.
         """
-        matches = [waiter for waiter in self._waiting if waiter.deferred is deferred]
-        self._resolve(matches)
-        return bool(matches)
+        waiter = self._by_deferred.get(deferred)
+        if waiter is not None:
+            self._resolve([waiter.number])
+        return waiter is not None
 
     def cancel(self, deferred: Deferred) -> bool:
         """Forget the pending WAIT or WAITAOF of `deferred` without replying. Return whether there was one."""
-        waiting, self._waiting = self._waiting, [waiter for waiter in self._waiting if waiter.deferred is not deferred]
-        return len(waiting) != len(self._waiting)
+        waiter = self._by_deferred.get(deferred)
+        if waiter is not None:
+            self._take([waiter.number])
+        return waiter is not None
 
     def tick(self, now_ms: int) -> None:
         """Resolve the pending WAIT and WAITAOF replies whose timeout has passed at the monotonic time `now_ms`."""
-        late = [waiter for waiter in self._waiting if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms]
-        self._resolve(late)
+        self._resolve(self._deadlines.pop_up_to(now_ms))
 
     def _schedule_tick(self, time_ms: int | None) -> None:
         """Make sure that the timeouts are checked at `time_ms` or earlier, unless that is None."""
@@ -173,33 +210,28 @@ class ReplyGate:
         if due_ms == self.next_due_ms:
             self.next_due_ms = LLONG_MAX
             self.tick(self._io.monotonic_ms())
-            deadlines = [waiter.deadline_ms for waiter in self._waiting if waiter.deadline_ms is not None]
-            self._schedule_tick(min(deadlines, default=None))
+            self._schedule_tick(self._deadlines.find_lowest())
 
-    def _is_satisfied(self, waiter: OffsetWaiter) -> bool:
-        """Return whether the WAIT or WAITAOF `waiter` can be answered: enough replicas have reached its offset.
-
-        If it asks for a local fsync, this node's AOF must have reached the offset too.
-        """
-        on_disk = not waiter.fsynced or self.fsynced_offset >= waiter.offset
-        return on_disk and _count_at(self.on_disk if waiter.on_disk else self.acknowledged, waiter.offset) >= waiter.replicas
+    def _find_reached_offset(self, condition: Condition) -> int:
+        """Return the highest offset that meets `condition`, or `_NO_OFFSET` if there are too few replicas."""
+        replicas, fsynced, on_disk = condition
+        offsets = self.on_disk if on_disk else self.acknowledged
+        if replicas > len(offsets):
+            return _NO_OFFSET
+        reached = sorted(offsets.values())[-replicas] if replicas > 0 else LLONG_MAX
+        return min(reached, self.fsynced_offset) if fsynced else reached
 
     def _take_satisfied(self) -> list[OffsetWaiter]:
         """Remove and return the waiters whose offset enough replicas (and the disk, if required) have reached."""
-        satisfied: list[OffsetWaiter] = []
-        remaining: list[OffsetWaiter] = []
-        for waiter in self._waiting:
-            (satisfied if self._is_satisfied(waiter) else remaining).append(waiter)
-        self._waiting = remaining
-        return satisfied
+        numbers: list[int] = []
+        for condition, offsets in self._offsets.items():
+            numbers += offsets.pop_up_to(self._find_reached_offset(condition))
+        numbers.sort()
+        return self._take(numbers)
 
-    def _resolve(self, waiters: list[OffsetWaiter]) -> None:
-        """Remove `waiters` from the pending WAIT and WAITAOF calls, and resolve each one's deferred reply."""
-        if not waiters:
-            return
-        resolved_ids = set(map(id, waiters))
-        self._waiting = [waiter for waiter in self._waiting if id(waiter) not in resolved_ids]
-        for waiter in waiters:
+    def _resolve(self, numbers: list[int]) -> None:
+        """End the waits with these `numbers`, and resolve each one's deferred reply."""
+        for waiter in self._take(numbers):
             self.send_reply(waiter)
 
 

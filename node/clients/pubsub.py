@@ -18,6 +18,7 @@ from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.node.state.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
 from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.text.glob import Matcher, compile_glob
+from hashslot.node.text.literal_index import PatternIndex
 
 _SUBSCRIBED = SlowPathFlags.SUBSCRIBED
 _MEASURED = int(SlowPathFlags.MEASURED)
@@ -46,6 +47,7 @@ class PubSub:
             SubscriptionKind.PATTERN: self.patterns,
             SubscriptionKind.SHARD: self.shard_channels,
         }
+        self.pattern_index = PatternIndex()
         self.matchers: dict[bytes, Matcher] = {}
         """The matchers of those `patterns` that have been needed in Python."""
         self._shard_channels_by_slot: dict[int, dict[bytes, None]] = {}
@@ -120,7 +122,9 @@ class PubSub:
         subscribers = table.get(name)
         if subscribers is None:
             subscribers = table[name] = {}
-            if self._clustered and table is self.shard_channels:
+            if table is self.patterns:
+                self.pattern_index.add(name)
+            elif self._clustered and table is self.shard_channels:
                 self._shard_channels_by_slot.setdefault(key_slot(name), {})[name] = None
         return subscribers
 
@@ -133,6 +137,7 @@ class PubSub:
             return
         del table[name]
         if table is self.patterns:
+            self.pattern_index.remove(name)
             self.matchers.pop(name, None)
         elif self._clustered and table is self.shard_channels:
             slot = key_slot(name)
@@ -175,8 +180,9 @@ class PubSub:
         if subscribers:
             count = self.send(subscribers, Push([b"message", channel, message]), reveals)
         if self.patterns:
-            for pattern in [pattern for pattern in self.patterns if self.get_matcher(pattern)(channel)]:
-                count += self.send(self.patterns.get(pattern, ()), Push([b"pmessage", pattern, channel, message]), reveals)
+            for pattern in self.pattern_index.list_candidates(channel):
+                if pattern in self.patterns and self.get_matcher(pattern)(channel):
+                    count += self.send(self.patterns[pattern], Push([b"pmessage", pattern, channel, message]), reveals)
         return count
 
     def get_matcher(self, pattern: bytes) -> Matcher:

@@ -10,6 +10,8 @@ from collections import OrderedDict
 from collections.abc import Collection, Iterable
 from typing import Protocol
 
+from hashslot.node.text.literal_index import LiteralIndex
+
 
 class TrackingFilter(Protocol):
     """The native engine's summary of both tables, by which it decides which changes to report (`native/net/tracking.h`)."""
@@ -20,8 +22,8 @@ class TrackingFilter(Protocol):
     def clear_tracked_keys(self) -> None:
         """Note that clients no longer cache any key."""
 
-    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
-        """Replace the prefixes of CLIENT TRACKING BCAST."""
+    def adjust_prefix_count(self, prefix: bytes, by: int, lengths: Iterable[int]) -> None:
+        """Note that BCAST clients now follow `prefix` (`by` is 1) or no longer do (-1). `lengths` are those in use."""
 
 
 class TrackingTable:
@@ -86,33 +88,25 @@ class PrefixTable:
 
     def __init__(self, native: TrackingFilter | None = None) -> None:
         """Create an empty table of the key prefixes that CLIENT TRACKING BCAST clients listen to."""
-        self.listeners: dict[bytes, dict[int, None]] = {}
+        self._index = LiteralIndex()
+        self.listeners: dict[bytes, dict[int, None]] = self._index.items
         self.pending: dict[bytes, dict[bytes, int]] = {}
         """For each prefix, the changed keys and the ID of the client that last changed each (0 for none)."""
-        self._lengths: tuple[int, ...] = ()
         self._native = native
 
     def add(self, client: int, prefixes: Iterable[bytes]) -> None:
         """Subscribe the client with ID `client` to all keys that start with one of `prefixes`."""
         for prefix in prefixes:
-            self.listeners.setdefault(prefix, {})[client] = None
-        self._on_prefixes_changed()
+            if self._index.add(prefix, client) and self._native is not None:
+                self._native.adjust_prefix_count(prefix, 1, self._index.lengths)
 
     def remove(self, client: int, prefixes: Iterable[bytes]) -> None:
         """Unsubscribe the client with ID `client` from `prefixes`."""
         for prefix in prefixes:
-            listeners = self.listeners[prefix]
-            del listeners[client]
-            if not listeners:
-                del self.listeners[prefix]
+            if self._index.remove(prefix, client):
                 self.pending.pop(prefix, None)
-        self._on_prefixes_changed()
-
-    def _on_prefixes_changed(self) -> None:
-        """Update the native filter, and the distinct prefix lengths, by which `record_change` looks up a key's prefixes."""
-        self._lengths = tuple({len(prefix) for prefix in self.listeners})
-        if self._native is not None:
-            self._native.set_tracked_prefixes(list(self.listeners))
+                if self._native is not None:
+                    self._native.adjust_prefix_count(prefix, -1, self._index.lengths)
 
     def record_change(self, key: bytes, client: int) -> bool:
         """Queue an invalidation of `key` under every subscribed prefix that it starts with.
@@ -121,10 +115,8 @@ class PrefixTable:
         invalidations, so that the caller must schedule sending them.
         """
         had_pending = bool(self.pending)
-        for length in self._lengths:
-            prefix = key[:length]
-            if prefix in self.listeners:
-                self.pending.setdefault(prefix, {})[key] = client
+        for prefix in self._index.list_prefixes(key):
+            self.pending.setdefault(prefix, {})[key] = client
         return not had_pending and bool(self.pending)
 
     def pop_pending(self) -> list[tuple[list[int], dict[bytes, int]]]:

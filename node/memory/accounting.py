@@ -12,16 +12,15 @@ Lua allocates from the C library, so the memory of scripts is never counted.
 from __future__ import annotations
 
 import builtins
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from msgspec import Struct
 
 from hashslot.node.keyspace.database import Database
 from hashslot.node.keyspace.size_ledger import SizeLedger
-from hashslot.node.memory.clients import estimate_client_memory
+from hashslot.node.memory.client_census import ClientCensus
 from hashslot.node.native.choice import prefer_native
-from hashslot.node.state.client import Client
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 
@@ -80,7 +79,7 @@ class LedgerAccounting:
     def __init__(
         self,
         databases: Sequence[Database],
-        clients: Mapping[int, Client],
+        census: ClientCensus,
         io: NodeIO,
         measure_stream: Callable[[], StreamBuffers],
         on_change: Callable[[], None],
@@ -91,7 +90,7 @@ class LedgerAccounting:
         `on_change` is called for the first change of a key since the last measurement. `count_index_bytes` returns the size
         of the search indexes.
         """
-        self._databases, self._clients, self._io, self._measure_stream = databases, clients, io, measure_stream
+        self._databases, self._census, self._io, self._measure_stream = databases, census, io, measure_stream
         self._on_change, self._unsettled, self._count_index_bytes = on_change, 0, count_index_bytes
         for database in databases:
             database.walkers.append(self)
@@ -108,8 +107,8 @@ class LedgerAccounting:
     def count_buffers(self) -> int:
         """Return the bytes of the buffers for clients, replicas and the AOF."""
         stream = self._measure_stream()
-        clients = sum(map(estimate_client_memory, self._clients.values()))
-        return clients + stream.backlog + stream.aof
+        self._census.update()
+        return self._census.total_bytes + stream.backlog + stream.aof
 
     def recheck_documents(self) -> None:
         """Update the memory count after idle JSON documents have been converted from Python objects back to text."""

@@ -7,10 +7,14 @@ and clients that set CLIENT NO-EVICT are never evicted.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
+
+if TYPE_CHECKING:
+    from hashslot.node.memory.client_census import ClientCensus
 
 CLIENT_BYTES = 4096
 """The cost of an idle client: its connection and its state."""
@@ -61,13 +65,16 @@ def count_condemned_bytes(core: NodeCore, clients: Iterable[Client]) -> int:
     return closing + max(0, evictable - get_client_memory_limit(core))
 
 
-def evict_clients(core: NodeCore) -> None:
+def evict_clients(core: NodeCore, census: ClientCensus) -> None:
     """Close the clients that use the most memory until the total of all clients is below `maxmemory-clients`.
 
     Replicas, the primary and clients with CLIENT NO-EVICT are never closed.
     """
     limit = get_client_memory_limit(core)
     if not limit:
+        return
+    census.update()
+    if census.total_bytes - sum(map(estimate_client_memory, census.replicas)) < limit:
         return
     sizes = {
         client: estimate_client_memory(client)

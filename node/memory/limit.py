@@ -15,6 +15,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.keyspace.database import Database, Walker
 from hashslot.node.keyspace.lazy_free import LazyFreeQueue, is_slow_to_free
 from hashslot.node.memory.accounting import Accounting, StreamBuffers
+from hashslot.node.memory.client_census import ClientCensus
 from hashslot.node.memory.clients import count_condemned_bytes, get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
 from hashslot.node.memory.key_access import KeyAccessTracker
@@ -24,7 +25,7 @@ from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.protocol.registry import Args
 from hashslot.node.search.state import SearchState
-from hashslot.node.state.client import SlowPathFlags, list_busy_clients
+from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
@@ -94,12 +95,14 @@ class MemoryLimiter:
         paused_slots: Collection[int],
         measure_stream: Callable[[], StreamBuffers],
         propagate: Callable[[Database, Args], None],
+        census: ClientCensus,
     ) -> None:
         """Start measuring the node's memory use, and subscribe to `maxmemory` and the other eviction settings."""
         self._key_access, self._search, self._latency, self._paused_slots = key_access, search, latency, paused_slots
         self._measure_stream, self._propagate = measure_stream, propagate
         self._core, self.accounting, self._sampler = core, accounting, sampler
         self._releaser = MemoryReleaser(accounting, core.databases, core.io)
+        self._census = census
         self.lazy_free = LazyFreeQueue()
         """The deleted values that have yet to be freed. The server works through them between requests."""
         self.native: NativeEviction | None = None
@@ -108,7 +111,7 @@ class MemoryLimiter:
         """Whether the last attempt to free memory found nothing to evict."""
         self.next_check_at_bytes = NO_LIMIT
         """The value of `Stats.net_input_bytes` at which `check_limits` is due."""
-        self.working = WorkingMemory(core.config, core.io, core.clients, self._on_accounts_changed)
+        self.working = WorkingMemory(core.config, core.io, core.clients, census, self._on_accounts_changed)
         self.transfers = TransferMemory(self._on_accounts_changed)
         self._synced_uncounted_bytes = 0
         self._exempt_buffer_bytes = 0
@@ -171,20 +174,19 @@ class MemoryLimiter:
     def measure(self, *, with_buffers: bool = True) -> None:
         """Measure the node's memory use, and update its recorded peak.
 
-        Client, replica and AOF buffers are counted only if `with_buffers` is true, because that takes time for each client.
+        Client, replica and AOF buffers are counted only if `with_buffers` is true: that takes time for each active client.
         """
         core = self._core
         self._buffer_bytes = self._exempt_buffer_bytes = 0
         if with_buffers:
             self._buffer_bytes = self.accounting.count_buffers()
-            busy = list_busy_clients(core.clients.values())
-            waiting = sum([client.output_bytes for client in busy if client.is_replica])
+            waiting = sum([client.output_bytes for client in self._census.replicas])
             stream = self._measure_stream()
             self._exempt_buffer_bytes = max(stream.payloads, waiting - core.config.repl_backlog_size) + stream.aof
             # A last step may overshoot the limit. Far more than that is the output of other commands.
             self._exempt_buffer_bytes += min(self.working.count_output(), 2 * self.working.limit)
             if get_client_memory_limit(core):
-                self._exempt_buffer_bytes += count_condemned_bytes(core, busy)
+                self._exempt_buffer_bytes += count_condemned_bytes(core, self._census.sending)
         if self._pending_free_bytes and not core.io.is_freeing() and not self._is_flushed_data_in_use():
             self._pending_free_bytes = 0
         self._measure_overhead()

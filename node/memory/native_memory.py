@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import _tracemalloc
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, cast
 
 from hashslot.node.keyspace.database import Database
+from hashslot.node.memory.client_census import ClientCensus
 from hashslot.node.memory.eviction import EvictionPolicy
 from hashslot.node.memory.key_access import INITIAL_FREQUENCY, MS_PER_MINUTE, is_lrm_policy
 from hashslot.node.native import core
 from hashslot.node.settings.config import Config
-from hashslot.node.state.client import Client, list_busy_clients
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX
 
@@ -28,9 +28,9 @@ class AllocatorAccounting:
 
     allocator_name, counts_garbage = "hashslot", True
 
-    def __init__(self, clients: Mapping[int, Client]) -> None:
+    def __init__(self, census: ClientCensus) -> None:
         """Create the native engine's counter of `used_memory`, and start counting Python's allocations too."""
-        self._clients = clients
+        self._census = census
         core.count_python_allocations(_tracemalloc.is_tracing())
         self.baseline = LLONG_MAX  # The first count lowers it.
 
@@ -43,8 +43,11 @@ class AllocatorAccounting:
 
     def count_buffers(self) -> int:
         """Return the bytes of the buffers that `count_data` leaves out: those of the native engine's sockets."""
-        busy = list_busy_clients(self._clients.values())
-        return sum([client.output_bytes + min(client.query_bytes, _INPUT_MAX) for client in busy]) if busy else 0
+        census = self._census
+        census.update()
+        inputs = [min(size, _INPUT_MAX) * count for size, count in census.query_sizes.items()]
+        inputs += [min(replica.query_bytes, _INPUT_MAX) for replica in census.replicas]
+        return census.output_bytes + sum(inputs)
 
     def count_idle(self) -> int:
         """Return the bytes lost to fragmentation: those that the native heap holds but does not use."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.keyspace.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount
+from hashslot.node.memory.client_census import ClientCensus
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import Client
@@ -26,10 +27,13 @@ _OUTPUT_MEASURED_MS = 300
 class WorkingMemory(AccountGroup):
     """The accounts of a node's queries and cursors."""
 
-    def __init__(self, config: Config, io: NodeIO, clients: Mapping[int, Client], on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, config: Config, io: NodeIO, clients: Mapping[int, Client], census: ClientCensus, on_change: Callable[[], None]
+    ) -> None:
         """Create the counter of the memory that search queries, their cursors and their unsent replies hold."""
         super().__init__(on_change)
         self._config, self._io, self._clients = config, io, clients
+        self._census = census
         self._replied_ms: dict[Client, int] = {}
         """The clients that may have unsent replies to queries, with the time of the latest."""
         self._replies: list[tuple[Client, MemoryAccount]] = []
@@ -94,7 +98,8 @@ class WorkingMemory(AccountGroup):
         """Return the total bytes in the output buffers of the clients that are still being sent a query's reply."""
         if not self._replied_ms:
             return 0
-        return sum([client.output_bytes for client in self._replied_ms if self._is_sending(client)])
+        self._census.update()
+        return sum([client.output_bytes for client in self._census.sending.keys() & self._replied_ms.keys()])
 
     def _is_sending(self, client: Client) -> bool:
         """Return whether `client` is connected and has unsent output."""

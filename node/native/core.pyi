@@ -318,8 +318,8 @@ class NativeService:
         """Add a key that clients have read to the tracking filter (`delta` is 1), or remove it (-1)."""
     def clear_tracked_keys(self) -> None:
         """Remove all keys from the tracking filter."""
-    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
-        """Set the BCAST prefixes: every change to a key that starts with one of them is reported."""
+    def adjust_prefix_count(self, prefix: bytes, by: int, lengths: Iterable[int]) -> None:
+        """Add a BCAST prefix (`by` is 1) or remove one (-1). `lengths` are the distinct lengths of all prefixes now."""
 
 def prepare_native_lua(path: bytes) -> bool:
     """Look up Lua's C API in lupa's module at `path`. Return whether the native libraries can be used."""

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
-
 from hashslot.node.assembly.node import Node
-from hashslot.node.net.clients.connection import Connection
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 
@@ -21,13 +18,10 @@ MODERATE_EXPIRIES_PER_MS = 1
 """Up to this many keys may expire without a need to release their memory before the next round."""
 EXPIRY_HORIZON_MS = 3 * ROUND_MS
 """Ticks are needed from this long before a key expires. The node's time may be a round old, and the next is a round away."""
-CHECKS_PER_ROUND = 10
-"""Every connection is checked once in this many calls of `check_connections`."""
 FULL_TICKS_AFTER_CHANGE = 10
 """A node may rest only this many full ticks after a write. By then it has released the memory that became free."""
 REST_MS = 10 * ROUND_MS
 """A resting node still does all its periodic work once in this time."""
-_MIN_CONNECTIONS_PER_CHECK = 100
 _EARLY_MS = 30
 """A round may start this much early, so that the timer's jitter does not put it off until the next tick."""
 _RECORDING_ACCESS = int(SlowPathFlags.RECORDING_ACCESS)
@@ -35,19 +29,13 @@ _STEADY_FLAGS = int(SlowPathFlags.REPLICA | SlowPathFlags.RECORDING_ACCESS | Slo
 
 
 class Housekeeping:
-    """Decides in which ticks a node does its periodic work, and which connections it checks."""
+    """Decides in which ticks a node does its periodic work."""
 
-    def __init__(self, node: Node, connections: dict[int, Connection]) -> None:
-        """Create the object that decides how much periodic work `node` does in each tick, according to its activity.
-
-        `connections` maps client IDs to their connections, and is kept up to date by the caller.
-        """
+    def __init__(self, node: Node) -> None:
+        """Create the object that decides how much periodic work `node` does in each tick, according to its activity."""
         self._node = node
-        self._connections = connections
         self.has_served_in_python = True
         """Whether a request has taken the slow path since the last tick. Starting the node counts as one."""
-        self._unchecked: deque[int] = deque()
-        """The IDs of the clients that this round has yet to check."""
         self._traffic = self._dirty = 0
         """The bytes of all connections and the number of changes, as of the last tick."""
         self._has_changes = False
@@ -136,9 +124,9 @@ class Housekeeping:
         return self._has_changes and self._ticked_ms - self._writing_since_ms >= ROUND_MS
 
     def _count_usage(self) -> int:
-        """Return a number that grows when a client connects or gets a reply, or the primary sends data."""
+        """Return a number that grows when a client connects, sends data or gets a reply, or the primary sends data."""
         stats = self._node.stats
-        return stats.connections_received + stats.net_output_bytes + stats.net_repl_input_bytes
+        return stats.connections_received + stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
 
     def _stay_busy_until(self, until_ms: int) -> None:
         """Treat the node as busy until at least `until_ms`, so that every tick runs all the periodic work."""
@@ -173,8 +161,7 @@ class Housekeeping:
             or aof.writer.error
         ):
             return True
-        has_unchecked = len(self._connections) > _MIN_CONNECTIONS_PER_CHECK
-        return has_unchecked or any(client.output_bytes for client in node.core.clients.values())
+        return bool(node.census.active_count or node.census.sending)
 
     def get_idle_ms(self, now_ms: int) -> int:
         """Return for how long after the last tick no work will be due, unless there is a write or a slow-path request."""
@@ -232,20 +219,3 @@ class Housekeeping:
         is_migrating = any(job.in_progress for job in node.migrations.jobs)
         is_special = node.flags.mask & ~_STEADY_FLAGS
         return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating)
-
-    def check_connections(self) -> None:
-        """Run the periodic `Connection.tick` for all replicas, and for the next batch of the other clients.
-
-        The other clients take turns over several calls. If there are few, all are checked.
-        """
-        connections = self._connections
-        unchecked = self._unchecked
-        is_quiet = self._ticked_ms >= self._busy_until_ms or self._ticked_ms < self._brief_until_ms
-        if not unchecked:
-            unchecked.extend(connections)
-        share = len(connections) // CHECKS_PER_ROUND + 1
-        count = len(unchecked) if is_quiet and self._node.config.timeout else max(share, _MIN_CONNECTIONS_PER_CHECK)
-        client_ids = {unchecked.popleft() for _ in range(min(count, len(unchecked)))}
-        for client_id in client_ids.union(self._node.replication.primary_side.replicas):
-            if (connection := connections.get(client_id)) is not None:
-                connection.tick()

@@ -35,6 +35,7 @@ from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net import clock
 from hashslot.node.net.clients.connection import Connection
+from hashslot.node.net.clients.connection_checks import ConnectionChecker
 from hashslot.node.net.clients.debug_sessions import DebugSessions
 from hashslot.node.net.clients.listeners import PROTECTED_MODE_ERROR, ClientListeners
 from hashslot.node.net.clock import monotonic_ms
@@ -94,6 +95,7 @@ class NodeServer:
         self.loop = loop
         self.config = config
         self.connections: dict[int, Connection] = {}
+        self._postponed: dict[int, Connection] = {}
         self.ticks_ns = clock.work_ns
         self.scheduler = Scheduler(self.call_later, self.ticks_ns, clock.cpu_ns, self._is_disk_busy, self._is_script_busy)
         self.node = node = Node(config, self, random, _now_ms(), cluster=cluster, identity=identity)
@@ -109,14 +111,9 @@ class NodeServer:
         self._migrate_pool = MigrateConnectionPool(node.core, node.key_transit, node.memory.transfers, transports)
         self._peer_pool = PeerPool(node.core, node.memory.working, transports)
         migration_links = MigrationLinks(
-            node.core,
-            node.migrations,
-            transports,
-            self._peer_pool,
-            self.connections,
-            self._is_stream_congested,
+            node.core, node.migrations, transports, self._peer_pool, self.connections, self._is_stream_congested,
             node.create_unregistered_client,
-        )
+        )  # fmt: skip
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False
         self.exit_status = 0
@@ -141,7 +138,8 @@ class NodeServer:
         self._thread_work: set[object] = set()
         self._loader: RdbLoader | AofLoader | None = None
         """Set while the data is being loaded at startup."""
-        self._housekeeping = Housekeeping(self.node, self.connections)
+        self._housekeeping = Housekeeping(self.node)
+        self._checker = ConnectionChecker(self.node, self.connections)
         self._cron = CronTimer(loop, self._run_cron)
         if self.bus is not None:
             self.bus.on_tick_needed = self._cron.wake
@@ -392,9 +390,8 @@ class NodeServer:
 
     def enforce_client_limits(self) -> None:
         """Update all clients' buffer sizes, and close the clients that exceed a limit."""
-        for connection in list(self.connections.values()):
-            connection.tick()
-        evict_clients(self.node.core)
+        self._checker.check_now()
+        evict_clients(self.node.core, self.node.census)
 
     def _free_next_slice(self) -> int | None:
         """Free a bounded part of the values passed to `free_later`.
@@ -421,9 +418,11 @@ class NodeServer:
 
     def resume_clients(self) -> None:
         """Schedule a retry of the requests of all clients that were made to wait, for example by CLIENT PAUSE."""
-        for connection in self.connections.values():
+        for client_id, connection in sorted(self._postponed.items()):
             if connection.client.postponed:
                 self.loop.call_soon(connection.resume)
+            else:
+                del self._postponed[client_id]
 
     def send_migrate_batch(self, batch: MigrateBatch) -> None:
         """Send the keys of one MIGRATE command to its target."""
@@ -528,6 +527,16 @@ class NodeServer:
         self.loop.call_soon(action)
 
     # Connections --------------------------------------------------------------------------------------------------
+
+    def add_postponed(self, connection: Connection) -> None:
+        """Have `resume_clients` resume `connection`, whose next request must wait."""
+        self._postponed[connection.client.id] = connection
+
+    def remove_connection(self, client_id: int) -> None:
+        """Forget a connection that has been closed."""
+        self.connections.pop(client_id, None)
+        self._postponed.pop(client_id, None)
+        self._checker.forget(client_id)
 
     def find_rejection(self, connection: Connection) -> str:
         """Return the error reply that rejects a new connection (`maxclients` or protected mode), or "" to accept it."""
@@ -660,7 +669,7 @@ class NodeServer:
             self.scheduler.start_now(self._run_expire_cycle)
             node.key_access.tick()
             node.memory.tick()
-            evict_clients(node.core)
+            evict_clients(node.core, node.census)
             node.blocking.tick()
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)
@@ -669,7 +678,7 @@ class NodeServer:
         node.hotkeys.tick()
         node.maint_notifications.poll()
         node.stats.sample(node.commands.count_calls(), now_ms)
-        self._housekeeping.check_connections()
+        self._checker.tick(monotonic_ms())
         self._housekeeping.on_full_tick()
         node.replication.flush()
 

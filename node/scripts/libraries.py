@@ -46,6 +46,7 @@ class LibrarySet:
         """Create a set of the given function `libraries`. Raises CommandError if two define the same function name."""
         self.libraries: dict[str, Library] = {}
         self.functions: dict[bytes, LibraryFunction] = {}
+        self.source_bytes = self.vm_bytes = 0
         for library in libraries:
             self.add(library)
 
@@ -62,12 +63,17 @@ class LibrarySet:
         if old is not None:
             self.remove(old.name)
         self.libraries[library.name] = library
+        self.source_bytes += len(library.code)
+        self.vm_bytes += library.vm_bytes
         for function in library.functions:
             self.functions[function.name.lower()] = function
 
     def remove(self, name: str) -> None:
         """Remove the library called `name`, which must exist, and its functions."""
-        for function in self.libraries.pop(name).functions:
+        library = self.libraries.pop(name)
+        self.source_bytes -= len(library.code)
+        self.vm_bytes -= library.vm_bytes
+        for function in library.functions:
             self.functions.pop(function.name.lower(), None)
 
 
@@ -92,9 +98,14 @@ class Libraries:
         return len(self.functions)
 
     @property
+    def source_bytes(self) -> int:
+        """The size of the sources of all libraries."""
+        return self._library_set.source_bytes
+
+    @property
     def vm_bytes(self) -> int:
         """The part of Lua's memory that the libraries took when they were loaded (INFO used_memory_vm_functions)."""
-        return min(sum(library.vm_bytes for library in self.by_name.values()), self._runner.memory_used)
+        return min(self._library_set.vm_bytes, self._runner.memory_used)
 
     def load(self, code: bytes, *, replace: bool) -> str:
         """Load a library from its source (FUNCTION LOAD) and return its name. `replace` allows overwriting one of that
@@ -174,6 +185,8 @@ class Libraries:
     def replace_all(self, library_set: LibrarySet) -> None:
         """Replace the node's libraries with `library_set`."""
         self._library_set.libraries = library_set.libraries
+        self._library_set.source_bytes = library_set.source_bytes
+        self._library_set.vm_bytes = library_set.vm_bytes
         self.functions.clear()
         self.functions.update(library_set.functions)
 

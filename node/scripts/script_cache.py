@@ -62,6 +62,7 @@ class ScriptCache:
         self.by_name: dict[bytes, Script] = {}
         self.by_text: dict[bytes, Script] = {}
         """The same scripts by source, which saves EVAL the SHA-1. The native engine reads both dicts."""
+        self.source_bytes = 0
         self._evictable: dict[bytes, Script] = {}
         """The scripts that came from EVAL and may be evicted, oldest first."""
 
@@ -81,6 +82,7 @@ class ScriptCache:
             if not keep and len(self._evictable) >= EVICTABLE_MAX:
                 self._evict()
             self.by_name[script.name] = self.by_text[text] = script
+            self.source_bytes += len(text)
             if not keep:
                 self._evictable[script.name] = script
         elif keep:
@@ -109,6 +111,7 @@ class ScriptCache:
                 break
             script.recently_used, self._evictable[name] = False, script
         del self.by_name[name], self.by_text[script.text]
+        self.source_bytes -= len(script.text)
         self._stats.evicted_scripts += 1
 
     def find_by_sha(self, name: bytes) -> Script:
@@ -147,6 +150,7 @@ class ScriptCache:
         self.by_name.clear()
         self.by_text.clear()
         self._evictable.clear()
+        self.source_bytes = 0
         self._runner.collect_garbage()
 
     def run(self, client: Client, script: Script, args: Args, *, read_only: bool) -> Reply:

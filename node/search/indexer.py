@@ -27,6 +27,7 @@ from hashslot.node.search.kernels import Matches
 from hashslot.node.state.context import Context
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.scheduler import STEP_NS
+from hashslot.node.text.literal_index import LiteralIndex
 from hashslot.node.types.documents.json import Json
 from hashslot.node.types.hash import Hash
 
@@ -83,7 +84,14 @@ class Indexer:
         self._context, self.database, self._io = context, database, io
         self.definitions = Definitions()
         self.indexes: dict[bytes, SearchIndex] = {}
-        self.prefixes: tuple[bytes, ...] = ()
+        self.prefixes = LiteralIndex()
+        """The names of the indexes under each of their key prefixes."""
+        self._unlinked: dict[SearchIndex, None] = {}
+        """The indexes that may have vectors to link into their graphs."""
+        self._sizes: dict[SearchIndex, int] = {}
+        self._total_bytes = 0
+        """The sum of `_sizes`, which are outdated for the indexes in `_unmeasured`."""
+        self._unmeasured: set[SearchIndex] = set()
         self.changed_keys: OrderedDict[bytes, None] = OrderedDict()
         self.is_scheduled = False
         self._scans: dict[SearchIndex, _Scan] = {}
@@ -129,7 +137,11 @@ class Indexer:
         self._discard(old.values())
         scanning = {index.identity for index in self._scans}
         self._skipped = {identity: keys for identity, keys in self._skipped.items() if identity in scanning}
-        self.prefixes = tuple({prefix: None for index in self.indexes.values() for prefix in index.schema.prefixes})
+        self.prefixes = LiteralIndex()
+        for name, index in self.indexes.items():
+            self._note_change(index)
+            for prefix in index.schema.prefixes:
+                self.prefixes.add(prefix, name)
 
     def _create(self, name: bytes, definition: IndexDefinition, scans: bool) -> None:
         """Create the empty search index `name`. If `scans` is true, start indexing the existing keys in the background."""
@@ -138,6 +150,7 @@ class Indexer:
         except CommandError as error:
             log.warning("Cannot build the index %r: %s. Drop it, and create it again", name, error.text)
             return
+        self._note_change(index)
         if scans:
             self._scans[index] = _Scan()
             self.schedule()
@@ -156,6 +169,27 @@ class Indexer:
     def list_maintained(self) -> list[SearchIndex]:
         """Return all indexes that must be updated when keys change, including old ones that serve during a rebuild."""
         return [*self.indexes.values(), *[scan.previous for scan in self._scans.values() if scan.previous is not None]]
+
+    def _note_change(self, index: SearchIndex) -> None:
+        """Record that `index` may have another size now, and new vectors."""
+        self._unmeasured.add(index)
+        if index.vectors:
+            self._unlinked[index] = None
+
+    def _forget(self, index: SearchIndex) -> None:
+        """Stop counting the size of `index` and linking its vectors, because it is no longer maintained."""
+        self._total_bytes -= self._sizes.pop(index, 0)
+        self._unmeasured.discard(index)
+        self._unlinked.pop(index, None)
+
+    def count_bytes(self) -> int:
+        """Return about how much memory the maintained indexes take."""
+        while self._unmeasured:
+            index = self._unmeasured.pop()
+            size = index.count_bytes()
+            self._total_bytes += size - self._sizes.get(index, 0)
+            self._sizes[index] = size
+        return self._total_bytes
 
     def release_previous(self) -> bool:
         """Free an old index that has been replaced or is being replaced. Return False if there is none.
@@ -182,6 +216,8 @@ class Indexer:
         dropped = list(indexes)
         scans = [self._scans.pop(index) for index in dropped if index in self._scans]
         dropped += [scan.previous for scan in scans if scan.previous is not None]
+        for index in dropped:
+            self._forget(index)
         if large := [vars(index) for index in dropped if index.count_bytes() > _FREED_AT_ONCE_BYTES]:
             self._io.free_later([list(tables.values()) for tables in large])
 
@@ -250,8 +286,9 @@ class Indexer:
             if (index := self.indexes.get(identity[0])) is None or index in self._scans:
                 self._skipped.setdefault(identity, set()).add(key)
             if index is None:
-                self.prefixes = (b"",)
+                self.prefixes.add(b"", identity[0])
             elif index.identity == identity:
+                self._note_change(index)
                 index.remove(key)
 
     # Changes ----------------------------------------------------------------------------------------------------------
@@ -261,7 +298,7 @@ class Indexer:
 
         `native/net/dispatcher.pxi` does the same in the native engine.
         """
-        if database is self.database and key.startswith(self.prefixes):
+        if database is self.database and self.prefixes.list_prefixes(key):
             self.changed_keys[key] = None
             if not self.is_scheduled:
                 self.schedule()
@@ -306,7 +343,7 @@ class Indexer:
     def index_changed(self, count: int) -> None:
         """Update the search indexes for up to `count` changed keys. If memory runs out, the keys are queued again."""
         changed, cutoff_ms = self.changed_keys, self._context.expired_until_ms
-        indexes = self.list_maintained() if self._scans else self.indexes.values()
+        maintained = self.list_maintained() if self._scans else None
         if len(changed) <= count:
             keys = list(changed)
             changed.clear()
@@ -316,10 +353,15 @@ class Indexer:
             skipped.difference_update(keys)
         try:
             for key in keys:
-                self._index_key(key, indexes, cutoff_ms)
+                self._index_key(key, maintained or self._list_covering(key), cutoff_ms)
         except MemoryError:
             changed.update(dict.fromkeys(keys))
             self.schedule()
+
+    def _list_covering(self, key: bytes) -> list[SearchIndex]:
+        """Return the indexes that have a prefix of `key`."""
+        names = {name: None for prefix in self.prefixes.list_prefixes(key) for name in self.prefixes.items[prefix]}
+        return [self.indexes[name] for name in names if name in self.indexes]
 
     def _index_key(self, key: bytes, indexes: Iterable[SearchIndex], cutoff_ms: int) -> None:
         """Add, update or remove `key` in each of `indexes`, according to its current value.
@@ -336,6 +378,7 @@ class Indexer:
             schema = index.schema
             if not key.startswith(schema.prefixes):
                 continue
+            self._note_change(index)
             document = open_document(value, schema.on_json, cutoff_ms)
             if document is None:
                 index.remove(key)
@@ -369,6 +412,7 @@ class Indexer:
             del self._scans[index]
             self._skipped.pop(index.identity, None)
             if scan.previous is not None:
+                self._forget(scan.previous)
                 self._replaced.append(scan.previous)
                 self._io.call_later(_READERS_LEAVE_MS, self._free_replaced)
 
@@ -488,5 +532,15 @@ class Indexer:
         elif self.changed_keys:
             self.index_some()
         else:
-            return any(table.link_next() for index in self.indexes.values() for table in index.vectors.values())
+            return self._link_vector()
         return True
+
+    def _link_vector(self) -> bool:
+        """Link one vector of a current index into its graph. Return False if there is none."""
+        while self._unlinked:
+            index = next(iter(self._unlinked))
+            if self.indexes.get(index.name) is index and any(table.link_next() for table in index.vectors.values()):
+                self._unmeasured.add(index)
+                return True
+            del self._unlinked[index]
+        return False

@@ -96,7 +96,7 @@ class SearchState:
     def _observe(self) -> None:
         """Subscribe the indexer to key changes if it has any key prefix to watch, and unsubscribe it otherwise."""
         if self.indexer is not None:
-            self._observers.set_observing(self.indexer, bool(self.indexer.prefixes))
+            self._observers.set_observing(self.indexer, bool(self.indexer.prefixes.items))
 
     def note_deleted(self, keys: list[bytes]) -> None:
         """Remove `keys`, which were deleted without notifying the observers, from the indexes."""
@@ -113,4 +113,4 @@ class SearchState:
 
     def count_bytes(self) -> int:
         """Return about how much memory the indexes take."""
-        return 0 if self.indexer is None else sum([index.count_bytes() for index in self.indexer.list_maintained()])
+        return 0 if self.indexer is None else self.indexer.count_bytes()

@@ -44,6 +44,24 @@ def compile_glob(pattern: bytes, nocase: bool = False) -> Matcher:
     return _compile_literal(pattern, nocase) or _LongPattern(pattern, nocase).matches
 
 
+def split_literals(pattern: bytes) -> list[bytes]:
+    """Return the literal parts of `pattern`, between its wildcards. A text that matches contains each of them.
+
+    It starts with the first and ends with the last, either of which may be empty. Of a long pattern, only the start counts.
+    """
+    if len(pattern) > _SHORT_MAX:
+        return [_SPECIAL.split(pattern[:_SHORT_MAX], maxsplit=1)[0], b""]
+    if _OPEN not in pattern and _BACKSLASH not in pattern:
+        return _SPECIAL.split(pattern)
+    literals = [b""]
+    for token in _iter_tokens(pattern, False):
+        if token is not None and token.bit_count() == 1:
+            literals[-1] += bytes([token.bit_length() - 1])
+        else:
+            literals.append(b"")
+    return literals
+
+
 def _compile_literal(pattern: bytes, nocase: bool) -> Matcher | None:
     """Return the matcher for a pattern that is only stars, a literal text or a literal prefix, and otherwise None."""
     if not pattern.strip(b"*"):

@@ -11,6 +11,7 @@ from tests.bench import (
     command_rows,
     command_table,
     connections,
+    crowds,
     idle,
     libraries,
     mixes,
@@ -34,6 +35,7 @@ PARTS = {
     "values": value_sizes,
     "loading": bulk_loading,
     "idle": idle,
+    "crowds": crowds,
     **whole_cluster.TABLES,
     "cluster-sync": synchronous_cost,
     "cluster-latency": cluster_latency,
@@ -41,6 +43,7 @@ PARTS = {
 WORKLOADS = (
     *libraries.LIBRARIES,
     *mixes.MIXES,
+    *crowds.CROWDS,
     *[f"{size}-nodes" for size in idle.SIZES],
     *whole_cluster.ROW_NAMES,
     *search.INDEXES,

@@ -128,6 +128,7 @@ SECTIONS = {
     "cluster-apps": Section(partial(_measure_apps, "cluster-apps")),
     "cluster-24": Section(partial(_measure_apps, "cluster-24")),
     "idle": Section(partial(_measure_apps, "idle"), rounds=3),
+    "crowds": Section(partial(_measure_apps, "crowds"), rounds=3),
     "libraries": Section(partial(_measure_apps, "libraries"), rounds=3, chart=_CHART),
     "mixes": Section(partial(_measure_apps, "mixes"), rounds=3),
     "commands": Section(_measure_core_commands, rounds=3),

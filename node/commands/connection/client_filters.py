@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.protocol import errors
@@ -107,6 +107,8 @@ def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
     Raises: CommandError for an unknown filter or an invalid value.
     """
     filters: list[ClientFilter] = []
+    clients = get_listed_clients(ctx)
+    candidates: Iterable[Client] = clients.values()
     index = 2
     while index < len(args):
         name, index = args[index].lower(), index + 1
@@ -119,13 +121,17 @@ def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
                 ids.add(_parse_client_id(args[index]))
                 index += 1
             filters.append(_build_id_filter(ids, wanted=name == b"id"))
+            if name == b"id":
+                candidates = [clients[client_id] for client_id in sorted(ids) if client_id in clients]
             continue
         if name == b"skipme":
             skip_me = _parse_yes_no(args[index])
         else:
             filters.append(_build_filter(ctx, name, args[index]))
+        if name == b"user":
+            candidates = ctx.node.users.list_possible_clients([args[index].decode("utf-8", "surrogateescape")])
         index += 1
-    matching = [client for client in get_listed_clients(ctx).values() if all(matches(client) for matches in filters)]
+    matching = [client for client in candidates if all(matches(client) for matches in filters)]
     return [client for client in matching if client is not ctx.client] if skip_me else matching
 
 

@@ -24,7 +24,7 @@ from hashslot.node.protocol.registry import Command
 from hashslot.node.protocol.resp import ReusedArray
 from hashslot.node.replication.discarded import has_files_set_aside
 from hashslot.node.settings.compound_types import format_trimmed_float
-from hashslot.node.state.client import SlowPathFlags, WatchedKey, list_busy_clients
+from hashslot.node.state.client import SlowPathFlags
 
 try:
     import resource
@@ -129,30 +129,20 @@ def _format_listener_fields(bind: tuple[str, ...], port: int, unixsocket: str, t
 
 def _format_clients_section(node: Node) -> str:
     """Format INFO clients: counts of connected, blocked and tracking clients, and the pause state."""
-    replicas = input_max = output_max = blocked = subscribed = watching = 0
-    watched: set[WatchedKey] = set()
-    for client in list_busy_clients(node.clients.values()):
-        if client.is_replica and not client.is_monitor:
-            replicas += 1
-            continue
-        input_max, output_max = max(input_max, client.query_bytes), max(output_max, client.output_bytes)
-        blocked += client.blocked_on is not None or client.postponed
-        subscribed += bool(client.subscriptions)
-        if client.transaction is not None and client.transaction.watched:
-            watching += 1
-            watched.update(client.transaction.watched)
+    census = node.census
+    census.update()
     return (
-        f"connected_clients:{len(node.clients) - replicas}\r\n"
+        f"connected_clients:{len(node.clients) - len(census.replicas)}\r\n"
         f"cluster_connections:{0 if node.cluster is None else 2 * (len(node.cluster.members) - 1)}\r\n"
         f"maxclients:{node.config.maxclients}\r\n"
-        f"client_recent_max_input_buffer:{input_max}\r\n"
-        f"client_recent_max_output_buffer:{output_max}\r\n"
-        f"blocked_clients:{blocked}\r\n"
+        f"client_recent_max_input_buffer:{max(census.query_sizes) if census.query_sizes else 0}\r\n"
+        f"client_recent_max_output_buffer:{max(census.output_sizes) if census.output_sizes else 0}\r\n"
+        f"blocked_clients:{census.blocked_count}\r\n"
         f"tracking_clients:{len(node.tracking.clients)}\r\n"
-        f"pubsub_clients:{subscribed}\r\n"
-        f"watching_clients:{watching}\r\n"
+        f"pubsub_clients:{census.subscribed_count}\r\n"
+        f"watching_clients:{census.watching_count}\r\n"
         f"clients_in_timeout_table:{node.blocking.timeout_count}\r\n"
-        f"total_watched_keys:{len(watched)}\r\n"
+        f"total_watched_keys:{len(node.watches.observed_keys)}\r\n"
         f"total_blocking_keys:{node.blocking.key_count}\r\n"
         f"total_blocking_keys_on_nokey:{node.blocking.deletable_key_count}\r\n"
         f"{_format_pause_fields(node)}"

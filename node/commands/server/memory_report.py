@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from hashslot.node.memory.clients import CLIENT_BYTES, estimate_client_memory
+from hashslot.node.memory.clients import estimate_client_memory
 from hashslot.node.memory.process import read_resident_bytes
-from hashslot.node.state.client import list_busy_clients
 
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
@@ -63,14 +62,9 @@ class MemoryReport(Struct, frozen=True):
 
 def build_memory_report(node: Node) -> MemoryReport:
     """Measure the node's memory now, and return its totals and their breakdown (clients, backlog, scripts ...)."""
-    memory, busy = node.memory, list_busy_clients(node.clients.values())
-    memory.measure()
-    replicas, clients = 0, CLIENT_BYTES * (len(node.clients) - len(busy))
-    for client in busy:
-        if client.is_replica:
-            replicas += estimate_client_memory(client)
-        else:
-            clients += estimate_client_memory(client)
+    memory = node.memory
+    memory.measure()  # This updates the census.
+    replicas = sum(map(estimate_client_memory, node.census.replicas))
     return MemoryReport(
         used=memory.used,
         peak=memory.peak,
@@ -79,9 +73,9 @@ def build_memory_report(node: Node) -> MemoryReport:
         idle=memory.accounting.count_idle(),
         backlog=0 if node.replication.backlog is None else node.replication.backlog.length,
         replicas=replicas,
-        clients=clients,
-        scripts=sum(map(len, node.scripts.by_text)),
-        libraries=sum(map(len, node.libraries.list_sources())) if node.libraries.by_name else 0,
+        clients=node.census.total_bytes - replicas,
+        scripts=node.scripts.source_bytes,
+        libraries=node.libraries.source_bytes,
         tables={each.index: sys.getsizeof(each.data) for each in node.databases if each.data and len(each)},
         uncounted=memory.uncounted_bytes,
     )

@@ -417,7 +417,7 @@ def _to_comparable(values: Iterable[Value | None]) -> list[object]:
 def _copy_config(node: Node) -> BaselineConfig:
     """Return a copy of the settings, ACL users and cached scripts."""
     scripts = {name: script.text for name, script in node.scripts.by_name.items()}
-    return BaselineConfig(dict(vars(node.config)), node.users.by_name, scripts)
+    return BaselineConfig(dict(vars(node.config)), dict(node.users.by_name), scripts)
 
 
 def _get_baseline_config(node: Node) -> BaselineConfig:

@@ -9,11 +9,12 @@ cdef extern from "net/tracking.h":
     ctypedef struct TrackingFilter:
         bint active
         int64_t key_count
-        Buffer prefixes
+        void *prefix_counts
+        Buffer prefix_lengths
         Buffer changed
     bint tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta)
+    bint tracking_count_prefix(TrackingFilter *filter, const char *prefix, size_t size, int delta)
     void tracking_clear_keys(TrackingFilter *filter)
-    bint tracking_append(Buffer *buffer, const char *text, size_t size)
 
 cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX

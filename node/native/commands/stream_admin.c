@@ -3,6 +3,7 @@
 #include "commands/key_changes.h"
 #include "algorithms/sort.h"
 #include "commands/stream_groups.h"
+#include "net/engine.h"
 
 /* Open the existing stream at argv[2] and its group argv[3], which may be missing. */
 static int open_named_group(Call *call, Request *r, int writes, Stream *stream, StreamGroup *group) {
@@ -140,13 +141,27 @@ static int reply_consumer(Call *call, const StreamConsumer *consumer) {
            && (active_ms == NEVER_ACTIVE ? reply_integer(call, active_ms) : reply_elapsed(call, active_ms));
 }
 
+/* Have Python update the times of the consumers that are blocked on `key`. Return false if that fails. */
+static bool update_seen_times(const Call *call, const Slice *key) {
+    PyObject *dispatcher = ((const Engine *)call)->dispatcher;
+    if (!call->is_observed || !dispatcher) return true;
+    PyObject *text = PyBytes_FromStringAndSize(key->data, (Py_ssize_t)key->size);
+    PyObject *result = text ? PyObject_CallMethod(dispatcher, "update_seen_times", "O", text) : NULL;
+    bool succeeded = result != NULL;
+    Py_XDECREF(text);
+    Py_XDECREF(result);
+    PyErr_Clear();
+    return succeeded;
+}
+
 /* Fast path for XINFO CONSUMERS. */
 static int xinfo_consumers_command(Call *call, Request *r) {
     Stream stream;
     StreamGroup group;
     StreamConsumer consumer;
     int64_t count;
-    if (!gets_all_fields(call) || !open_named_group(call, r, 0, &stream, &group) || !group.object) return DECLINED;
+    if (!gets_all_fields(call) || !update_seen_times(call, &r->argv[2])) return DECLINED;
+    if (!open_named_group(call, r, 0, &stream, &group) || !group.object) return DECLINED;
     const SortItem *names = begin_sorted_names(call, get_consumers(&group), &count);
     for (int64_t i = 0; names && i < count; i++)
         if (!consumer_open(&group, &names[i].text, &consumer) || !reply_consumer(call, &consumer)) return DECLINED;

@@ -46,7 +46,7 @@ cdef class NativeBlocking:
         cdef Engine *engine = self.dispatcher.engine
         cdef bint is_expiry = strcmp(event, b"expired") == 0
         if key in self.waiters:
-            self.mark_ready(key, is_expiry)
+            self.mark_ready(key, event.decode())
             self.dispatcher.service.needs_event_loop |= is_expiry
         if self.ready_keys and (engine.atomic_depth or not is_expiry):
             engine.has_ready_keys = engine.must_return = True

@@ -56,6 +56,10 @@ cdef class Dispatcher:
         self.node.stats.lazyfreed_objects += 1
         self.service.needs_event_loop = True
 
+    def update_seen_times(self, bytes key):
+        """Bring the consumers that are blocked on `key` up to date. commands/stream_admin.c calls this."""
+        self.blocking.registry.update_seen_times(self.engine.database_index, key)
+
     # Observers -------------------------------------------------------------------------------------------------------------
 
     cdef bint can_notify_observers(self) except -1:
@@ -68,22 +72,19 @@ cdef class Dispatcher:
     cdef int reload_indexer(self) except -1:
         """Reload which keys the search indexes cover."""
         indexer = self.search.indexer if self.observers else None
-        self.indexer = indexer if indexer is not None and indexer.prefixes else None
+        self.indexer = indexer if indexer is not None and indexer.prefixes.items else None
         if self.indexer is not None:
             self.changed_keys, self.indexed_prefixes = indexer.changed_keys, indexer.prefixes
         return 0
 
     cdef int note_indexed_key(self, const Slice *key) except -1:
         """Have a changed key of database 0 indexed again, like `Indexer.on_key_changed`."""
-        cdef size_t size
-        for prefix in self.indexed_prefixes:
-            size = PyBytes_GET_SIZE(prefix)
-            if size <= key.size and not memcmp(key.data, PyBytes_AS_STRING(prefix), size):
-                self.changed_keys[key.data[: key.size]] = None
-                if not self.indexer.is_scheduled:
-                    self.indexer.schedule()
-                    self.service.needs_event_loop = True
-                break
+        text = key.data[: key.size]
+        if self.indexed_prefixes.list_prefixes(text):
+            self.changed_keys[text] = None
+            if not self.indexer.is_scheduled:
+                self.indexer.schedule()
+                self.service.needs_event_loop = True
         return 0
 
     cdef inline bint relieve_indexer(self) except -1:

@@ -68,6 +68,7 @@ cdef class NativeTransport:
         if not self.fast_path_allowed and <size_t>self.total_received == size and size <= LOGIN_BYTES_MAX:
             consumed = self.serve_login(data, size)
         consumed += self.service.serve(self, data + consumed, size - consumed)
+        self.note_input()
         if consumed < size and not self.closing:
             if not buffer_append(&self.input, data + consumed, size - consumed):
                 raise MemoryError
@@ -103,19 +104,25 @@ cdef class NativeTransport:
         self.input.size += arrived
         if arrived < self.missing:
             self.missing -= arrived
-            return 0
+            return self.note_input()
         if self.has_long_input:
             self.service.engine.call.chunk = <PyObject *>self.long_input
         try:
             consumed = self.service.serve(self, self.input.data, self.input.size)
         finally:
             self.service.engine.call.chunk = NULL
+        self.note_input()
         if self.closing or consumed == self.input.size:
             self.clear_input()
             return 0
         memmove(self.input.data, self.input.data + consumed, self.input.size - consumed)
         self.input.size -= consumed
         return self.serve_later() if self.service.out_of_time else 0
+
+    cdef int note_input(self) except -1:
+        """Report the client to the census, after its input has been served or buffered."""
+        self.service.changed_clients[self.client] = None
+        return 0
 
     cdef int serve_later(self) except -1:
         """Schedule the buffered requests to be executed after the other clients have been served."""

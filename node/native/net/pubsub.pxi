@@ -19,6 +19,7 @@ cdef class NativePubSub:
         self.kinds = {kind.value: kind for kind in SubscriptionKind}
         self.channels, self.patterns = node.pubsub.channels, node.pubsub.patterns
         self.shard_channels = node.pubsub.shard_channels
+        self.list_candidates = node.pubsub.pattern_index.list_candidates
         self.cluster_nodes = None if node.cluster is None else node.cluster.gossip.members.all_members
 
     def __dealloc__(self):
@@ -45,11 +46,11 @@ cdef class NativePubSub:
             count += self.send(subscribers, reveals)
         if sharded or not self.patterns:
             return count
-        for pattern, subscribers in self.patterns.items():
+        for pattern in <list>self.list_candidates(channel.data[: channel.size]):
             pattern_text = Slice(PyBytes_AS_STRING(pattern), PyBytes_GET_SIZE(pattern))
             if self.matches(pattern, channel):
                 self.encode(b"*4\r\n$8\r\npmessage\r\n", &pattern_text, channel, text)
-                count += self.send(subscribers, reveals)
+                count += self.send(self.patterns[pattern], reveals)
         return count
 
     cdef void forward(self, const Slice *channel, const Slice *text, bint sharded, bint is_atomic) noexcept:

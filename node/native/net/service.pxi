@@ -33,6 +33,7 @@ cdef class NativeService:
             raise MemoryError
         self.node, self.loop, self.guard, self.send_stream, self.clock = node, loop, guard, send_stream, clock
         self.context, self.flags, self.expiry, self.observers = node.context, node.flags, node.expiry, node.observers
+        self.changed_clients = node.census.changed
         self.recent_requests = node.recent_requests if node.config.enable_rehearse_command else None
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
@@ -71,7 +72,8 @@ cdef class NativeService:
             free(self.engine.stream.data)
             free(self.engine.atomic.data)
             tracking_clear_keys(&self.engine.tracking)
-            free(self.engine.tracking.prefixes.data)
+            free(self.engine.tracking.prefix_lengths.data)
+            free(self.engine.tracking.prefix_counts)
             free(self.engine.tracking.changed.data)
             free(self.engine)
         for i in range(self.spare_count):
@@ -260,7 +262,7 @@ cdef class NativeService:
             if not self.needs_event_loop:
                 return True
         self.flush_to_python(self.must_flush_counters())
-        if self.engine.tracking.prefixes.size:
+        if self.engine.tracking.prefix_lengths.size:
             self.node.tracking.flush_broadcasts()
             self.prioritize_invalidations(earlier_count)
         self.in_iteration = False
@@ -275,7 +277,7 @@ cdef class NativeService:
     cdef bint can_defer_flush(self) except -1:
         """Return whether the iteration has nothing for Python except counters."""
         cdef TrackingFilter *tracking = &self.engine.tracking
-        return not (self.needs_event_loop or self.check_after_bytes < 0 or tracking.changed.size or tracking.prefixes.size)
+        return not (self.needs_event_loop or self.check_after_bytes < 0 or tracking.changed.size or tracking.prefix_lengths.size)
 
     cdef int send_pending_links(self) except -1:
         """Send or hold the output of the pending links. Output that this causes is pending afterwards."""
@@ -314,6 +316,7 @@ cdef class NativeService:
         if not link.is_queued:
             link.is_queued = True
             self.pending_links.append(link)
+        self.changed_clients[link.client] = None
         if not self.in_iteration and not self.send_scheduled:
             self.send_scheduled = True
             self.loop.call_soon(self._send_scheduled)
@@ -427,15 +430,16 @@ cdef class NativeService:
         """Remove all keys from the tracking filter."""
         tracking_clear_keys(&self.engine.tracking)
 
-    def set_tracked_prefixes(self, list prefixes):
-        """Set the BCAST prefixes: every change to a key that starts with one of them is reported."""
+    def adjust_prefix_count(self, bytes prefix, int by, lengths):
+        """Add a BCAST prefix (`by` is 1) or remove one (-1). `lengths` are the distinct lengths of all prefixes now."""
         cdef TrackingFilter *tracking = &self.engine.tracking
-        cdef bytes prefix
-        tracking.prefixes.size = 0
-        for prefix in prefixes:
-            if not tracking_append(&tracking.prefixes, PyBytes_AS_STRING(prefix), PyBytes_GET_SIZE(prefix)):
+        cdef size_t length
+        tracking.prefix_lengths.size = 0
+        for length in lengths:
+            if not buffer_append(&tracking.prefix_lengths, <char *>&length, sizeof(length)):
                 raise MemoryError
-        tracking.active = tracking.key_count > 0 or tracking.prefixes.size > 0
+        if not tracking_count_prefix(tracking, prefix, len(prefix), by):
+            raise MemoryError
 
     cdef int flush_invalidations(self) except -1:
         """Send the invalidation messages for the natively changed keys that clients may have cached."""

@@ -8,15 +8,19 @@
 #include "commands/handler.h"
 
 typedef struct {
-    int active;        /* whether any key or prefix is tracked */
-    uint8_t *counts;   /* tracked keys per hash value; NULL until the first one */
-    int64_t key_count; /* total number of tracked keys */
-    Buffer prefixes;   /* BCAST prefixes: every change to a matching key is reported */
-    Buffer changed;    /* changed keys that Python has not been notified of yet */
-} TrackingFilter;      /* both buffers hold strings, each preceded by its 4-byte length */
+    int active;             /* whether any key or prefix is tracked */
+    uint8_t *counts;        /* tracked keys per hash value; NULL until the first one */
+    int64_t key_count;      /* total number of tracked keys */
+    uint8_t *prefix_counts; /* the same for BCAST prefixes: every change to a matching key is reported */
+    Buffer prefix_lengths;  /* their distinct lengths, each a size_t */
+    Buffer changed;         /* changed keys that Python has not been notified of yet, each preceded by its 4-byte length */
+} TrackingFilter;
 
 /* Add a tracked key (`delta` is 1) or remove one (-1). Return false if out of memory. */
 bool tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta);
+
+/* Likewise for a prefix. `prefix_lengths` must be up to date. */
+bool tracking_count_prefix(TrackingFilter *filter, const char *prefix, size_t size, int delta);
 
 /* Remove all tracked keys. The prefixes stay. */
 void tracking_clear_keys(TrackingFilter *filter);
@@ -24,7 +28,7 @@ void tracking_clear_keys(TrackingFilter *filter);
 /* Return whether a change of this key may need an invalidation message. False positives are possible. */
 int tracking_may_match(const TrackingFilter *filter, uint64_t hash, const char *key, size_t size);
 
-/* Append a length-prefixed string to `prefixes` or `changed`. Return false if out of memory. */
+/* Append a length-prefixed string to `changed`. Return false if out of memory. */
 bool tracking_append(Buffer *buffer, const char *text, size_t size);
 
 #endif

@@ -38,7 +38,7 @@ cdef class NativeTracking:
         cdef NativeService service = self.dispatcher.service
         key = text.data[: text.size]
         writer = None if self.dispatcher.blocking.is_serving else self.dispatcher.pubsub.buffering_client
-        if service.engine.tracking.prefixes.size:
+        if service.engine.tracking.prefix_lengths.size:
             service.needs_event_loop = True
             self.registry.on_key_written(key, writer)
             return 0

@@ -22,7 +22,7 @@ cdef class Dispatcher:
     cdef readonly object expiry  # commands/hash_expiry.c reads it
     cdef dict watchers  # `TransactionManager.observed_keys`
     cdef object indexer, changed_keys  # the node's `Indexer` and its changed keys; None unless it observes keys
-    cdef tuple indexed_prefixes
+    cdef object indexed_prefixes  # a LiteralIndex
     cdef NativeBlocking blocking
     cdef NativeAcknowledgements acknowledgements
     cdef NativePubSub pubsub
@@ -115,6 +115,7 @@ cdef class NativeAcknowledgements:
 cdef class NativePubSub:
     cdef Dispatcher dispatcher
     cdef object registry, notifier
+    cdef object list_candidates  # the method of `PatternIndex`
     cdef dict kinds  # each SubscriptionKind, by its prefix
     cdef dict channels, patterns, shard_channels, event_classes
     cdef str module_class

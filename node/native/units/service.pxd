@@ -99,6 +99,7 @@ cdef class NativeService:
     cdef ExpiryFields expiry
     cdef LeaseGuardFields guard  # None outside cluster mode
     cdef object node, observers, recent_requests, loop, send_stream
+    cdef dict changed_clients  # `ClientCensus.changed`
     cdef object output_types  # those of node/protocol/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
@@ -243,6 +244,7 @@ cdef class NativeTransport:
     cdef int serve(self, const char *data, size_t size) except -1
     cdef size_t serve_login(self, const char *data, size_t size) except? 0
     cdef int serve_buffered(self, size_t arrived) except -1
+    cdef int note_input(self) except -1
     cdef int serve_later(self) except -1
     cdef int serve_after_wake(self) except -1
     cdef bint can_take_stream(self) noexcept

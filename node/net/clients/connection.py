@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from itertools import groupby, islice
-from operator import itemgetter, length_hint
+from itertools import islice
+from operator import length_hint
 from typing import TYPE_CHECKING, cast
 
 from hashslot.node.base.logs import log
@@ -19,6 +19,7 @@ from hashslot.node.engine.executor import Postponed
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net import clock
 from hashslot.node.net.clients.certificate_login import authenticate_tls_client
+from hashslot.node.net.clients.joined_replies import join_replies
 from hashslot.node.net.faults.delayed_input import DelayedInput
 from hashslot.node.net.faults.interrupted_transport import OrphanedTransport, PartitionedTransport
 from hashslot.node.net.transport.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
@@ -47,6 +48,7 @@ class Connection(asyncio.Protocol):
     """The asyncio protocol for one client. `client` is the state that the node and its commands see."""
 
     __slots__ = (
+        "_changed",
         "_congested",
         "_delay_natively",
         "_delayed_input",
@@ -78,6 +80,8 @@ class Connection(asyncio.Protocol):
         self._server = server
         self._node = node
         self._run = node.executor.run
+        self._changed = node.census.changed
+        """The client enters this after all input and output, and whenever the size of a buffer changes."""
         self._ordered_replies: deque[bytes | Deferred] = deque()
         """Deferred replies, and all replies after them, in order."""
         self._pending_requests: deque[Args] = deque()
@@ -164,7 +168,7 @@ class Connection(asyncio.Protocol):
     def _remove_client(self) -> None:
         """Remove the client from the node, and drop its queued requests and replies."""
         client, node = self.client, self._node
-        self._server.connections.pop(client.id, None)
+        self._server.remove_connection(client.id)
         if client.blocked_on is not None:
             node.reply_gate.cancel(client.blocked_on)
         if self._guard is not None:
@@ -188,7 +192,7 @@ class Connection(asyncio.Protocol):
         """Note that the client's output buffer has drained: stop checking its limit, and reset the soft limit's timer."""
         self._congested = False
         self.client.output_limit_since_ms = 0
-        self.client.output_bytes = self.transport.get_write_buffer_size()
+        self._record_sizes(self.client.query_bytes, self.transport.get_write_buffer_size())
 
     def data_received(self, data: bytes) -> None:
         """Handle a chunk of input now or, if a test has made this node slow, after its latency."""
@@ -223,6 +227,7 @@ class Connection(asyncio.Protocol):
             largest = max([parser.pending_bytes, *(sum(map(len, request)) for request in requests)])
             if evict_if_request_too_large(node.core, self.client, largest):
                 return
+        self._changed[self.client] = None
         if size >= node.command_log.request_bytes:
             node.command_log.record_large_requests(self.client, requests)
         if parser.error is not None or parser.limited or self._pending_requests or self.client.blocked_on is not None:
@@ -395,7 +400,7 @@ class Connection(asyncio.Protocol):
                     if self._held_replies.is_synchronous:
                         deferred.reveals = min(deferred.reveals, self._node.commands.get_label(requests[end - 1]))
                     self._record_requests(requests[first:end], out)
-                    self._defer(deferred, self._join_replies(requests[first : end - 1], out))
+                    self._defer(deferred, join_replies(self._node, requests[first : end - 1], out))
                     first = end
                     out = []
                 if client.closing or not length_hint(remaining):
@@ -409,12 +414,14 @@ class Connection(asyncio.Protocol):
         except Postponed as postponed:
             requests = self._requeue(requests, [postponed.request, *remaining])
             client.postponed = True
+            self._server.add_postponed(self)
             if self._node.pause.is_waiting_for_fsync:
                 self.transport.pause_reading()  # A bulk load would otherwise pile up in memory until the disk catches up.
             should_yield = False  # Whatever postponed the client will resume it. Retrying earlier would spin the loop.
         if should_yield:
             self._yield_to_other_clients()
         # This runs for every read from a socket, where a further call is measurable, so the bookkeeping stays inline.
+        self._changed[client] = None
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
@@ -443,7 +450,7 @@ class Connection(asyncio.Protocol):
         if len(data) >= node.command_log.reply_bytes:
             node.command_log.record_large_replies(self.client, requests, replies)
         if data and self._held_replies.is_synchronous:
-            parts = self._join_replies(requests, replies)
+            parts = join_replies(self._node, requests, replies)
             if len(parts) > 1:  # One of them waits, and all are sent in one write.
                 self._delay_until_stream_sent()
             for part in parts:
@@ -451,26 +458,6 @@ class Connection(asyncio.Protocol):
         else:
             self._delay_output_if_needed()
             self._write_in_order(data)
-
-    def _join_replies(self, requests: list[Args], replies: list[bytes]) -> list[bytes]:
-        """Concatenate the encoded `replies` to `requests` into as few byte strings as possible.
-
-        In synchronous mode, each string is labelled with what it reveals (a write, a read or nothing), so only consecutive
-        replies with the same label are joined. A reply has its command's label, unless the executor has given it a lower
-        one.
-        """
-        if not self._held_replies.is_synchronous:
-            return [b"".join(replies)] if replies else []
-        labels = list(map(self._node.commands.get_label, requests[: len(replies)]))
-        if Reveals.WRITE in labels and self._node.replication.is_replica:  # A script has only read; EXEC may have published.
-            labels = [
-                label if request[0].lower() == b"exec" else min(label, Reveals.READ)
-                for request, label in zip(requests, labels, strict=False)
-            ]
-        if len(set(labels)) == 1 and set(map(type, replies)) == {bytes}:
-            return [add_label(b"".join(replies), labels[0])]
-        labelled = zip(map(min, labels, map(get_label, replies)), replies, strict=True)
-        return [add_label(b"".join(map(itemgetter(1), run)), label) for label, run in groupby(labelled, itemgetter(0))]
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
         """Run `requests`, or queue them if an earlier request of this client is still waiting.
@@ -518,6 +505,7 @@ class Connection(asyncio.Protocol):
         decides what the client gets instead.
         """
         output, self._held_output = self._held_output, None
+        self._changed[self.client] = None
         if output is not None:
             self._write(b"".join(output) if kept else self.replace_dropped_output(output))
             if self._delayed_output:
@@ -574,6 +562,7 @@ class Connection(asyncio.Protocol):
         if self.client.postponed:
             self.client.postponed = False
             self.transport.resume_reading()
+        self._changed[self.client] = None
         requests = list(self._pending_requests)
         self._pending_requests.clear()
         self._pending_bytes = 0
@@ -598,6 +587,7 @@ class Connection(asyncio.Protocol):
         If it may depend on writes that are not safe yet, `data` is buffered until they are. Push messages and the
         replication stream call this directly.
         """
+        self._changed[self.client] = None
         if self._held_replies.is_synchronous and not self.client.is_replica and get_label(data) is not Reveals.NOTHING:
             self._delay_until_stream_sent()
         if self._delayed_output is not None:
@@ -687,6 +677,7 @@ class Connection(asyncio.Protocol):
         Once all are sent, schedule the client's queued requests to run, or close the connection if it is closing.
         """
         held = self._ordered_replies
+        self._changed[self.client] = None
         self._delay_output_if_needed()  # A blocked client may have been served by another client's write.
         while held:
             first = held[0]
@@ -720,7 +711,8 @@ class Connection(asyncio.Protocol):
     def enforce_output_limit(self) -> None:
         """Close the connection if its unsent output exceeds the hard limit, or the soft limit for too long."""
         client = self.client
-        size = client.output_bytes = self._count_unsent_bytes()
+        size = self._count_unsent_bytes()
+        self._record_sizes(client.query_bytes, size)
         limit = self._server.get_output_limit(client)
         over_soft = bool(limit.soft) and size > limit.soft
         if not over_soft:
@@ -735,32 +727,41 @@ class Connection(asyncio.Protocol):
             log.warning("Client %s scheduled to be closed ASAP for overcoming of output buffer limits.", client.address)
             self.abort()
 
-    def tick(self) -> None:
-        """Update buffer sizes for CLIENT LIST, and enforce the output limit and idle timeout.
+    def _record_sizes(self, query_bytes: int, output_bytes: int) -> None:
+        """Store the sizes of the client's buffers, for CLIENT LIST and the census."""
+        client = self.client
+        if query_bytes != client.query_bytes or output_bytes != client.output_bytes:
+            client.query_bytes, client.output_bytes = query_bytes, output_bytes
+            self._changed[client] = None
 
-        Called up to ten times per second (`housekeeping.py`).
+    def tick(self) -> int | None:
+        """Update the buffer sizes, and enforce the output limit and `timeout`. `connection_checks.py` calls this.
+
+        Returns the time of the client's last activity on the `TimeoutClock`, or None if it cannot time out now.
         """
         client = self.client
-        client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
+        query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
+        self._record_sizes(query_bytes, self._count_unsent_bytes())
         if self._congested or self._held_output is not None or self._partition or len(self._ordered_replies) > 1:
             self.enforce_output_limit()
-        else:
-            client.output_bytes = self._count_unsent_bytes()
         if client.is_replica and not client.unix:
             set_nagle(self.transport.get_extra_info("socket"), self._node.config.repl_disable_tcp_nodelay)
-        self._enforce_idle_timeout()
+        return self._enforce_idle_timeout()
 
-    def _enforce_idle_timeout(self) -> None:
-        """Close the connection if it has neither received nor sent anything for `timeout` seconds."""
+    def _enforce_idle_timeout(self) -> int | None:
+        """Close the connection if it has had no traffic for `timeout` seconds. Return the result for `tick`."""
         client = self.client
         received, sent, _ = client.get_native_totals()
         traffic_bytes = received + sent or client.received + client.sent - self.transport.get_write_buffer_size()
         is_waiting = self._has_unfinished_request() or self._held_output is not None or bool(self._ordered_replies)
-        idle_ms = self._idle_timer.measure_idle_ms(self._node.timeout_clock.read_ms(), traffic_bytes, is_waiting=is_waiting)
-        may_be_idle = client.is_replica or client.is_controller or client.slow_path_flags & _SUBSCRIBED
-        if 0 < self._node.config.timeout * 1000 < idle_ms and not may_be_idle:
+        now_ms = self._node.timeout_clock.read_ms()
+        idle_ms = self._idle_timer.measure_idle_ms(now_ms, traffic_bytes, is_waiting=is_waiting)
+        if is_waiting or client.is_replica or client.is_controller or client.slow_path_flags & _SUBSCRIBED:
+            return None
+        if 0 < self._node.config.timeout * 1000 < idle_ms:
             log.info("Closing idle client")
             self.abort()
+        return now_ms - idle_ms
 
     # Closing ----------------------------------------------------------------------------------------------------------
 
@@ -775,6 +776,7 @@ class Connection(asyncio.Protocol):
     def abort(self) -> None:
         """Close at once; unsent output is dropped."""
         self.client.closing = True
+        self._changed[self.client] = None
         if not (self.transport.is_closing() or self._partition):
             shut_down_socket(self.client.fd)
         if self._delayed_output:

@@ -561,7 +561,7 @@ class ClusterBus:
     def _on_slots_lost(self, effect: events.SlotsLost) -> None:
         """Delete the keys of slots that this node has lost, and redirect the clients blocked on them."""
         self._node.drop_slots(effect.slots)
-        self._node.blocking.recheck_routing()
+        self._node.blocking.recheck_routing(only_lost_slots=True)
 
     def _on_data_dropped(self, effect: events.DataDropped) -> None:
         """Delete all keys and functions, and end the imports of the shard that this replica has left."""

@@ -6,10 +6,12 @@ that JavaScript can hold it.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from hashslot.node.base.priority_queue import PriorityQueue
 from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.working import WorkingMemory
@@ -44,6 +46,9 @@ class CursorTable:
         """Create a node's empty table of FT.AGGREGATE cursors."""
         self._io, self._memory = io, memory
         self._cursors: dict[int, Cursor] = {}
+        self._counts: Counter[bytes] = Counter()
+        """The number of cursors of each index that has any."""
+        self._idle_deadlines = PriorityQueue()
         self._is_sweep_scheduled = False
 
     def __contains__(self, cursor_id: int) -> bool:
@@ -52,14 +57,17 @@ class CursorTable:
     def check_capacity(self, index_name: bytes, limit: int) -> None:
         """Raise CommandError if the index has `limit` cursors, or there is no memory for another."""
         self._delete_idle()
-        if sum(cursor.index_name == index_name for cursor in self._cursors.values()) >= limit:
+        if self._counts[index_name] >= limit:
             raise CommandError("Too many cursors allocated for index")
         self._memory.check_limit()
 
     def put(self, cursor_id: int, cursor: Cursor) -> None:
         """Store the FT.AGGREGATE `cursor` under `cursor_id`, and restart its idle timeout."""
         cursor.used_ms = self._io.monotonic_ms()
+        if cursor_id not in self._cursors:
+            self._counts[cursor.index_name] += 1
         self._cursors[cursor_id] = cursor
+        self._idle_deadlines.put(cursor_id, cursor.used_ms + cursor.idle_ms)
         self._schedule_sweep()
 
     def find(self, cursor_id: int, index_name: bytes) -> Cursor | None:
@@ -72,6 +80,10 @@ class CursorTable:
     def delete(self, cursor_id: int) -> None:
         """Delete the cursor if it exists, and free its rows incrementally."""
         if (cursor := self._cursors.pop(cursor_id, None)) is not None:
+            self._idle_deadlines.discard(cursor_id)
+            self._counts[cursor.index_name] -= 1
+            if not self._counts[cursor.index_name]:
+                del self._counts[cursor.index_name]
             garbage = LazyFreeQueue()
             garbage.add(cursor.rows.take_all())
             self._memory.free_and_close(cursor.account, garbage)
@@ -84,10 +96,8 @@ class CursorTable:
 
     def _delete_idle(self) -> None:
         """Delete the cursors whose idle time has passed."""
-        now_ms = self._io.monotonic_ms()
-        for cursor_id, cursor in list(self._cursors.items()):
-            if now_ms - cursor.used_ms >= cursor.idle_ms:
-                self.delete(cursor_id)
+        for cursor_id in self._idle_deadlines.pop_up_to(self._io.monotonic_ms()):
+            self.delete(cursor_id)
 
     def _schedule_sweep(self) -> None:
         """Look for idle cursors in a second, if there are any cursors."""

@@ -36,7 +36,7 @@ def pass_time(client: ClientConnection, ms: int, *, wall_jump_ms: int = 0) -> No
         served.node.set_time(served.now_ms)
         served.node.pause.end_expired_pauses(monotonic_ms)
         served.node.blocking.tick()
-        client.connection.tick()
+        served.checker.tick(monotonic_ms)
         served.run_pending()
 
 

@@ -210,10 +210,10 @@ def test_clients_over_maxmemory_clients_are_closed() -> None:
         client.output_bytes = 100_000 << at
         client.close = lambda client=client: closed.append(client.id)  # type: ignore[misc]
     clients[4].no_evict = True
-    evict_clients(redis.node.core)
+    evict_clients(redis.node.core, redis.node.census)
     assert closed == [clients[3].id, clients[2].id, clients[1].id, clients[0].id]
     assert redis.node.stats.evicted_clients == 5, "and the one that the test began with"
     redis.run("CONFIG", "SET", "maxmemory-clients", "0")
     clients[4].no_evict = False
-    evict_clients(redis.node.core)
+    evict_clients(redis.node.core, redis.node.census)
     assert len(closed) == 4

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -32,12 +31,12 @@ from tests.support.simulated.world import World
 class TickedNode:
     """A node that has become quiet, and the times of its ticks."""
 
-    def __init__(self, *requests, connections=None):
+    def __init__(self, *requests):
         self.harness = Harness()
         self.node = self.harness.node
         for request in requests:
             self.harness.run(*request.split())
-        self.housekeeping = Housekeeping(self.node, connections or {})
+        self.housekeeping = Housekeeping(self.node)
         self.now_ms = START_MS
         self.count_due(BUSY_MS + ROUND_MS)
 
@@ -56,6 +55,7 @@ class TickedNode:
         for _ in range(duration_ms // TICK_MS):
             is_due = self.count_due(TICK_MS, before_tick)
             if is_due and not self.housekeeping.is_brief and not self.housekeeping.is_resting:
+                self.node.census.take_active()
                 self.housekeeping.on_full_tick()
                 count += 1
         return count
@@ -110,7 +110,7 @@ def test_rounds_join_the_fsyncs_of_a_run_of_writes_and_delay_nothing(first_write
     request.addfinalizer(aof_nodes.close_all_nodes)
     world = World()
     server = aof_nodes.start(tmp_path, world)
-    node, housekeeping = server.node, Housekeeping(server.node, {})
+    node, housekeeping = server.node, Housekeeping(server.node)
     rounds, fsyncs, replication_ticks = [], [], []
     monkeypatch.setattr(node.replication.primary_side, "tick", replication_ticks.append)
     for elapsed_ms in range(0, 10_000, TICK_MS):
@@ -221,23 +221,12 @@ def test_node_does_not_rest_with_a_timeout_or_a_memory_limit(request_):
 
 def test_node_does_not_rest_while_a_client_has_unsent_output():
     ticked = TickedNode("PING")
-    next(iter(ticked.node.core.clients.values())).output_bytes = 1
+    ticked.harness.connect().output_bytes = 1
     assert ticked.count_full(5 * ROUND_MS) == 5
 
 
 def test_pause_needs_every_tick():
     assert TickedNode("CLIENT PAUSE 100000").count_due(5000) == 50
-
-
-@pytest.mark.parametrize(("count", "timeout_s", "checks"), [(100, 0, 1), (5000, 0, 10), (5000, 60, 1)])
-def test_every_connection_is_checked_once_in_a_bounded_number_of_checks(count, timeout_s, checks):
-    checked = Counter()
-    connections = {number: SimpleNamespace(tick=lambda n=number: checked.update([n])) for number in range(count)}
-    ticked = TickedNode(f"CONFIG SET timeout {timeout_s}", connections=connections)
-    for _ in range(checks):
-        assert len(checked) < count
-        ticked.housekeeping.check_connections()
-    assert checked == Counter(range(count))
 
 
 def test_rates_cover_the_same_time_when_ticks_are_skipped():

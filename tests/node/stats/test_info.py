@@ -48,12 +48,13 @@ def test_subscribed_watching_blocked_and_paused_clients_are_counted() -> None:
     requests: list[Args] = [[b"SUBSCRIBE", b"c"], [b"WATCH", b"a", b"b"], [b"BLPOP", b"l", b"0"], [b"WATCH", b"b"]]
     for client, request in zip(others, requests, strict=True):
         redis.node.run(client, request)
-    others[2].blocked_on = next(iter(redis.node.blocking.observed_keys.values()))[others[2]].deferred
+    others[2].blocked_on = redis.node.blocking.list_requests()[0].deferred
     reported = get_info_fields(redis, "clients")
     assert (reported["pubsub_clients"], reported["watching_clients"], reported["total_watched_keys"]) == ("1", "2", "2")
     assert (reported["blocked_clients"], reported["total_blocking_keys"], reported["paused_reason"]) == ("1", "1", "none")
     redis.run("CLIENT", "PAUSE", 500, "WRITE")
     others[0].postponed = True
+    redis.node.census.note_change(others[0])
     reported = get_info_fields(redis, "clients")
     assert (reported["paused_reason"], reported["paused_actions"]) == ("client_pause", "write")
     assert reported["paused_timeout_milliseconds"] == "500" and reported["blocked_clients"] == "2"

@@ -20,6 +20,7 @@ import pytest
 
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.clients.connection import Connection
+from hashslot.node.net.clients.connection_checks import ConnectionChecker
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.protocol.resp import encode_request
@@ -61,6 +62,7 @@ class ServedNode:
         self.loop = ManualLoop()
         self.guard = self.node.replication.held_replies.guard = guard
         self.connections: dict[int, Connection] = {}
+        self.checker = ConnectionChecker(self.node, self.connections)
         self.limit = BufferLimit(0, 0, 0)
         self.exporting_bitmap: list[Connection] = []
         self.before_stream: Callable[[], object] = lambda: None
@@ -81,6 +83,12 @@ class ServedNode:
     def _send_stream(self) -> None:
         self.before_stream()
         self.node.replication.flush()
+
+    def add_postponed(self, connection: Connection) -> None:
+        """Do nothing: the test resumes the connection."""
+
+    def remove_connection(self, client_id: int) -> None:
+        self.connections.pop(client_id, None)
 
     def find_rejection(self, connection: Connection) -> str:
         return ""

@@ -103,6 +103,7 @@ class FakeNode:
 
     def __init__(self) -> None:
         self.stats = Stats()
+        self.census = SimpleNamespace(changed={})
         self.blocking = SimpleNamespace(ready_keys=deque())
         self.search = SimpleNamespace(indexer=None)
         self.expiry = SimpleNamespace(next_field_expiry_ms=1 << 62)
@@ -205,6 +206,12 @@ class FakeServer:
     def end_iteration(self) -> None:
         while self.delayed:
             self.delayed.pop().flush_delayed_output()
+
+    def add_postponed(self, connection: Connection) -> None:
+        """Do nothing: the test resumes the connection."""
+
+    def remove_connection(self, client_id: int) -> None:
+        self.connections.pop(client_id, None)
 
     def find_rejection(self, connection: Connection) -> str:
         return self.refuses

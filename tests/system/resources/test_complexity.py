@@ -1,4 +1,4 @@
-"""No command takes more instructions on more data, unless it has to traverse all of it."""
+"""No command takes more instructions on more data, or beside more clients, unless it concerns all of them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -24,6 +26,8 @@ FACTOR, MORE = 2, 30_000
 A cost of less than one instruction per element goes unnoticed.
 """
 
+CROWD_SIZES = [int(size) for size in os.environ.get("HASHSLOT_CROWD_SIZES", "20 800").split()]
+"""The number of clients of each kind, and of users, scripts and other objects: a small and a large size."""
 
 KNOWN = {"native": set[str](), "python": {"HRANDFIELD", "SPOP"}}
 """On the Python engine, these rebuild the member list of a large hash or set after it has changed."""
@@ -37,19 +41,38 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-@pytest.mark.real
-@pytest.mark.parametrize("engine", ["native", "python"])
-def test_command_cost_does_not_grow_with_the_data(engine: str, directory: Path) -> None:
+def count_instructions(engine: str, directory: Path, module: str, *args: object) -> tuple[Any, Iterator[int]]:
+    """Run a module of `tests.support.processes` under valgrind, and return the JSON that it prints and its counts."""
     if shutil.which("valgrind") is None:
         text = "valgrind is missing: apt-get install valgrind"
         pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
-    program = [sys.executable, "-m", "tests.support.processes.command_work", str(directory), *map(str, SIZES)]
+    program = [sys.executable, "-m", f"tests.support.processes.{module}", *map(str, args)]
     environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
     output = subprocess.run(
         valgrind_command(program, directory), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
     ).stdout
-    counts = iter(take_counts(directory))
-    found = {name: ([next(counts) for _ in SIZES], replies) for name, replies in json.loads(output).items()}
+    return json.loads(output), iter(take_counts(directory))
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("mode", ["standalone", "cluster"])
+@pytest.mark.parametrize("engine", ["native", "python"])
+def test_cost_does_not_grow_with_the_clients_that_are_not_involved(engine: str, mode: str, tmp_path: Path) -> None:
+    replies, counts = count_instructions(engine, tmp_path, "crowd_work", mode, *CROWD_SIZES)
+    small, large = ({name: next(counts) for name in replies} for _ in CROWD_SIZES)
+    print(*(f"{name}: {small[name]} {large[name]}" for name in replies), sep="\n")
+    assert len(replies) > 30 and not list(counts)
+    assert not {name: texts for name, texts in replies.items() if any("\r\n-" in f"\r\n{text}" for text in texts)}
+    assert int(replies["INFO clients"][-1].partition("blocked_clients:")[2].split()[0]) > 6 * CROWD_SIZES[-1]
+    grown = {name: (small[name], large[name]) for name in replies if large[name] > FACTOR * small[name]}
+    assert not grown, f"instructions with crowds of {CROWD_SIZES}: {grown}"
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("engine", ["native", "python"])
+def test_command_cost_does_not_grow_with_the_data(engine: str, directory: Path) -> None:
+    by_name, counts = count_instructions(engine, directory, "command_work", directory, *SIZES)
+    found = {name: ([next(counts) for _ in SIZES], replies) for name, replies in by_name.items()}
     assert len(found) > 200 and not list(counts)
     failed = {name: replies for name, (_, replies) in found.items() if replies[-1][:1] in ("", "-")}
     assert not failed
