@@ -19,7 +19,7 @@ from hashslot.health.discarded import StoredSet
 from hashslot.node.binary.crc64 import crc64
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader
-from hashslot.node.persistence.records import KeyRecord, KeyTable
+from hashslot.node.persistence.records import KeyRecord, RawKeyTable
 
 _CHECKSUM_BYTES = 8
 
@@ -67,5 +67,5 @@ class SetRestorer:
                 records = reader.feed(data)
             except RdbError as error:
                 raise AdminError(f"the set {self.stored.record.name} cannot be read: {error}") from None
-            yield [record for record in records if isinstance(record, KeyRecord | KeyTable)]
+            yield [record for record in records if isinstance(record, KeyRecord | RawKeyTable)]
             advance(len(data))

@@ -113,7 +113,7 @@ def load_rdb_keys(
 def read_raw_keys(
     columns: tuple[list[Any], ...], versions: list[int], data: bytes, start: int, end: int, is_valkey: bool
 ) -> tuple[int, bool]:
-    """Append the RDB records in `data[start:end]` to the `columns` of a KeyTable.
+    """Append the RDB records in `data[start:end]` to the `columns` of a RawKeyTable.
 
     Return the offset reached, and whether the record at that offset is incomplete.
     """

@@ -4,7 +4,7 @@ Only the framing of a value is parsed, so a value of any module can be read. A l
 comes in pieces, each of which is a valid value of the same type. A value that refers to a table of its file is decoded and
 encoded again, because its bytes mean nothing elsewhere.
 
-On request, the native engine collects the keys that it can read in a `KeyTable`. `list_records` defines what a table means.
+On request, the native engine collects the keys that it can read in a `RawKeyTable`. `list_records` defines what a table means.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, ModulePart
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
 from hashslot.node.persistence.payload import VERSION_BY_TAG, unwrap_encoded_value
 from hashslot.node.persistence.rdb import RdbReader, skip_module_item
-from hashslot.node.persistence.records import KeyRecord, KeyTable, RdbRecord
+from hashslot.node.persistence.records import KeyRecord, RawKeyTable, RdbRecord
 
 _read_raw_keys: Callable[[tuple[list[Any], ...], list[int], bytes, int, int, bool], tuple[int, bool]] | None = prefer_native(
     "read_raw_keys", None
@@ -60,11 +60,11 @@ class RawValue(Struct, gc=False):
     is_last: bool = True
 
 
-KeyBatch = list[KeyRecord | KeyTable]
+KeyBatch = list[KeyRecord | RawKeyTable]
 """Keys that a `RawRdbReader` has read."""
 
 
-def list_records(table: KeyTable) -> list[KeyRecord]:
+def list_records(table: RawKeyTable) -> list[KeyRecord]:
     """Return the keys of `table` as a `RawRdbReader` gives them one by one, without their data for eviction."""
     return [
         KeyRecord(table.db, key, RawValue(unwrap_encoded_value(payload), size, elements), expire_ms or None)
@@ -400,9 +400,9 @@ class RawRdbReader(RdbReader):
     """
 
     def __init__(self, *, uses_tables: bool = False) -> None:
-        """Create a reader. With `uses_tables`, any key may come in a `KeyTable`, after the other records of its chunk."""
+        """Create a reader. With `uses_tables`, any key may come in a `RawKeyTable`, after the other records of its chunk."""
         super().__init__()
-        self._tables: dict[int, KeyTable] = {}
+        self._tables: dict[int, RawKeyTable] = {}
         if uses_tables and _read_raw_keys is not None:
             self.bulk_loader = self._read_into_table
         self._cursor = _SkippingCursor()
@@ -429,7 +429,7 @@ class RawRdbReader(RdbReader):
         """Add keys from `data[start:end]` to this chunk's table for the database `db`: see `BulkKeyLoader`."""
         assert _read_raw_keys is not None
         if db not in self._tables:
-            self._tables[db] = KeyTable(db)
+            self._tables[db] = RawKeyTable(db)
         return _read_raw_keys(self._tables[db].columns, VERSION_BY_TAG, data, start, end, is_valkey)
 
     def _read_module_aux_item(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:

@@ -79,7 +79,7 @@ class KeyRecord(Struct):
     size: int = 0
 
 
-class KeyTable(Struct):
+class RawKeyTable(Struct):
     """Whole keys of one database, in columns, so that a tool can pass them on without a Python statement for each.
 
     An expiry time of 0 means none, as in RESTORE. `payloads` are those of DUMP. `sizes` and `elements` are as in `RawValue`.
@@ -98,9 +98,9 @@ class KeyTable(Struct):
         """The lists that have one item for each key."""
         return self.keys, self.slots, self.expiry_times_ms, self.payloads, self.sizes, self.elements
 
-    def select(self, rows: Sequence[int]) -> KeyTable:
+    def select(self, rows: Sequence[int]) -> RawKeyTable:
         """Return a table of the keys that have the indexes `rows`."""
-        return KeyTable(self.db, *[[column[row] for row in rows] for column in self.columns])
+        return RawKeyTable(self.db, *[[column[row] for row in rows] for column in self.columns])
 
 
 class EndOfFile(Struct):
@@ -119,6 +119,6 @@ RdbRecord = (
     | FunctionRecord
     | ModuleAux
     | KeyRecord
-    | KeyTable
+    | RawKeyTable
     | EndOfFile
 )

@@ -27,7 +27,7 @@ from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.raw_values import KeyBatch, RawValue
-from hashslot.node.persistence.records import KeyTable
+from hashslot.node.persistence.records import RawKeyTable
 from hashslot.node.types.series.time_series import TimeSeries
 
 ExistingKeys = Literal["refuse", "keep", "replace"]
@@ -205,7 +205,7 @@ def _count_keys(primaries: Primaries) -> Counter[int]:
 def _find_cross_slot_rules(records: KeyBatch, found: KeyExamples) -> None:
     """Add to `found` each time series among `records` that has a compaction rule for a key in another slot."""
     for record in records:
-        if isinstance(record, KeyTable):  # It has no values of modules.
+        if isinstance(record, RawKeyTable):  # It has no values of modules.
             continue
         encoded = cast("RawValue", record.value).encoded
         if encoded[0] != TAG_MODULE_2 or read_module_name(encoded) != "TSDB-TYPE":

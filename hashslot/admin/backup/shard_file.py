@@ -15,7 +15,7 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import ModulePart
 from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader, list_records
-from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, KeyTable, RdbRecord, SlotImport
+from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RawKeyTable, RdbRecord, SlotImport
 
 ALL_SLOTS = [(0, SLOT_COUNT - 1)]
 
@@ -87,7 +87,7 @@ class ShardFile:
                     slots.difference_update(expand_ranges(record.ranges))
                 elif isinstance(record, EndOfFile):
                     self.has_checksum = record.checksum_verified
-                elif isinstance(record, KeyTable):
+                elif isinstance(record, RawKeyTable):
                     if slots.issuperset(record.slots) and MARKER_KEY not in record.keys:
                         tables.append(record)
                         self.key_counts[record.db] += len(record.keys)

@@ -24,7 +24,7 @@ from hashslot.admin.restoring.payloads import (
 from hashslot.admin.restoring.tally import KeyExamples
 from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.raw_values import KeyBatch, RawValue, list_records
-from hashslot.node.persistence.records import KeyRecord, KeyTable
+from hashslot.node.persistence.records import KeyRecord, RawKeyTable
 
 _KEY_BYTES_MIN = 16
 """The least memory that a server needs for a key, besides its name and value."""
@@ -62,7 +62,7 @@ class PendingTable(Struct):
     """Small keys that have not expired, and whose payloads their `owner` is known to accept."""
 
     owner: AdminConnection
-    table: KeyTable
+    table: RawKeyTable
 
     @property
     def size(self) -> int:
@@ -141,11 +141,11 @@ class KeyInspector:
         prepared = PreparedBatch()
         self._prepare_records([each for each in batch if isinstance(each, KeyRecord)], prepared, refused)
         for table in batch:
-            if isinstance(table, KeyTable):
+            if isinstance(table, RawKeyTable):
                 self._prepare_table(table, prepared, refused)
         return prepared
 
-    def _prepare_table(self, table: KeyTable, prepared: PreparedBatch, refused: KeyExamples) -> None:
+    def _prepare_table(self, table: RawKeyTable, prepared: PreparedBatch, refused: KeyExamples) -> None:
         """Add the keys of `table` to `prepared`, as one table for each owner unless some key needs a decision."""
         now_ms = self.earliest_now_ms
         if min(filter(None, table.expiry_times_ms), default=math.inf) <= now_ms:
@@ -158,7 +158,7 @@ class KeyInspector:
             else:
                 self._prepare_records(list_records(own), prepared, refused)
 
-    def _split_by_owner(self, table: KeyTable) -> dict[AdminConnection | None, KeyTable]:
+    def _split_by_owner(self, table: RawKeyTable) -> dict[AdminConnection | None, RawKeyTable]:
         """Return the keys of `table` by the owner of their slots."""
         owners = self.primaries.owners
         distinct_owners = {owners[slot] for slot in set(table.slots)}
@@ -169,7 +169,7 @@ class KeyInspector:
             rows_by_owner[owners[slot]].append(row)
         return {owner: table.select(rows) for owner, rows in rows_by_owner.items()}
 
-    def _is_plain(self, owner: AdminConnection, table: KeyTable) -> bool:
+    def _is_plain(self, owner: AdminConnection, table: RawKeyTable) -> bool:
         """Return whether the values of `table` are small, and `owner` is known to have their database and their types."""
         has_database = table.db == 0 or self._has_database.get((owner, table.db), False)
         has_types = self._chooser.plain_tags[owner].issuperset(map(itemgetter(0), table.payloads))

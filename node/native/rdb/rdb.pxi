@@ -121,7 +121,7 @@ cdef bytes wrap_raw_value(const RawKey *key, unsigned version):
 
 def read_raw_keys(tuple columns not None, list versions not None, bytes data not None, Py_ssize_t start, Py_ssize_t end,
                   bint is_valkey):
-    """Append the RDB records in `data[start:end]` to the `columns` of a KeyTable. `versions` has each type's RDB version.
+    """Append the RDB records in `data[start:end]` to the `columns` of a RawKeyTable. `versions` has each type's RDB version.
 
     Stops at the first record that is incomplete or unsupported. Return its offset, and whether it is incomplete.
     """

@@ -18,7 +18,7 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore, wrap_encoded_value
 from hashslot.node.persistence.raw_values import RawRdbReader, list_records
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import KeyRecord, KeyTable
+from hashslot.node.persistence.records import KeyRecord, RawKeyTable
 from tests.support.generators.value_shapes import SHAPES
 from tests.support.harness import Harness
 from tests.support.rdb_files import save_to_bytes
@@ -139,7 +139,7 @@ def read_outcome(data, step, *, uses_tables):
     except RdbError:
         return None, 0
     for record in records:
-        if isinstance(record, KeyTable):
+        if isinstance(record, RawKeyTable):
             listed = list_records(record)
             assert record.slots == [key_slot(key) for key in record.keys]
             assert record.payloads == [wrap_encoded_value(each.value.encoded) for each in listed]
