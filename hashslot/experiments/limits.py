@@ -1,4 +1,4 @@
-"""Decides whether a run has measured the cluster, or rather the load generator or the machine. No I/O."""
+"""Decides what has limited a span of a run: a node, the load generator or the machine. No I/O."""
 
 from __future__ import annotations
 
@@ -7,38 +7,55 @@ from collections.abc import Iterable
 from hashslot.experiments.metrics import SpanMetrics
 from hashslot.formats.quantities import format_count
 
-_SATURATED = 0.85
+_SATURATED_PERCENT = 85
 """The share of the available CPU time from which requests queue for it."""
 _HARMLESS_DELAY_MS = 2.0
 _HARMFUL_DELAY_MS = 50.0
 _MAX_DELAY_SHARE = 0.5
 """A delay in sending between these two matters if it is more than this share of the p99 latency."""
+_CORES_FOR_PRIMARIES = 0.24
+"""One generator keeps this much CPU time of the nodes busy, with room to spare."""
+_MIN_NODE_CPU = 0.02
+_MAX_NODE_CPU = 0.1
 
 LIMIT_NOTES = {
-    "generator": "The load generator was the limit: it used a whole core. The cluster may be faster. Lower the load.",
+    "generator": "The load generator was the limit: it used a whole core. The cluster may be faster. Lower rate or "
+    "node-cpu.",
     "machine": "This machine was the limit: its cores were busy, or requests were sent late. Latencies and outages include "
     "time spent waiting for a core. Stop other programs, or use fewer nodes or less load.",
     "backlog": "Some requests were not sent, because too many were waiting for a reply. The latencies leave them out.",
+    "connections": "No process was busy, so the round trips were the limit. The cluster may be faster. Raise connections or "
+    "depth.",
 }
+"""The limits that make a run say less about the cluster than it seems to. The only other one is "node"."""
 
 
-def find_limit(spans: Iterable[SpanMetrics], generator_cores: float, busy_share: float) -> str:
-    """Return the key of `LIMIT_NOTES` that applies to a run with the metrics `spans`, or "" if none does.
+def find_limit(span: SpanMetrics, node_cpu: float, *, is_paced: bool) -> str:
+    """Return "node" or the key of `LIMIT_NOTES` that applies to the metrics `span`, or "" if none does.
 
-    The generator has kept `generator_cores` cores busy, and all programs together `busy_share` of the machine.
+    Each node may use the share `node_cpu` of a core, or all of it if that is 0.
     """
-    spans = list(spans)
-    if generator_cores >= _SATURATED:
+    if (span["node_cpu_percent"] or 0) >= _SATURATED_PERCENT * (node_cpu or 1):
+        return "node"
+    if (span["generator_cpu_percent"] or 0) >= _SATURATED_PERCENT:
         return "generator"
-    if busy_share >= _SATURATED or any(map(_was_sent_late, spans)):
+    if (span["machine_cpu_percent"] or 0) >= _SATURATED_PERCENT or _was_sent_late(span):
         return "machine"
-    return "backlog" if any(span["skipped"] for span in spans) else ""
+    if span["skipped"]:
+        return "backlog"
+    return "" if is_paced or span["errors"] or span["outage_ms"] else "connections"
 
 
 def _was_sent_late(span: SpanMetrics) -> bool:
     """Return whether the generator's own delays make up much of the latency in `span`."""
     tolerated_ms = min(_HARMFUL_DELAY_MS, max(_HARMLESS_DELAY_MS, _MAX_DELAY_SHARE * (span["p99_ms"] or 0)))
     return (span["send_delay_ms"] or 0) > tolerated_ms
+
+
+def choose_node_cpu(serving_nodes: int, cores: int) -> float:
+    """Return a share of a core with which `serving_nodes` nodes are slower than the generator, on `cores` cores."""
+    available = _CORES_FOR_PRIMARIES * min(1, cores / 2)
+    return max(_MIN_NODE_CPU, min(_MAX_NODE_CPU, round(available / serving_nodes, 2)))
 
 
 def warn_of_shared_cores(shard_counts: Iterable[int], cores: int) -> str:
@@ -48,5 +65,5 @@ def warn_of_shared_cores(shard_counts: Iterable[int], cores: int) -> str:
         return ""
     return (
         f"Up to {max(counts)} shards and the load generator share {format_count(cores, 'core')}, so more shards add no "
-        "throughput here. The busiest node's share shows what they would gain on machines of their own."
+        "throughput here. To see what they would gain on machines of their own, add rate=max."
     )

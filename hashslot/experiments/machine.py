@@ -1,30 +1,57 @@
-"""Describes this machine, and measures how busy it is. Performs I/O: reads /proc."""
+"""Describes this machine, and records the CPU use of a run. Performs I/O: reads /proc, and polls the nodes."""
 
 from __future__ import annotations
 
+import asyncio
 import platform
+import time
+from collections.abc import Iterable
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+from hashslot.client.asynchronous import AsyncConnection, NoReplyError
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError, parse_info_fields
+from hashslot.experiments.metrics import CpuTimeline, CpuUse
+from hashslot.lab.samples import parse_node_stats
 from hashslot.local.remote_control.server_programs import ServerProgram
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.native.choice import ENGINE
 
+_SAMPLE_INTERVAL_S = 0.25
+_POLL_TIMEOUT_S = 5.0
 
-class MachineLoadMeter:
-    """Measures the CPU use of all programs from its creation on."""
 
-    def __init__(self) -> None:
-        """Begin the measurement."""
-        self._busy, self._idle = _read_cpu_ticks()
+async def record_cpu_use(use: CpuUse, addresses: Iterable[Address], access: ConnectOptions) -> None:
+    """Add to `use` the CPU time of this thread, this machine and the nodes at `addresses`, until cancelled."""
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(_record_local_use(use))
+        for address in addresses:
+            use.nodes.append(CpuTimeline())
+            tasks.create_task(_record_node_use(use.nodes[-1], AsyncConnection(address, access)))
 
-    def measure_busy_share(self) -> float:
-        """Return the share of the time in which the cores were not idle, or 0 on a system other than Linux."""
+
+async def _record_local_use(use: CpuUse) -> None:
+    """Sample the CPU time of this thread, which runs the load generator, and of all programs."""
+    while True:
+        now_s = time.monotonic()
         busy, idle = _read_cpu_ticks()
-        busy -= self._busy
-        idle -= self._idle
-        return busy / max(1, busy + idle)
+        use.generator.add(now_s, time.thread_time())
+        use.busy_ticks.add(now_s, busy)
+        use.all_ticks.add(now_s, busy + idle)
+        await asyncio.sleep(_SAMPLE_INTERVAL_S)
+
+
+async def _record_node_use(timeline: CpuTimeline, connection: AsyncConnection) -> None:
+    """Sample the CPU time that the node of `connection` reports, whenever it replies."""
+    with closing(connection):
+        while True:
+            with suppress(NoReplyError, NodeReplyError):
+                fields = parse_info_fields(await connection.execute([("INFO", "cpu")], _POLL_TIMEOUT_S))
+                timeline.add(time.monotonic(), parse_node_stats(fields, 0).cpu_s)
+            await asyncio.sleep(_SAMPLE_INTERVAL_S)
 
 
 def _read_cpu_ticks() -> tuple[int, int]:

@@ -9,7 +9,7 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hashslot.cluster.slots import key_slot
 from hashslot.experiments.phases import MIN_OUTAGE_S, TimeSpan, find_outages
@@ -24,9 +24,12 @@ METRIC_LABELS = {
     "throughput": "requests served per second",
     "p50_ms": "p50 latency, ms",
     "p99_ms": "p99 latency, ms",
+    "p999_ms": "p99.9 latency, ms",
     "max_ms": "longest latency, ms",
     "send_delay_ms": "p99 delay in sending, ms",
     "errors": "errors",
+    "abandoned": "requests abandoned",
+    "abandoned_after_ms": "earliest abandoned after, ms",
     "skipped": "requests not sent",
     "redirects": "redirects",
     "outage_ms": "longest outage, ms",
@@ -37,8 +40,74 @@ METRIC_LABELS = {
     "staleness_ms": "stalest read, ms",
     "hit_percent": "hit rate, %",
     "busiest_percent": "busiest node, % of requests",
+    "node_cpu_percent": "busiest node, % of a core",
+    "generator_cpu_percent": "load generator, % of a core",
+    "machine_cpu_percent": "this machine, % of all cores",
 }
 """The metrics of every span, in the order of the report."""
+
+LATENCY_METRICS = ("p50_ms", "p99_ms", "p999_ms", "max_ms")
+
+
+class CpuTimeline:
+    """Samples of a counter of CPU time. It starts again if its process does."""
+
+    def __init__(self) -> None:
+        """Begin without samples."""
+        self._times_s: list[float] = []
+        self._totals: list[float] = []
+        self._counter = 0.0
+
+    def add(self, time_s: float, counter: float) -> None:
+        """Record that the counter was at `counter` at the monotonic time `time_s`."""
+        increase = counter - self._counter if counter >= self._counter else counter
+        self._counter = counter
+        self._times_s.append(time_s)
+        self._totals.append(self._totals[-1] + increase if self._totals else 0.0)
+
+    def measure_rate(self, span: TimeSpan) -> float | None:
+        """Return the increase per second within `span`, or None without samples. Outside the samples, there is none."""
+        if len(self._times_s) < 2:
+            return None
+        return (self._interpolate(span.end_s) - self._interpolate(span.start_s)) / span.length_s
+
+    def _interpolate(self, time_s: float) -> float:
+        """Return the total at `time_s`."""
+        later = bisect_right(self._times_s, time_s)
+        if later in (0, len(self._times_s)):
+            return self._totals[max(0, later - 1)]
+        start_s, end_s = self._times_s[later - 1 : later + 1]
+        low, high = self._totals[later - 1 : later + 1]
+        return low + (high - low) * (time_s - start_s) / (end_s - start_s)
+
+
+class CpuUse(Struct):
+    """The CPU time of a run's processes, and the ticks of this machine's cores.
+
+    Attributes:
+        shared_cores: The number of cores that the generator and the nodes can use together, or 0 for nodes elsewhere.
+    """
+
+    shared_cores: int = 0
+    nodes: list[CpuTimeline] = []
+    generator: CpuTimeline = field(default_factory=CpuTimeline)
+    busy_ticks: CpuTimeline = field(default_factory=CpuTimeline)
+    all_ticks: CpuTimeline = field(default_factory=CpuTimeline)
+
+    def measure(self, span: TimeSpan) -> SpanMetrics:
+        """Return the metrics of CPU use for `span`."""
+        nodes = [rate for timeline in self.nodes if (rate := timeline.measure_rate(span)) is not None]
+        generator = self.generator.measure_rate(span)
+        shares = []
+        if all_ticks := self.all_ticks.measure_rate(span):
+            shares.append((self.busy_ticks.measure_rate(span) or 0) / all_ticks)
+        if self.shared_cores:  # A container may have used up its quota on an idle machine.
+            shares.append((sum(nodes) + (generator or 0)) / self.shared_cores)
+        return {
+            "node_cpu_percent": round(100 * max(nodes), 2) if nodes else None,
+            "generator_cpu_percent": None if generator is None else round(100 * generator, 1),
+            "machine_cpu_percent": round(100 * max(shares), 1) if shares else None,
+        }
 
 
 class RunObservations(Struct):
@@ -49,8 +118,7 @@ class RunObservations(Struct):
         events: For each time in the schedule, the span from the start of its steps until they were complete or undone.
         groups: For each slot, a value that is equal for the slots that have always had the same owner.
         appends: The checked writes. `lost` has the acknowledged ones that are missing, or is None if that is unknown.
-        generator_cores: The CPU time that the load generator has used per second.
-        busy_share: The share of the usable CPU time that all programs have used.
+        is_paced: Whether all loads of the run had a fixed rate.
         has_recovered: Whether the cluster served all slots again after the last step.
         totals: Further metrics of the whole run.
         notes: Sentences about the run that the reader must know.
@@ -62,8 +130,8 @@ class RunObservations(Struct):
     events: list[TimeSpan] = []
     appends: list[Operation] = []
     lost: list[Operation] | None = None
-    generator_cores: float = 0.0
-    busy_share: float = 0.0
+    cpu: CpuUse = field(default_factory=CpuUse)
+    is_paced: bool = True
     has_recovered: bool = True
     totals: SpanMetrics = {}
     notes: list[str] = []
@@ -76,7 +144,7 @@ class SpanMeter:
         """Index what was `observed`. With `uses_wait`, checked writes that WAIT does not confirm make an outage too."""
         self._observed = observed
         self._records = sorted(observed.log.records, key=attrgetter("due_s"))
-        self._served_s = sorted(record.ended_s for record in self._records if record.is_served)
+        self._served = sorted((record.ended_s, record.count) for record in self._records if record.is_served)
         self._stale_reads = sorted(find_stale_reads(self._records))
         self._acknowledged = sorted(
             (append.end_s, append.end_s - append.start_s) for append in observed.appends if append.outcome is Outcome.OK
@@ -91,21 +159,24 @@ class SpanMeter:
         """Return the metrics of `METRIC_LABELS` for `span`. One that nothing in the span has measured is None."""
         first = bisect_left(self._records, span.start_s, key=attrgetter("due_s"))
         records = self._records[first : bisect_left(self._records, span.end_s, key=attrgetter("due_s"))]
-        served_count = bisect_left(self._served_s, span.end_s) - bisect_left(self._served_s, span.start_s)
-        latencies_ms = sorted(1000 * (record.ended_s - record.due_s) for record in records if record.has_latency)
+        served_count = sum(_select_values(self._served, span))
+        abandoned = [record for record in records if record.has_failed and not record.is_served]
         outage_s = max(map(span.measure_overlap_s, self.outages), default=0.0)
         write_times_ms = sorted(1000 * time_s for time_s in _select_values(self._acknowledged, span))
         lost = self._observed.lost
-        by_node = Counter(record.node for record in records if record.is_served)
+        by_node = Counter[Hashable]()
+        for record in records:
+            if record.is_served:
+                by_node[record.node] += record.count
         busiest_count = max((count for node, count in by_node.items() if node is not None), default=0)
         return {
             "length_s": round(span.length_s, 2),
             "throughput": round(served_count / span.length_s),
-            "p50_ms": get_quantile(latencies_ms, 0.5),
-            "p99_ms": get_quantile(latencies_ms, 0.99),
-            "max_ms": get_quantile(latencies_ms, 1),
+            **_measure_latencies(records),
             "send_delay_ms": get_quantile(sorted(1000 * (record.sent_s - record.due_s) for record in records), 0.99),
             "errors": sum(record.has_failed or not record.is_served for record in records),
+            "abandoned": len(abandoned),
+            "abandoned_after_ms": get_quantile(sorted(map(_compute_latency_ms, abandoned)), 0),
             "skipped": sum(_select_values(self._observed.log.skipped, span)),
             "redirects": sum(record.redirects for record in records),
             "outage_ms": round(1000 * outage_s) if outage_s >= MIN_OUTAGE_S else 0,
@@ -114,6 +185,7 @@ class SpanMeter:
             "write_p50_ms": get_quantile(write_times_ms, 0.5),
             **self._measure_reads([record for record in records if record.is_hit is not None], span),
             "busiest_percent": _compute_percent(busiest_count, by_node.total()),
+            **self._observed.cpu.measure(span),
         }
 
     def _measure_reads(self, reads: Sequence[RequestRecord], span: TimeSpan) -> SpanMetrics:
@@ -123,8 +195,27 @@ class SpanMeter:
         return {
             "stale_percent": _compute_percent(len(ages_s), judged_count),
             "staleness_ms": round(1000 * max(ages_s, default=0.0), 1) if judged_count else None,
-            "hit_percent": _compute_percent(sum(bool(read.is_hit) for read in reads), len(reads)),
+            "hit_percent": _compute_percent(
+                sum(read.count for read in reads if read.is_hit), sum(read.count for read in reads)
+            ),
         }
+
+
+def _compute_latency_ms(record: RequestRecord) -> float:
+    """Return the time from when `record` was due until it was served or abandoned."""
+    return 1000 * (record.ended_s - record.due_s)
+
+
+def _measure_latencies(records: Iterable[RequestRecord]) -> SpanMetrics:
+    """Return the `LATENCY_METRICS` of the requests that `records` stand for."""
+    ordered = sorted((_compute_latency_ms(record), record.count) for record in records if record.has_latency)
+    if not ordered:
+        return dict.fromkeys(LATENCY_METRICS)
+    totals = list(accumulate(count for _, count in ordered))
+    ranks = (min(totals[-1] - 1, int(totals[-1] * fraction)) for fraction in (0.5, 0.99, 0.999, 1))
+    return {
+        name: round(ordered[bisect_right(totals, rank)][0], 2) for name, rank in zip(LATENCY_METRICS, ranks, strict=True)
+    }
 
 
 def _select_values(pairs: Sequence[tuple[float, float]], span: TimeSpan) -> list[float]:

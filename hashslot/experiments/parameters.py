@@ -6,12 +6,15 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from hashslot.lab.load import REQUEST_TIMEOUT_S
+from hashslot.lab.load_spec import LoadSpec
 from hashslot.local.launching.suggestions import is_node_option
 from hashslot.node.text.numbers import parse_memory
 from hashslot.simulation.cluster import DEFAULTS as SIMULATOR_DEFAULTS
 from hashslot.simulation.values import ScenarioError, format_name, list_values, normalize_name
 from hashslot.sweeps.scenario import Scenario
 
+AUTO = "auto"
 _PARAMETERS: dict[str, tuple[Any, str]] = {
     "server": ("hashslot", "hashslot, or the name or path of a redis-server or valkey-server"),
     "shards": (3, "shards at the start"),
@@ -22,9 +25,13 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
     "sync": (0, "synchronous replication, 0 or 1 (hashslot only)"),
     "lag": (0, "delay of replication, ms (hashslot only)"),
     "latency": (0, "added one-way latency between nodes, ms (hashslot only)"),
+    "node_cpu": (AUTO, "share of a core for each node, or none; auto sets one if rate=max"),
     "method": ("auto", "how slots move: atomic, classic or auto"),
     "pipeline": (100, "most keys of one slot per MIGRATE with method=classic"),
-    "rate": (2000, "requests per second"),
+    "rate": (2000, "requests per second, or max for all that the cluster takes"),
+    "connections": (LoadSpec().connections, "most connections to each node"),
+    "depth": (0, "most requests in a pipeline; 0 is all that are due, or 16 if rate=max"),
+    "request_timeout": (round(1000 * REQUEST_TIMEOUT_S), "time after which the client abandons a request, ms"),
     "fanout": (1, "requests that the client waits for together"),
     "keys": (10_000, "number of keys, or a file with keys"),
     "size": (100, "value size, bytes"),
@@ -49,7 +56,9 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
 }
 DEFAULTS = {name: default for name, (default, _) in _PARAMETERS.items()}
 MEANINGS = {name: meaning for name, (_, meaning) in _PARAMETERS.items()} | {"before": "time before the event, ms"}
-GENERATED_LOAD = ("rate", "fanout", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache")
+GENERATED_LOAD = (
+    "rate", "connections", "depth", "fanout", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache"
+)  # fmt: skip
 REPLAYED_LOAD = ("log", "speed", "rdb", "tag")
 UNIT_ADVICE = "A time without a unit is in milliseconds. For seconds, write 5s."
 SETTING_PREFIX = "setting_"
@@ -75,8 +84,9 @@ def resolve_values(scenario: Scenario, given: Mapping[str, Any]) -> dict[str, li
     for name in given.keys() & SIMULATOR_DEFAULTS.keys() - scenario.defaults.keys():
         raise ScenarioError(f"Only `hashslot simulate` has {format_name(name)}. In a file, put it below [simulate].")
     chosen = scenario.defaults | given
-    # The type of a default decides how a value is read. A setting is text, and `keys` is a number or a file.
-    types = scenario.defaults | DEFAULTS | {name: "" for name in chosen if find_setting(name)} | {"keys": None}
+    # The type of a default decides how a value is read. A setting is text, and three parameters are numbers or text.
+    types = scenario.defaults | DEFAULTS | {name: "" for name in chosen if find_setting(name)}
+    types |= dict.fromkeys(("keys", "rate", "node_cpu"))
     values = replace(scenario, defaults=types).resolve_parameters(
         {name: [_convert_value(name, value) for value in list_values(each)] for name, each in chosen.items()}
     )
@@ -104,6 +114,8 @@ def _convert_value(name: str, value: Any) -> Any:
     """Return `value` in the form that the parameter `name` takes, if it is a size such as "4kb" or a switch."""
     if name == "size" and isinstance(value, str):
         return parse_memory(value) or value
+    if name == "node_cpu" and isinstance(value, str):
+        return {"none": 0, AUTO: AUTO}.get(value.lower(), value)
     if name in ("sync", "fill"):
         return _SWITCH_VALUES.get(str(value).lower(), value)
     if isinstance(value, bool) and find_setting(name):

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from hashslot.lab.definitions import CACHE_LOAD, CACHE_MAXMEMORY, CACHE_POLICY, HOT_FRACTION
-from hashslot.lab.load_spec import LoadSpec
+from hashslot.lab.load_spec import MAX_RATE, LoadSpec
 from hashslot.simulation.values import ScenarioError, resolve_name
 
 Steps = list[dict[str, Any]]
@@ -25,6 +25,23 @@ def steady(lasts: int = 5000) -> Steps:
     """How does the cluster serve a steady load?
 
     Nothing happens to the cluster. Use this experiment to compare servers, sizes, loads or settings.
+    """
+    return []
+
+
+def capacity(
+    shards: Any = (1, 2, 4, 6),
+    replicas: int = 0,
+    rate: Any = MAX_RATE,
+    depth: int = 16,
+    writes: int = 0,
+    node_timeout: int = 15_000,  # The default of Redis. With a shorter one, gossip takes much of a small share.
+    lasts: int = 3000,
+) -> Steps:
+    """How many requests can the cluster serve?
+
+    The load is as much as the cluster takes. Each node gets only the share `node-cpu` of a core, so that the nodes are the
+    limit, as they would be on machines of their own.
     """
     return []
 
@@ -135,6 +152,7 @@ def cache(
 
 
 BUILT_IN: dict[str, tuple[Callable[..., Steps], str]] = {
+    "capacity": (capacity, "throughput"),
     "add-shard": (add_shard, "p99_ms_over_time"),
     "remove-shard": (remove_shard, "p99_ms_over_time"),
     "failover": (failover, "outage_ms"),

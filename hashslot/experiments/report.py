@@ -5,25 +5,45 @@ from __future__ import annotations
 import re
 import textwrap
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from operator import ne
+from statistics import median
 from typing import Any, cast
 
-from hashslot.experiments.metrics import METRIC_LABELS
-from hashslot.experiments.parameters import MEANINGS
+from hashslot.experiments.limits import LIMIT_NOTES
+from hashslot.experiments.metrics import LATENCY_METRICS, METRIC_LABELS
+from hashslot.experiments.parameters import DEFAULTS, MEANINGS
 from hashslot.experiments.phases import name_phases
 from hashslot.experiments.results import MeasuredRun
-from hashslot.formats.charts import TimedLine, draw_bar_chart, draw_time_chart
+from hashslot.formats.charts import ChartLine, TimedLine, draw_bar_chart, draw_time_chart
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
+from hashslot.lab.load_spec import MAX_RATE
 from hashslot.simulation.values import ScenarioError, format_name, format_value, normalize_name, resolve_name
 from hashslot.sweeps.report import Report, collect_values, compute_spread, format_legend_value
+from hashslot.sweeps.scenario import ScenarioRun
 
 _TOTAL_LABELS = {"slots_moved": "slots moved", "keys_moved": "keys moved", "memory_mb": "memory of the largest node, MB"}
 _LABELS = METRIC_LABELS | _TOTAL_LABELS
 _FIGURE = re.compile(r"(?:(before|during\d*|after\d*)_)?(.*?)(?:_(over_time|by_phase))?", re.DOTALL)
 _SIMULATOR_METRICS = {"without_owner_ms": "outage_ms", "write_p99_ms": "p99_ms", "refused": "errors", "unknown": "errors"}
 """The counterparts of the metrics that the chart of a shared schedule may name."""
+_CHARTS_OF_FULL_LOAD = {
+    "p99_ms": "throughput", "p99_ms_over_time": "throughput_over_time", "busiest_percent_by_phase": "throughput_by_phase",
+    "busiest_percent_over_time": "throughput_over_time",
+}  # fmt: skip
+"""The default charts that another replaces if rate=max."""
+_UNEVEN_LOAD = ("skew", "tags", "split", "hot")
+"""Runs that differ only in these parameters share an ideal line."""
+_AXIS_LABELS = {"rate": "requests per second", "node_cpu": "share of a core for each node", "depth": "requests per pipeline"}
+_LOWER_BOUND = ">"
+_WITHIN_SPREAD = "~"
+_MARK_MEANINGS = {
+    _LOWER_BOUND: "A lower bound, because the client abandoned requests. To measure all of the wait, raise request-timeout.",
+    _WITHIN_SPREAD: "The difference from {} is within the spread of the repeats.",
+}
+_Groups = dict[tuple[Any, ...], list[ScenarioRun]]
 
 
 def parse_figure(figure: str) -> tuple[str, str, str]:
@@ -82,13 +102,7 @@ class ExperimentReport(Report):
     def __str__(self) -> str:
         """Return the report as `hashslot experiment` prints it."""
         first = self._measured[0]
-        fixed = {name: value for name, value in first.parameters.items() if name not in self.swept}
-        shown = {
-            name: value
-            for name, value in fixed.items()
-            if value or self.scenario.defaults.get(name) not in (value, (value,))
-        }
-        assignments = [f"{format_name(name)}={format_value(value)}" for name, value in shown.items()]
+        assignments = self._format_fixed_parameters(lambda name, value: bool(value) or value != DEFAULTS.get(name, 0))
         headings, rows = self.table()
         paragraphs = [
             self.scenario.question,
@@ -98,7 +112,21 @@ class ExperimentReport(Report):
         ]
         table = format_table(headings, rows, right=headings[1 + len(self.swept) :])
         notes = [f"Note: {note}" for note in self.notes]
-        return "\n".join([*map(_wrap_line, paragraphs), table, *map(_wrap_line, notes)])
+        return "\n".join([*map(_wrap_line, paragraphs), table, *map(_wrap_line, [*self._explain_marks(rows), *notes])])
+
+    def _format_fixed_parameters(self, is_shown: Callable[[str, Any], bool]) -> list[str]:
+        """Return NAME=VALUE for each parameter that all runs share, and that `is_shown` selects."""
+        return [
+            f"{format_name(name)}={f'{100 * value:g}%' if name == 'node_cpu' else format_value(value)}"
+            for name, value in self.runs[0].parameters.items()
+            if name not in self.swept and is_shown(name, value) and (value or name != "node_cpu")
+        ]
+
+    def _explain_marks(self, rows: list[list[str]]) -> list[str]:
+        """Return a line for each mark that a cell of `rows` has."""
+        cells = "".join(cell for row in rows for cell in row[1 + len(self.swept) :])
+        other = "a row that differs in one parameter" if self.swept else "the phase before"
+        return [f"{mark} {meaning.format(other)}" for mark, meaning in _MARK_MEANINGS.items() if mark in cells]
 
     def _describe_servers(self) -> str:
         """Return the servers' versions and the number of cores."""
@@ -132,20 +160,39 @@ class ExperimentReport(Report):
         """Return the headings and rows of the results: a row per metric and combination of values, and a column per phase.
 
         A cell shows the median over the seeds, and the range if it varies. Combinations with equal results share a row.
+        ">" marks a lower bound, and "~" a difference that is within the spread of the seeds.
         """
         phases = self._list_phase_names()
         groups = self._label_servers()._group_runs()
         rows = []
-        for metric, label in _LABELS.items():
-            if not collect_values(metric, self.runs):
+        for metric, label in (_LABELS | {"limit": "limit"}).items():
+            if not collect_values(metric, self.runs) or metric == "abandoned_after_ms":
                 continue
-            columns = [*(f"{phase}_{metric}" for phase in phases), metric]
-            cells = {key: tuple(self._format_spread(name, runs) for name in columns) for key, runs in groups.items()}
+            prefixes = [*(f"{phase}_" for phase in phases), ""]
+            cells = {key: tuple(self._format_cell(metric, prefix, key, groups) for prefix in prefixes) for key in groups}
             if len(distinct := set(cells.values())) == 1:
                 cells = {("all",) * len(self.swept): distinct.pop()}
             for index, (key, row) in enumerate(cells.items()):
                 rows.append(["" if index else label, *map(format_value, key), *row])
         return ["metric", *map(format_name, self.swept), *phases, "whole run"], rows
+
+    def _format_cell(self, metric: str, prefix: str, key: tuple[Any, ...], groups: _Groups) -> str:
+        """Return the cell of `metric` for the runs `groups[key]`, in the phase that `prefix` selects."""
+        runs = groups[key]
+        name = prefix + metric
+        if metric == "limit":
+            no_limit = "-" if runs[0].parameters.get("rate") == MAX_RATE else "rate"
+            return " or ".join(dict.fromkeys(limit or no_limit for limit in collect_values(name, runs))) or "-"
+        text = self._format_spread(name, runs)
+        if any(_is_lower_bound(run, metric, prefix) for run in runs):
+            text = _LOWER_BOUND + text
+        if self.swept:
+            neighbours = [each for other, each in groups.items() if sum(map(ne, key, other)) == 1]
+            others = [collect_values(name, each) for each in neighbours]
+        else:
+            others = [collect_values(f"before_{metric}", runs)] if prefix else []
+        values = collect_values(name, runs)
+        return f"{text} {_WITHIN_SPREAD}" if any(_is_within_spread(values, each) for each in others) else text
 
     def timeline(self, major: bool | None = None) -> list[tuple[str, str, str]]:
         """Return the (time, "", steps) of each event of a single run, all of which are major. Several runs have none."""
@@ -162,7 +209,7 @@ class ExperimentReport(Report):
 
         Raises: ScenarioError if there is no such metric, or no run has measured it.
         """
-        phase, metric, view = parse_figure(figure or self.scenario.chart.y or "p99_ms_over_time")
+        phase, metric, view = parse_figure(figure or self._choose_figure())
         if not view and not self.swept and metric in METRIC_LABELS:
             view = "by_phase" if metric in ("outage_ms", "length_s") else "over_time"
         name = f"{phase}_{metric}" if phase and not view else metric
@@ -171,22 +218,65 @@ class ExperimentReport(Report):
         if name not in self.figures:
             raise ScenarioError(f"No run has measured {format_name(name)}. Choose a metric from the table.")
         report = self._label_servers()
-        limits = sorted({run.figures["limit"] for run in self.runs} - {""})
-        warning = f"; limited by the {' and the '.join(limits)}" if limits else ""
-        if down_count := sum(not run.figures["recovered"] for run in self.runs):
-            warning += f"; {format_count(down_count, 'run')} ended without recovery"
-        title = f"{self.scenario.question}\n{self._describe_servers()}, {self.seeds}{warning}"
+        title = self._format_title(metric)
         if view == "over_time":
             return report._draw_over_time(title, metric)
         if view and self._list_phase_names():
             return report._draw_by_phase(title, metric)
         return report._draw_metric(title, name)
 
+    def _choose_figure(self) -> str:
+        """Return the name of the default chart."""
+        figure = self.scenario.chart.y or "p99_ms_over_time"
+        is_file = self.scenario.source.lower().endswith(".toml") and self.scenario.chart.y
+        return _CHARTS_OF_FULL_LOAD.get(figure, figure) if self._has_full_load and not is_file else figure
+
+    @property
+    def _has_full_load(self) -> bool:
+        """Whether all runs have begun with rate=max."""
+        return all(run.parameters.get("rate") == MAX_RATE for run in self.runs)
+
+    def _format_title(self, metric: str) -> str:
+        """Return the question, and a second line with what the reader of a chart of `metric` must know about the runs."""
+        parts = [f"{self._describe_servers()}, {self.seeds}"]
+        limits = {value for run in self.runs for name, value in run.figures.items() if name.endswith("limit")}
+        if doubts := [limit for limit in LIMIT_NOTES if limit in limits]:
+            parts.append(f"limited by the {' and the '.join(doubts)}")
+        if down_count := sum(not run.figures["recovered"] for run in self.runs):
+            parts.append(f"{format_count(down_count, 'run')} ended without recovery")
+        if metric in LATENCY_METRICS and any(collect_values("abandoned", self.runs)):
+            parts.append("abandoned requests cut the latency off")
+        fixed = self._format_fixed_parameters(
+            lambda name, value: name in ("shards", "rate") or (name != "server" and value != DEFAULTS.get(name))
+        )
+        if fixed:
+            parts.append(" ".join(fixed))
+        return f"{self.scenario.question}\n{'; '.join(parts)}"
+
+    def _list_reference_lines(self, metric: str, x: str) -> list[ChartLine]:
+        """Return the ideal lines for a full load's throughput over the shards: proportional to the smallest cluster's."""
+        if (metric, x) != ("throughput", "shards") or not self._has_full_load:
+            return []
+        counts = sorted({run.parameters[x] for run in self.runs})
+        others = [name for name in self.swept if name not in (x, *_UNEVEN_LOAD)]
+        smallest: dict[str, list[ScenarioRun]] = {}
+        for runs in self._group_runs().values():
+            if runs[0].parameters[x] == counts[0]:
+                legend = ", ".join(["ideal", *(format_legend_value(name, runs[0].parameters[name]) for name in others)])
+                smallest.setdefault(legend, runs)
+        lines = []
+        for legend, runs in smallest.items():
+            per_shard = median(collect_values(metric, runs)) / counts[0]
+            ends = {count: count * per_shard for count in (counts[0], counts[-1])}
+            lines.append(ChartLine(legend, [(count, ideal, ideal, ideal) for count, ideal in ends.items()]))
+        return lines
+
     def _format_label(self, name: str) -> str:
         """Return the axis label of the parameter or metric `name`."""
         if name in self.runs[0].parameters:
             is_number = isinstance(self.runs[0].parameters[name], int | float)
-            return MEANINGS[name].removesuffix(" (hashslot only)") if is_number and name in MEANINGS else format_name(name)
+            labels = MEANINGS | _AXIS_LABELS
+            return labels[name].removesuffix(" (hashslot only)") if is_number and name in labels else format_name(name)
         phase, metric, _ = parse_figure(name)
         return f"{phase}: {_LABELS[metric]}" if phase else _LABELS[metric]
 
@@ -214,6 +304,19 @@ class ExperimentReport(Report):
             columns = [collect_values(f"{phase}_{metric}", runs) for phase in phases]
             bars[self._name_series(key)] = [compute_spread(values) if values else None for values in columns]
         return draw_bar_chart(title, "phase", _LABELS[metric], phases, bars)
+
+
+def _is_lower_bound(run: ScenarioRun, metric: str, prefix: str) -> bool:
+    """Return whether `metric` of `run` is a latency that would be longer if the client had waited for all replies."""
+    cut_off_ms = run.figures.get(f"{prefix}abandoned_after_ms")
+    return metric in LATENCY_METRICS and cut_off_ms is not None and (run.figures[prefix + metric] or 0) >= cut_off_ms
+
+
+def _is_within_spread(values: list[float], others: list[float]) -> bool:
+    """Return whether the repeats `values` and `others` show different medians, although their ranges overlap."""
+    if min(len(values), len(others)) < 2 or format_value(median(values)) == format_value(median(others)):
+        return False
+    return min(values) <= max(others) and min(others) <= max(values)
 
 
 def _wrap_line(text: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from hashslot.experiments.limits import LIMIT_NOTES, find_limit
@@ -19,6 +20,10 @@ _NOT_RECOVERED = (
 _STILL_FAILING = (
     "Requests were still failing or stalling when the run ended, so the last event has no phase after it. With `wait`, "
     "that happens if the replicas lag, or if a failover leaves too few of them."
+)
+_GENERATOR_IS_BUSIER = (
+    "The load generator used more CPU time than the busiest node, so the latencies are mostly its own. To load the nodes, "
+    "set node-cpu."
 )
 _INTERVAL_S = 0.25
 _MAX_INTERVALS = 240
@@ -50,7 +55,9 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
     spans = divide_run(run, observed.events, meter.outages, meter.failures_s, parameters["settle"] / 1000)
     phases = {shift(span): meter.measure(span) for span in spans}
     whole = meter.measure(run)
-    limit = find_limit([whole, *phases.values()], observed.generator_cores, observed.busy_share)
+    judge = partial(find_limit, node_cpu=parameters["node_cpu"], is_paced=observed.is_paced)
+    phase_limits = {f"{span.name}_limit": judge(metrics) for span, metrics in phases.items()}
+    limits = list(dict.fromkeys(filter(None, [judge(whole), *phase_limits.values()])))
     notes = list(observed.notes)
     if spans and spans[0].name != "before":
         notes.append(f"The first event came too early to measure anything before it. {UNIT_ADVICE}")
@@ -58,19 +65,25 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
         notes.append(_NOT_RECOVERED)
     elif _ends_in_outage(phases) and parameters["after"]:
         notes.append(_STILL_FAILING)
-    if limit:
-        notes.append(LIMIT_NOTES[limit])
-    verdicts = {"recovered": observed.has_recovered, "limit": limit, "notes": " ".join(notes)}
+    notes += [LIMIT_NOTES[limit] for limit in limits if limit in LIMIT_NOTES]
+    if {"generator", "machine"} & set(limits) and _is_generator_busier(whole) and not parameters["node_cpu"]:
+        notes.append(_GENERATOR_IS_BUSIER)
+    verdicts = {"recovered": observed.has_recovered, "limit": limits[0] if limits else "", **phase_limits}
     by_phase = {f"{span.name}_{name}": value for span, metrics in phases.items() for name, value in metrics.items()}
     return MeasuredRun(
         parameters,
         seed,
-        {**whole, **observed.totals, **by_phase, **verdicts, **metadata},
+        {**whole, **observed.totals, **by_phase, **verdicts, "notes": " ".join(notes), **metadata},
         events=list(map(shift, observed.events)),
         phases=phases,
         intervals={shift(span): meter.measure(span) for span in _list_intervals(run)},
         notes=notes,
     )
+
+
+def _is_generator_busier(metrics: SpanMetrics) -> bool:
+    """Return whether `metrics` show that the generator has used more CPU time than any node."""
+    return (metrics["generator_cpu_percent"] or 0) > (metrics["node_cpu_percent"] or math.inf)
 
 
 def _list_intervals(run: TimeSpan) -> list[TimeSpan]:

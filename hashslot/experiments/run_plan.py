@@ -8,8 +8,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.experiments.parameters import DEFAULTS, GENERATED_LOAD, MEANINGS, UNIT_ADVICE, find_setting
+from hashslot.experiments.parameters import AUTO, DEFAULTS, GENERATED_LOAD, MEANINGS, UNIT_ADVICE, find_setting
 from hashslot.experiments.schedule import MAX_NODES, PlannedStep, SchedulePlanner, check_load
+from hashslot.experiments.throttle import CAN_THROTTLE
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.definitions import choose_hot_slot
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, escape_commas, parse_load
@@ -24,6 +25,7 @@ _MAX_RUN_MS = 20 * 60_000
 """The checked writes must be read back well before they expire."""
 MAX_REQUESTS = 3_000_000
 """Each request takes about 400 bytes until its run has been analysed."""
+_MIN_NODE_CPU = 0.01
 _RANGES = {
     "shards": (1, MAX_NODES),
     "nodes": (1, MAX_NODES),
@@ -37,6 +39,7 @@ _RANGES = {
     "latency": (0, MAX_SLOW_MS),
     "writes": (0, 1000),
     "wait": (0, MAX_NODES),
+    "request_timeout": (100, 120_000),
     "warmup": (0, _MAX_RUN_MS),
     "settle": (0, _MAX_RUN_MS),
     "after": (_MIN_MEASURED_MS, _MAX_RUN_MS),
@@ -65,6 +68,11 @@ class ExperimentPlan(Struct, frozen=True):
     def loads(self) -> list[LoadSpec]:
         """The first load, and those that the steps set."""
         return [self.load, *(step.value for step in self.steps if step.action == "load")]
+
+    @property
+    def is_paced(self) -> bool:
+        """Whether all loads have a fixed rate."""
+        return all(load.is_paced for load in self.loads)
 
     def get_seconds(self, name: str) -> float:
         """Return the duration that the parameter `name` holds, in seconds."""
@@ -107,6 +115,7 @@ def _check_parameters(parameters: Mapping[str, Any], server: ServerProgram) -> N
         if not low <= value <= high or value != int(value):
             message = f"{format_name(name)} must be a whole number from {low} to {high:,}, not {value}."
             raise ScenarioError(f"{message} {UNIT_ADVICE}" if ", ms" in MEANINGS[name] else message)
+    _check_node_cpu(parameters["node_cpu"])
     if 0 < parameters["lasts"] < _MIN_MEASURED_MS:
         raise ScenarioError(f"lasts={parameters['lasts']} is too short to measure. {UNIT_ADVICE}")
     for name in ("sync", "lag", "latency"):
@@ -117,6 +126,16 @@ def _check_parameters(parameters: Mapping[str, Any], server: ServerProgram) -> N
     method = resolve_name(parameters["method"], ("auto", "atomic", "classic"), "method")
     if method == "atomic" and not server.has_atomic_migration:
         raise ScenarioError(f"{server} has no atomic slot migration. Use method=classic, Redis 8.4, Valkey 9 or hashslot.")
+
+
+def _check_node_cpu(share: Any) -> None:
+    """Raise ScenarioError unless nodes can be limited to `share` of a core, or need not be."""
+    if share in (0, AUTO):
+        return
+    if isinstance(share, str) or not _MIN_NODE_CPU <= share <= 1:
+        raise ScenarioError(f"node-cpu must be a share of a core from 1% to 100%, none or auto, not {share}.")
+    if not CAN_THROTTLE:
+        raise ScenarioError("node-cpu works only on Linux. Leave it out, or run the experiment in a container.")
 
 
 def _count_shards(parameters: Mapping[str, Any]) -> int:

@@ -6,30 +6,32 @@ import asyncio
 import gc
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from itertools import groupby
 from pathlib import Path
 
 from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import NodeReplyError
-from hashslot.experiments.machine import MachineLoadMeter
-from hashslot.experiments.metrics import RunObservations, SpanMetrics
+from hashslot.experiments.machine import record_cpu_use
+from hashslot.experiments.metrics import CpuUse, RunObservations, SpanMetrics
 from hashslot.experiments.phases import TimeSpan
 from hashslot.experiments.run_plan import MAX_REQUESTS, ExperimentPlan
 from hashslot.experiments.schedule import PlannedStep
 from hashslot.experiments.testbed import ExperimentCluster
+from hashslot.experiments.throttle import CpuThrottle
 from hashslot.formats.quantities import format_count
-from hashslot.lab.load import REQUEST_TIMEOUT_S
 from hashslot.lab.monitor import ClusterNotFoundError
 from hashslot.lab.own_nodes import ActionError
+from hashslot.lab.sampler import KeyNaming
 from hashslot.lab.session import LabOptions, LabParts, open_lab
 from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.simulation.values import ScenarioError
 from hashslot.verify.history import Operation
 
-_DRAIN_S = 1.25 * REQUEST_TIMEOUT_S
-"""The load continues for this long after the measured span, so that the span's last requests end."""
+_DRAIN_TIMEOUTS = 1.25
+_MIN_DRAIN_S = 0.3
+"""The load continues after the measured span until the span's last requests have ended, within these limits."""
 _CHECK_TIMEOUT_S = 10.0
 _WATCH_INTERVAL_S = 0.1
 
@@ -44,8 +46,9 @@ async def perform_run(
     replicas = plan.parameters["replicas"]
     nodes = plan.shard_counts[0] * (1 + replicas)
     options = LabOptions(
-        nodes=nodes, replicas=replicas, settings=plan.settings, load=plan.load, server=plan.server, seed=seed
-    )
+        nodes=nodes, replicas=replicas, settings=plan.settings, load=plan.load, server=plan.server, seed=seed,
+        naming=KeyNaming(seed=seed), request_timeout_s=plan.get_seconds("request_timeout"),
+    )  # fmt: skip
     try:
         async with AsyncExitStack() as exit_stack:
             show(f"starting {format_count(nodes, 'node')} of {plan.server}")
@@ -60,6 +63,9 @@ async def perform_run(
             if recording is not None:
                 await lab.monitor.poll_heat()
                 lab.record_frames(exit_stack.enter_context(recording.open("w", encoding="utf-8")))
+            if share := plan.parameters["node_cpu"]:
+                throttle = CpuThrottle(share, plan.get_seconds("node_timeout"))
+                await cluster.start_throttle(exit_stack.enter_context(closing(throttle)))
             if gc.isenabled():  # A collection would stall the load, and show as latency.
                 gc.disable()
                 exit_stack.callback(gc.enable)
@@ -78,6 +84,7 @@ class _RunMeasurement:
         self._plan = plan
         self._show = show
         self._log = lab.generator.start_log()
+        self._cpu = CpuUse(count_usable_cpus())
         self._notes: list[str] = []
         self._has_recovered = True
         self._replay_error = ""
@@ -87,7 +94,11 @@ class _RunMeasurement:
         """Measure, and return the observations. If `is_recorded`, the lab's monitor runs meanwhile."""
         try:
             async with self._tasks:
-                watchers = [self._tasks.create_task(self._watch_load())]
+                addresses = list(map(self._lab.monitor.get_address, self._lab.monitor.sample.nodes))
+                watchers = [
+                    self._tasks.create_task(self._watch_load()),
+                    self._tasks.create_task(record_cpu_use(self._cpu, addresses, self._lab.access)),
+                ]
                 if is_recorded:
                     watchers.append(self._tasks.create_task(self._lab.monitor.run(with_heat=False)))
                     self._notes.append("Recording polls the nodes, which raises the p99. Measure latency without it.")
@@ -122,20 +133,19 @@ class _RunMeasurement:
 
     async def _watch_load(self) -> None:
         """Raise ActionError once the replay has failed or too many requests are recorded. Runs until cancelled."""
-        while len(self._log.records) <= 2 * MAX_REQUESTS:  # Only a slow step or a log gets here.
+        while len(self._log.records) <= 2 * MAX_REQUESTS:  # Only a slow step, a log or rate=max gets here.
             replay = self._lab.generator.replay
             if replay is not None and replay.describe()["state"] == "failed":
                 raise ActionError(self._replay_error)
+            self._cluster.check_throttle()
             await asyncio.sleep(_WATCH_INTERVAL_S)
-        raise ActionError("it has sent too many requests to record. Lower the load.")
+        raise ActionError("it has sent too many requests to record. Shorten it, or lower the load.")
 
     async def _measure(self) -> RunObservations:
         """Send checked writes while the schedule runs, and return the run's span, events and CPU use."""
         parameters = self._plan.parameters
         self._show("measuring")
         start_s = time.monotonic()
-        start_cpu_s = time.thread_time()
-        machine = MachineLoadMeter()
         write_rate = parameters["writes"] * self._plan.shard_counts[0]
         stop_writing = asyncio.Event()
         if write_rate:
@@ -143,16 +153,19 @@ class _RunMeasurement:
         events = await self._run_schedule(start_s)
         stop_writing.set()
         span = TimeSpan(start_s, time.monotonic())
-        observed = RunObservations(span, self._log, (), events, has_recovered=self._has_recovered)
-        machine_share = machine.measure_busy_share()
-        observed.generator_cores = (time.thread_time() - start_cpu_s) / span.length_s
-        await asyncio.sleep(_DRAIN_S)
+        await self._drain(span)
         await self._lab.monitor.poll()
-        server_cores = sum(node["cpu"] for node in self._lab.monitor.frame["nodes"]) / 100
-        # A container may have used up its quota on an idle machine.
-        observed.busy_share = max(machine_share, (observed.generator_cores + server_cores) / count_usable_cpus())
-        observed.groups = list(zip(*self._cluster.layouts, strict=True))
-        return observed
+        groups = list(zip(*self._cluster.layouts, strict=True))
+        return RunObservations(
+            span, self._log, groups, events, cpu=self._cpu, is_paced=self._plan.is_paced, has_recovered=self._has_recovered
+        )
+
+    async def _drain(self, span: TimeSpan) -> None:
+        """Let the load continue until the requests of `span` have ended, and the CPU time at its end has been sampled."""
+        await asyncio.sleep(_MIN_DRAIN_S)
+        deadline_s = span.end_s + _DRAIN_TIMEOUTS * self._plan.get_seconds("request_timeout")
+        while time.monotonic() < deadline_s and self._lab.generator.may_await_reply(span.end_s):
+            await asyncio.sleep(_WATCH_INTERVAL_S)
 
     async def _run_schedule(self, start_s: float) -> list[TimeSpan]:
         """Perform each step at its time from `start_s` on, wait until the run's end, and return the events."""

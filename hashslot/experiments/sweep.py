@@ -8,13 +8,16 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from hashslot.experiments.event_loop import run_in_thread
-from hashslot.experiments.limits import warn_of_shared_cores
+from hashslot.experiments.limits import choose_node_cpu, warn_of_shared_cores
 from hashslot.experiments.machine import collect_metadata
-from hashslot.experiments.parameters import resolve_values
+from hashslot.experiments.parameters import AUTO, resolve_values
 from hashslot.experiments.results import MeasuredRun, summarize_run
 from hashslot.experiments.run_plan import ExperimentPlan, check_memory, plan_run
 from hashslot.experiments.runner import perform_run
+from hashslot.experiments.throttle import CAN_THROTTLE, MAX_STOP_S
 from hashslot.lab.load_spec import InvalidLoadError
 from hashslot.lab.user_load import check_sources
 from hashslot.local.remote_control.messages import NotStarted
@@ -42,7 +45,24 @@ def plan_sweep(scenario: Scenario, given: Mapping[str, Any]) -> list[ExperimentP
         raise ScenarioError(str(error)) from None
     for plan in plans:
         check_memory(plan, read_total_memory_bytes())
-    return plans
+    return _resolve_node_cpu(plans)
+
+
+def _resolve_node_cpu(plans: list[ExperimentPlan]) -> list[ExperimentPlan]:
+    """Return `plans` with a number in place of node-cpu=auto. It is the same for all, so that they can be compared."""
+    share = 0.0
+    if CAN_THROTTLE and not all(plan.is_paced for plan in plans):
+        share = choose_node_cpu(max(map(_count_serving_nodes, plans)), count_usable_cpus())
+    return [
+        replace(plan, parameters=plan.parameters | {"node_cpu": share}) if plan.parameters["node_cpu"] == AUTO else plan
+        for plan in plans
+    ]
+
+
+def _count_serving_nodes(plan: ExperimentPlan) -> int:
+    """Return the most nodes that the load of `plan` sends requests to."""
+    uses_replicas = any(load.replica_reads for load in plan.loads)
+    return max(plan.shard_counts) * (len(plan.shards[0]) if uses_replicas else 1)
 
 
 def name_recordings(path: Path | None, count: int) -> list[Path]:
@@ -78,6 +98,11 @@ def perform_sweep(
     for index, (seed, plan) in enumerate(product(seeds, plans)):
         path = recordings[index] if recordings else None
         observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
-        if note:
+        if share := plan.parameters["node_cpu"]:
+            observed.notes.append(
+                f"Each node had {100 * share:g}% of a core (node-cpu). It was stopped for up to {1000 * MAX_STOP_S:g} ms "
+                "at a time, which the latencies include."
+            )
+        elif note:
             observed.notes.append(note)
         yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server))

@@ -6,7 +6,6 @@ The nodes are polled only when a step needs their state, because a poll delays t
 from __future__ import annotations
 
 import asyncio
-import random
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
@@ -17,13 +16,14 @@ from hashslot.client.replies import NodeReplyError, Request
 from hashslot.cluster.slots import key_slot
 from hashslot.experiments.run_plan import ExperimentPlan
 from hashslot.experiments.schedule import MOVING_ACTIONS, PlannedStep
+from hashslot.experiments.throttle import CpuThrottle
 from hashslot.lab.definitions import compute_step_timeout_s, is_replaced
-from hashslot.lab.load import RequestSampler
 from hashslot.lab.own_nodes import ActionError
+from hashslot.lab.sampler import RequestSampler
 from hashslot.lab.session import LabParts
 from hashslot.lab.timeline import find_owner_changes
-from hashslot.lab.user_load import read_key_weights
 
+_PROCESS_ACTIONS = ("kill", "pause", "restart", "start", "heal")
 _POLL_INTERVAL_S = 0.25
 _REQUEST_TIMEOUT_S = 60.0
 _FILL_BATCH_KEYS = 2000
@@ -52,6 +52,9 @@ class ExperimentCluster:
         self._ids: dict[str, str] = {}
         self._spare_primaries = [shard[0] for shard in plan.shards[plan.shard_counts[0] :]]
         self._moving = asyncio.Lock()
+        self._throttle: CpuThrottle | None = None
+        self._signalling = asyncio.Lock()
+        """Held during a step that signals or starts processes, which the throttle must leave alone meanwhile."""
         self._step_timeout_s = compute_step_timeout_s(plan.get_seconds("node_timeout"))
         self.layouts: list[Sequence[str]] = []
         self.moved_slots: list[int] = []
@@ -97,9 +100,9 @@ class ExperimentCluster:
         for load in self._plan.loads:
             if load.replay is not None or load.fill:
                 continue
-            sampler = RequestSampler(load, random.Random(), read_key_weights(load.key_source) if load.key_source else None)
+            sampler = self._lab.generator.create_sampler(load)
             keys = (key for key in sampler.list_keys() if key not in written)
-            while batch := list(islice(keys, min(_FILL_BATCH_KEYS, _FILL_BATCH_BYTES // (load.size + 1)))):
+            while batch := list(islice(keys, min(_FILL_BATCH_KEYS, 1 + _FILL_BATCH_BYTES // (load.size + 1)))):
                 await self._write_keys(sampler, batch)
                 written.update(batch)
                 on_progress(len(written))
@@ -134,6 +137,23 @@ class ExperimentCluster:
         else:
             self._nodes.faults.slow(nodes, self._plan.parameters["latency"], clients=False)
 
+    async def start_throttle(self, throttle: CpuThrottle) -> None:
+        """Let `throttle` limit all nodes from now on, except for those that a step has paused or killed."""
+        self._throttle = throttle
+        await self._update_throttle()
+
+    async def _update_throttle(self, spared: Sequence[str] = ()) -> None:
+        """Throttle the nodes that are running, if the run has a throttle, except for those with the IDs `spared`."""
+        cluster = self._lab.cluster
+        if self._throttle is not None and cluster is not None:
+            running = [node for node in cluster.nodes if node.pid and not cluster.is_paused(node)]
+            await self._throttle.set_nodes({node.pid: node.port for node in running if node.id not in spared})
+
+    def check_throttle(self) -> None:
+        """Raise ActionError if the run has a throttle, and its process has ended."""
+        if self._throttle is not None and not self._throttle.is_running:
+            raise ActionError("the process that applies node-cpu has ended.")
+
     # Steps ------------------------------------------------------------------------------------------------------------
 
     async def perform(self, step: PlannedStep) -> None:
@@ -166,7 +186,13 @@ class ExperimentCluster:
 
     async def _perform_action(self, action: str, **arguments: str) -> None:
         """Perform the lab's `action`, such as "kill"."""
-        await self._lab.actions.perform(action, arguments, actor="experiment")
+        if self._throttle is None or action not in _PROCESS_ACTIONS:
+            await self._lab.actions.perform(action, arguments, actor="experiment")
+            return
+        async with self._signalling:
+            await self._update_throttle(spared=arguments.get("node", "").split(","))
+            await self._lab.actions.perform(action, arguments, actor="experiment")
+            await self._update_throttle()
 
     async def heal(self) -> None:
         """End the faults of all steps, and bring back all nodes."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hashslot.lab.load import HOT_RANGE_SLOTS
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.metrics import Frame
+from hashslot.lab.sampler import HOT_RANGE_SLOTS
 
 MIN_PRIMARIES = 3
 """With fewer primaries, those that survive a crash are not a majority."""

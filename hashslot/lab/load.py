@@ -1,6 +1,7 @@
-"""A load generator that behaves like an application, and measures redirects, errors and latency.
+"""A load generator that behaves like an application, and measures redirects, errors and latency. Performs I/O: sockets.
 
-`RequestSampler` is pure. `LoadGenerator` performs I/O: sockets.
+A paced load follows each request from its due time. An unpaced one has no due times, so it accounts for a whole pipeline at
+once unless a request in it needs more, as after a redirect.
 """
 
 from __future__ import annotations
@@ -8,11 +9,9 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from bisect import bisect
 from collections import OrderedDict, deque
-from collections.abc import Collection, Coroutine, Iterator, Mapping, Sequence
-from functools import lru_cache
-from itertools import accumulate, count, islice
+from collections.abc import Collection, Coroutine, Iterable, Sequence
+from itertools import count
 from typing import Any
 
 from msgspec import Struct
@@ -20,25 +19,17 @@ from msgspec.structs import replace
 
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import Address, NodeReplyError, parse_redirection
+from hashslot.client.replies import Address, NodeReplyError, encode_requests, parse_redirection
 from hashslot.client.retrying import RequestUnit, RetryingClient
-from hashslot.cluster.slots import key_slot
-from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.cache_stats import compute_hit_rate
 from hashslot.lab.load_spec import LoadSpec
+from hashslot.lab.pipelines import LaneKind, LaneOptions, PipelineLane
 from hashslot.lab.request_log import RequestLog, RequestRecord, read_version, stamp_version
+from hashslot.lab.sampler import FanOut, GeneratedUnit, KeyNaming, RequestSampler, build_unit
 from hashslot.lab.user_load import AddEvent, LabReplay, read_key_weights
 
-PREFIX = "lab:"
-_CACHE_PREFIX = f"{PREFIX}cache:"
-"""A load that fills on a miss has keys of its own. It would never replace the values that another load has left."""
-KEY_TTL_S = 3600
-"""Generated keys expire, so that they do not stay forever in a cluster that the lab does not own."""
-HOT_RANGE_SLOTS = 2048
-_HOT_KEY_COUNT = 24
-CONNECTIONS_PER_NODE = 32
 _TICK_S = 0.01
-"""Requests become due in groups, this often. Each group is sent as one pipeline per node."""
+"""Requests become due in groups, this often. Each group is sent as one pipeline per node, unless that is too deep."""
 _MAX_CATCH_UP_S = 0.25
 """Requests that are overdue by more than this are skipped."""
 _MAX_MEAN_DELAY_S = 0.05
@@ -46,81 +37,18 @@ _MAX_SKIPPED_FRACTION = 0.1
 """The generator is behind if its ticks are later than `_MAX_MEAN_DELAY_S`, or if it skips more than this."""
 _MAX_PENDING_REQUESTS = 20_000
 _MAX_PENDING_BYTES = 32_000_000
+_UNPACED_DEPTH = 16
+_BACKLOG_PIPELINES = 256
+"""An unpaced load draws requests until this many pipelines wait for one node. The others stay busy while that one stalls."""
+_DRAW_INTERVAL_S = 0.002
+_DRAW_SIZE = 256
+_MAX_DRAWS_PER_TURN = 32
 REQUEST_TIMEOUT_S = 1.0
 """The timeout of one attempt, and the age at which a request is no longer retried."""
 _REPLICA_REFRESH_S = 1.0
 """A load that reads from replicas fetches their list this often, because no redirect announces a new one."""
 _LATENCY_WINDOW_S = 10
 """Latency percentiles cover this many seconds."""
-
-
-@lru_cache(maxsize=2)
-def _sum_zipf_weights(keys: int, skew: float) -> list[float]:
-    """Return the cumulative weights of `keys` ranks. They are kept, so that a change of the load does not stall it."""
-    return list(accumulate((rank + 1) ** -skew for rank in range(keys)))
-
-
-class RequestSampler:
-    """Generates random GET and SET requests with the key distribution of a `LoadSpec`."""
-
-    def __init__(self, load: LoadSpec, source: random.Random, key_weights: Mapping[bytes, float] | None = None) -> None:
-        """Prepare to generate GET and SET requests with the key distribution of `load`, using `source` for randomness.
-
-        `key_weights` replaces the generated keys, and has the relative frequency of each key.
-        """
-        self._load = load
-        self._source = source
-        self._own_keys = list(key_weights or ())
-        if key_weights:
-            self._cumulative_weights = list(accumulate(key_weights.values()))
-        else:
-            self._cumulative_weights = _sum_zipf_weights(load.keys, load.skew)
-        self._value = stamp_version(b"x" * load.size, 0)
-        self._prefix = _CACHE_PREFIX if load.fill else PREFIX
-        names = (f"{self._prefix}hot:{number}" for number in count())
-        hot_keys = (name for name in names if (key_slot(name.encode()) - load.hotslot) % SLOT_COUNT < HOT_RANGE_SLOTS)
-        self._hot_keys = list(islice(hot_keys, _HOT_KEY_COUNT))
-
-    def make_key(self, rank: int) -> str:
-        """Return the name of the key with popularity `rank`, where 0 is the hottest key."""
-        load = self._load
-        if not rank and load.split > 1:
-            return self._name_part(self._source.randrange(load.split))
-        # Spread the tagged keys evenly over the ranks, whatever their fraction is.
-        if int((rank + 1) * load.tags) > int(rank * load.tags):
-            return f"{self._prefix}{{tag {rank % 10}}}:{rank}"
-        return f"{self._prefix}{rank}"
-
-    def _name_part(self, part: int) -> str:
-        """Return the name of one of the keys into which the hottest key is split."""
-        return f"{self._prefix}0#{part}"
-
-    def list_keys(self) -> Iterator[str | bytes]:
-        """Yield every key of the load. The most popular generated keys come last, so that a full cache keeps them."""
-        if self._own_keys:
-            yield from self._own_keys
-        else:
-            yield from map(self.make_key, range(self._load.keys - 1, 0, -1))
-            yield from map(self._name_part, range(self._load.split)) if self._load.split > 1 else [self.make_key(0)]
-        if self._load.hot:
-            yield from self._hot_keys
-
-    def next_request(self) -> tuple[str | bytes | int, ...]:
-        """Return the arguments of one random GET or SET, following the load's key popularity and share of reads."""
-        key: str | bytes
-        if self._load.hot and self._source.random() < self._load.hot:
-            key = self._source.choice(self._hot_keys)
-        else:
-            rank = bisect(self._cumulative_weights, self._source.random() * self._cumulative_weights[-1])
-            rank = min(rank, len(self._cumulative_weights) - 1)
-            key = self._own_keys[rank] if self._own_keys else self.make_key(rank)
-        if self._source.random() < self._load.reads:
-            return ("GET", key)
-        return self.build_write(key)
-
-    def build_write(self, key: str | bytes | int) -> tuple[str | bytes | int, ...]:
-        """Return the arguments of the SET that writes `key`."""
-        return ("SET", key, self._value, "EX", KEY_TTL_S)
 
 
 class IntervalStats(Struct):
@@ -144,42 +72,32 @@ class IntervalStats(Struct):
     latencies: list[float] = []
 
 
-class _FanOut(Struct, gc=False):
-    """Requests that an application waits for together. They have one latency, which ends with the last of them."""
-
-    pending_count: int
-    is_whole: bool
-    """False if it has fewer requests than the load's `fanout`, like the write after a cache miss."""
-
-    @property
-    def has_latency(self) -> bool:
-        """Whether all requests have ended, and their latency is comparable with that of the other fan-outs."""
-        return self.is_whole and not self.pending_count
-
-
-class _GeneratedUnit(RequestUnit, kw_only=True, gc=False):
-    """A generated request, with the fan-out that it belongs to."""
-
-    fan_out: _FanOut
-
-
-class LoadGenerator(RetryingClient[_GeneratedUnit]):
+class LoadGenerator(RetryingClient[GeneratedUnit]):
     """Sends a load the way many independent cluster clients do.
 
-    Requests are sent on schedule whether or not earlier ones were answered, so a dead shard affects only its own share.
-    The generator caches the slot map, follows redirects, and retries a failed request for a second. It leaves
-    the requests of a log to a `LabReplay`, whose results it reports as its own.
+    Paced requests are sent on schedule whether or not earlier ones were answered, so a dead shard affects only its own
+    share. An unpaced load keeps its mix of keys, so the slowest shard sets the pace for all. The generator caches the slot
+    map, follows redirects, and retries a failed request until its timeout. It leaves the requests of a log to a `LabReplay`,
+    whose results it reports as its own.
     """
 
     def __init__(
-        self, connections: AsyncConnectionPool, load: LoadSpec, source: random.Random, access: ConnectOptions | None = None
-    ) -> None:
-        """Set up a client that sends the requests that `load` describes over `connections`, once `set_load` is called.
+        self, connections: AsyncConnectionPool, load: LoadSpec, source: random.Random, access: ConnectOptions | None = None,
+        *, naming: KeyNaming | None = None, timeout_s: float = REQUEST_TIMEOUT_S,
+    ) -> None:  # fmt: skip
+        """Set up a client that sends the requests that `load` describes, once `set_load` is called.
 
-        `source` supplies the randomness, and `access` is the login of a replay.
+        It fetches the slot map over `connections`, and opens its own for the load, with the login `access`. `source`
+        supplies the randomness, and `naming` the names of the keys.
         """
-        super().__init__(connections, pipelines=CONNECTIONS_PER_NODE, timeout_s=REQUEST_TIMEOUT_S, retry_interval_s=0.2)
+        super().__init__(connections, pipelines=1, timeout_s=timeout_s, retry_interval_s=0.2)
         self._access = access or ConnectOptions()
+        self._naming = naming
+        self._lane_options = LaneOptions(
+            self._access, timeout_s, self._spawn, self._handle_pipeline, self._handle_unanswered, load.connections
+        )
+        self._lanes_by_kind: list[dict[Address, PipelineLane]] = [{} for _ in LaneKind]
+        self._is_flush_due = False
         self._addresses: Collection[Address] = ()
         self._replayed = IntervalStats(0.0)
         """The replay's totals at the end of the previous interval."""
@@ -220,8 +138,8 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         )  # fmt: skip
         if is_served and request[0].upper() in ("GET", b"GET"):
             record.is_hit = reply is not None
-        if isinstance(unit, _GeneratedUnit):
-            record.has_latency = unit.fan_out.has_latency
+        if isinstance(unit, GeneratedUnit) and self.load.is_paced:
+            record.has_latency = unit.has_latency
             record.key = request[1]
             record.version = read_version(reply if unit.is_read else request[2])
         self._log.records.append(record)
@@ -233,6 +151,9 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         if self.replay is not None:
             self.replay.log.set_members(addresses)
         self._owners = [owner if owner in addresses else None for owner in self._owners]
+        for lane in self._list_lanes():
+            if lane.address not in addresses:
+                self._lanes_by_kind[lane.kind].pop(lane.address).close()
 
     def set_load(self, load: LoadSpec, add_event: AddEvent = lambda kind, text: None) -> None:
         """Start sending `load` instead of the previous load. A replay reports to `add_event`.
@@ -248,25 +169,43 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
             self.replay.log.replica_share = load.replica_reads
             self._restart_replica_finder()
             return
-        key_weights = read_key_weights(load.key_source) if load.key_source else None
-        self.replay = None if spec is None else LabReplay(spec, self._addresses, self._access, add_event)
+        sampler = self.create_sampler(load) if load.rate and spec is None else None
+        self.replay = None if spec is None else LabReplay(spec, self._addresses, self._access, add_event, self._timeout_s)
         self.load, self._replayed = load, IntervalStats(0.0)
         for unit in self._retries:
             self._give_up(unit)
         self._retries = []
         self._cached.clear()
+        self._configure_lanes()
         self.replica_share = load.replica_reads
         if self._scheduler is not None:
             self._scheduler.cancel()
-        self._sampler = None
+        self._sampler = sampler
         if self.replay is not None:
             self.replay.log.replica_share = load.replica_reads
             self.replay.log.on_finished = self.on_finished
             self._scheduler = self._spawn(self.replay.run())
-        elif load.rate:
-            self._sampler = RequestSampler(load, self._source, key_weights)
-            self._scheduler = self._spawn(self._send_on_schedule(self._sampler))
+        elif sampler is not None:
+            send = self._send_on_schedule if load.is_paced else self._send_unpaced
+            self._scheduler = self._spawn(send(sampler))
         self._restart_replica_finder()
+
+    def create_sampler(self, load: LoadSpec) -> RequestSampler:
+        """Return a sampler with the keys that this generator uses for `load`. Raises: InvalidLoadError."""
+        key_weights = read_key_weights(load.key_source) if load.key_source else None
+        return RequestSampler(load, self._source, key_weights, self._naming)
+
+    def _configure_lanes(self) -> None:
+        """Give the lanes the connections and the depth of the load, and drop what an unpaced load has drawn in advance."""
+        options = self._lane_options
+        options.connections = self.load.connections
+        options.depth = self.load.depth if self.load.is_paced else self.load.depth or _UNPACED_DEPTH
+        options.min_depth = 1 if self.load.is_paced else options.depth
+        for lane in self._list_lanes():
+            due = [unit for unit in lane.queue if unit.began_s]
+            self._pending_count -= len(lane.queue) - len(due)
+            lane.queue = deque(due)
+        self._flush_lanes()
 
     def _restart_replica_finder(self) -> None:
         """Keep the list of replicas up to date from now on, if the load reads from them."""
@@ -283,11 +222,28 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
 
     async def close(self) -> None:
         """Stop generating load: cancel all requests, and wait until their tasks have finished."""
+        for lane in self._list_lanes():
+            lane.close()
         while self._tasks:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
             await asyncio.sleep(0)  # Lets finished tasks remove themselves.
+            for lane in self._list_lanes():  # A task may have sent more before it was cancelled.
+                lane.close()
+        self._retries = []
+        self._pending_count = 0
+
+    def may_await_reply(self, due_by_s: float) -> bool:
+        """Return whether a request that was due by the time `due_by_s` may not have ended yet."""
+        units = [*self._retries, *(unit for lane in self._list_lanes() for unit in lane.queue)]
+        is_queued = any(0 < unit.began_s <= due_by_s for unit in units)
+        return self.replay is not None or is_queued or any(lane.has_in_flight(due_by_s) for lane in self._list_lanes())
+
+    async def wait_until_idle(self) -> None:
+        """Wait until every request has been served or abandoned. The load must have been set to none."""
+        while self._pending_count:
+            await asyncio.sleep(_DRAW_INTERVAL_S)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `coroutine` as a task that `close` cancels."""
@@ -295,6 +251,8 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+    # Producing requests -----------------------------------------------------------------------------------------------
 
     async def _send_on_schedule(self, sampler: RequestSampler) -> None:
         """Send the requests of `sampler` at the load's rate, until cancelled."""
@@ -318,57 +276,182 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
         self._intervals[-1].skipped += due_count - sent_count
         if self._log is not None and sent_count < due_count:
             self._log.skipped.append((due_s, due_count - sent_count))
-        self.send_requests([sampler.next_request() for _ in range(sent_count)], due_s)
+        self._submit(sampler.draw(sent_count), due_s)
 
-    def send_requests(self, requests: Sequence[tuple[Any, ...]], due_s: float | None = None) -> None:
-        """Start sending `requests`, which are GETs and SETs. Their latency counts from `due_s`, or else from now."""
+    def send_requests(self, requests: Iterable[Sequence[Any]]) -> None:
+        """Start sending `requests`, each of which has its key as its second argument. Their latency counts from now."""
+        self._submit(list(map(build_unit, requests)), time.monotonic())
+
+    def _submit(self, units: list[GeneratedUnit], due_s: float) -> None:
+        """Start sending `units`, whose latency counts from `due_s`."""
         now_s = time.monotonic()
-        self._pending_count += len(requests)
-        units = []
-        for index, request in enumerate(requests):
-            if not index % self.load.fanout:
-                size = min(self.load.fanout, len(requests) - index)
-                fan_out = _FanOut(size, is_whole=size == self.load.fanout)
-            units.append(self._build_unit(request, fan_out, now_s if due_s is None else due_s, now_s))
-        self._send(unit for unit in units if not self._serve_from_cache(unit))
+        load = self.load
+        self._pending_count += len(units)
+        for unit in units:
+            self._start_clock(unit, due_s, now_s)
+            if self._log is not None and load.is_paced and not unit.is_read:
+                self._stamp_write(unit)
+        if load.fanout > 1:
+            for start in range(0, len(units), load.fanout):
+                members = units[start : start + load.fanout]
+                fan_out = FanOut(len(members), is_whole=len(members) == load.fanout)
+                for unit in members:
+                    unit.fan_out = fan_out
+        if load.local_cache:
+            units, cached, values = self._look_up_cache(units)
+            for unit, value in zip(cached, values, strict=True):
+                self._intervals[-1].requests += 1
+                self._finish(unit, None, value)
+            self._count_reads(len(cached), 0)
+        self._send(units)
 
-    def _build_unit(self, request: tuple[Any, ...], fan_out: _FanOut, due_s: float, now_s: float) -> _GeneratedUnit:
-        """Return the unit that sends `request`. While requests are logged, a SET's value gets the next version."""
-        command, key = request[:2]
-        if self._log is not None and command == "SET":
-            request = (command, key, stamp_version(request[2], next(self._versions)), *request[3:])
-        return _GeneratedUnit(
-            key_slot(key if isinstance(key, bytes) else str(key).encode()),
-            [request],
-            began_s=due_s,
-            sent_s=now_s,
-            retry_until_s=now_s + REQUEST_TIMEOUT_S,
-            is_read=command == "GET",
-            fan_out=fan_out,
-        )
+    def _start_clock(self, unit: GeneratedUnit, due_s: float, sent_s: float) -> None:
+        """Make the latency of `unit` count from `due_s`, and its timeout from `sent_s`."""
+        unit.began_s = due_s
+        unit.sent_s = sent_s
+        unit.retry_until_s = sent_s + self._timeout_s
 
-    def _serve_from_cache(self, unit: _GeneratedUnit) -> bool:
-        """Answer the read in `unit` from the client's own cache if that has a fresh copy, and return whether it has."""
-        key = unit.requests[0][1]
-        expiry_s, value = self._cached.get(key, (0.0, b""))
-        if not unit.is_read or expiry_s <= unit.sent_s:
-            return False
-        self._intervals[-1].requests += 1
-        self._finish(unit, None, value)
-        self._count_read(key, is_hit=True)
-        return True
+    def _stamp_write(self, unit: GeneratedUnit) -> None:
+        """Give the value of the SET in `unit` the next version, by which a stale read is recognized."""
+        command, key, value, *options = unit.requests[0]
+        unit.requests = [(command, key, stamp_version(value, next(self._versions)), *options)]
+        unit.data = encode_requests(unit.requests)
 
-    def _cache_value(self, key: Any, value: bytes | None) -> None:
-        """Keep the `value` that was read for `key`, if the load has a local cache, and drop the expired copies."""
-        if not self.load.local_cache or value is None:
+    async def _send_unpaced(self, sampler: RequestSampler) -> None:
+        """Keep the lanes supplied with the requests of `sampler`, until cancelled."""
+        options = self._lane_options
+        in_flight = options.connections * options.depth
+        # A request that has waited for long would miss the copy that the client's cache has got meanwhile.
+        backlog = in_flight if self.load.local_cache else max(in_flight, _BACKLOG_PIPELINES * options.depth)
+        backlog = max(options.depth, min(backlog, _MAX_PENDING_BYTES // (self.load.size + 1)))
+        while True:
+            pause_s = 0.0
+            for _ in range(_MAX_DRAWS_PER_TURN):
+                if len(self._retries) >= in_flight or any(len(lane.queue) >= backlog for lane in self._list_lanes()):
+                    pause_s = _DRAW_INTERVAL_S
+                    break
+                self._queue_unpaced(sampler.draw(min(_DRAW_SIZE, backlog)))
+            self._flush_lanes(options.depth)
+            await asyncio.sleep(pause_s)
+
+    def _queue_unpaced(self, units: list[GeneratedUnit]) -> None:
+        """Queue those of `units` that the client's own cache cannot answer. Their latency begins when they are sent."""
+        self._pending_count += len(units)
+        if self.load.local_cache:
+            units, cached, values = self._look_up_cache(units)
+            if cached:
+                self._finish_together(None, cached, values, time.monotonic())
+        if self.replica_share:
+            for unit in units:
+                self._find_lane(unit).queue.append(unit)
             return
+        owners: Any = self._owners
+        lanes = self._lanes_by_kind[LaneKind.PRIMARY]
+        for unit in units:
+            (lanes.get(owners[unit.slot]) or self._find_lane(unit)).queue.append(unit)
+
+    def _look_up_cache(self, units: list[GeneratedUnit]) -> tuple[list[GeneratedUnit], list[GeneratedUnit], list[bytes]]:
+        """Return the `units` that need a node, the reads that the client's own cache can answer, and their values."""
+        now_s = time.monotonic()
+        uncached = []
+        cached = []
+        values = []
+        for unit in units:
+            expiry_s, value = self._cached.get(unit.requests[0][1], (0.0, b""))
+            if unit.is_read and expiry_s > now_s:
+                cached.append(unit)
+                values.append(value)
+            else:
+                uncached.append(unit)
+        return uncached, cached, values
+
+    def _cache_value(self, key: Any, value: bytes) -> None:
+        """Keep the `value` that was read for `key` in the client's own cache, and drop the expired copies."""
         now_s = time.monotonic()
         self._cached[key] = now_s + self.load.local_cache / 1000, value
         self._cached.move_to_end(key)
         while next(iter(self._cached.values()))[0] <= now_s:
             self._cached.popitem(last=False)
 
-    def _handle_replies(self, unit: _GeneratedUnit, replies: Sequence[Any], sender: Address) -> None:
+    # Sending ----------------------------------------------------------------------------------------------------------
+
+    def _list_lanes(self) -> list[PipelineLane]:
+        """Return the lanes to all nodes."""
+        return [lane for lanes in self._lanes_by_kind for lane in lanes.values()]
+
+    def _find_lane(self, unit: GeneratedUnit) -> PipelineLane:
+        """Return the lane for the next attempt of `unit`, and create it if necessary."""
+        assert unit.slot is not None
+        address = unit.ask_target or self._owners[unit.slot] or self._pool.get_random_connection().address
+        kind = LaneKind.ASKING if unit.ask_target else LaneKind.PRIMARY
+        if self.replica_share and (replica := self._choose_replica(unit, address)):
+            address = replica
+            kind = LaneKind.REPLICA
+        lanes = self._lanes_by_kind[kind]
+        if address not in lanes:
+            lanes[address] = PipelineLane(address, kind, self._lane_options)
+        return lanes[address]
+
+    def _send(self, units: Iterable[GeneratedUnit]) -> None:
+        """Queue `units`, which are due, and send them with any others that become due in this turn of the event loop."""
+        add = deque.append if self.load.is_paced else deque.appendleft  # They go before those drawn in advance.
+        for unit in units:
+            add(self._find_lane(unit).queue, unit)
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            asyncio.get_running_loop().call_soon(self._flush_lanes)
+
+    def _flush_lanes(self, min_depth: int = 1) -> None:
+        """Send the waiting requests in pipelines of at least `min_depth`, or of any depth in a lane that has gone quiet."""
+        self._is_flush_due = False
+        now_s = time.monotonic()
+        for lane in self._list_lanes():
+            lane.flush(1 if now_s - lane.sent_s > _TICK_S else min_depth)
+            if lane.queue and now_s - lane.sent_s > self._retry_interval_s:
+                self._request_slot_map()  # The node hangs, and may be replaced before the next timeout.
+
+    # Replies ----------------------------------------------------------------------------------------------------------
+
+    def _handle_pipeline(self, sender: Address, units: list[GeneratedUnit], replies: list[Any], sent_s: float) -> None:
+        """Account for the `replies` of `sender` to `units`, which were sent at `sent_s`."""
+        needs_each_reply = self.load.local_cache or (self.load.fill and None in replies)
+        # Requests with a due time are at the front of their lane.
+        if not (units[0].began_s or needs_each_reply or NodeReplyError in map(type, replies)):
+            self.served_s[sender] = time.monotonic()
+            self._finish_together(sender, units, replies, sent_s)
+            return
+        for unit, reply in zip(units, replies, strict=True):
+            if not unit.began_s:
+                self._start_clock(unit, sent_s, sent_s)
+            self._handle_replies(unit, (reply,), sender)
+
+    def _finish_together(self, node: Address | None, units: list[GeneratedUnit], replies: list[Any], sent_s: float) -> None:
+        """Count `units` as served by `node` at their first attempt. In the log, the first of them stands for all."""
+        now_s = time.monotonic()
+        stats = self._intervals[-1]
+        stats.requests += len(units)
+        stats.latencies.append((now_s - sent_s) * 1000)
+        self._pending_count -= len(units)
+        misses = replies.count(None)
+        self._count_reads(len(units) - replies.count(b"OK") - misses, misses)
+        if self._log is not None:
+            first = units[0]
+            is_hit = replies[0] is not None if first.is_read else None
+            self._log.records.append(
+                RequestRecord(first.slot, first.is_read, sent_s, sent_s, now_s, node=node, is_hit=is_hit, count=len(units))
+            )
+
+    def _handle_unanswered(self, address: Address, units: list[GeneratedUnit], sent_s: float) -> None:
+        """Retry `units`, which the node at `address` has not answered. `sent_s` is 0 if they were never sent."""
+        for unit in units:
+            if not unit.began_s and sent_s:
+                self._start_clock(unit, sent_s, sent_s)
+            if unit.began_s:
+                self._handle_failure(unit, address)
+            else:
+                self._pending_count -= 1  # It was only drawn in advance.
+
+    def _handle_replies(self, unit: GeneratedUnit, replies: Sequence[Any], sender: Address) -> None:
         """Count the request in `unit` as served, redirected or failed, according to the `replies` of `sender`.
 
         A redirect is followed, and the request is retried after any other error.
@@ -379,8 +462,7 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
             stats.requests += not unit.has_failed
             self._finish(unit, sender, replies[0])
             if unit.is_read:
-                self._cache_value(unit.requests[0][1], replies[0])
-                self._count_read(unit.requests[0][1], is_hit=replies[0] is not None)
+                self._handle_value(unit.requests[0][1], replies[0])
         elif redirection := parse_redirection(replies[0], sender):
             self._count(moved=not redirection.is_ask, ask=redirection.is_ask)
             self._follow_redirect(unit, redirection, sender)
@@ -389,29 +471,41 @@ class LoadGenerator(RetryingClient[_GeneratedUnit]):
                 self._log.error_codes.add(str(replies[0]).partition(" ")[0])
             self._handle_failure(unit, sender)
 
-    def _count_read(self, key: Any, *, is_hit: bool) -> None:
-        """Count a GET of `key` as a hit or a miss. After a miss, SET the key if the load has the `fill` option."""
-        stats = self._intervals[-1]
-        stats.hits, stats.misses = stats.hits + is_hit, stats.misses + (not is_hit)
-        self.hit_count, self.miss_count = self.hit_count + is_hit, self.miss_count + (not is_hit)
-        if not is_hit and self.load.fill and self._sampler is not None:
+    def _handle_value(self, key: Any, value: bytes | None) -> None:
+        """Count the GET of `key` that has returned `value`. After a miss, SET the key if the load has the `fill` option."""
+        if value is not None:
+            self._count_reads(1, 0)
+            if self.load.local_cache:
+                self._cache_value(key, value)
+            return
+        self._count_reads(0, 1)
+        if self.load.fill and self._sampler is not None:
             self.send_requests([self._sampler.build_write(key)])
 
-    def _handle_failure(self, unit: _GeneratedUnit, address: Address) -> None:
+    def _count_reads(self, hits: int, misses: int) -> None:
+        """Add served GETs to the current interval and to the totals."""
+        stats = self._intervals[-1]
+        stats.hits += hits
+        stats.misses += misses
+        self.hit_count += hits
+        self.miss_count += misses
+
+    def _handle_failure(self, unit: GeneratedUnit, address: Address) -> None:
         """Retry the request in `unit`, which has failed on the node at `address`. Only its first failure is counted."""
         self._count(errors=not unit.has_failed)
         super()._handle_failure(unit, address)
 
-    def _give_up(self, unit: _GeneratedUnit) -> None:
+    def _give_up(self, unit: GeneratedUnit) -> None:
         """Stop retrying the requests in `unit`, and count one error unless it has already failed."""
         self._count(errors=not unit.has_failed)
         self._finish(unit)
 
-    def _finish(self, unit: _GeneratedUnit, node: Address | None = None, reply: Any = None) -> None:
+    def _finish(self, unit: GeneratedUnit, node: Address | None = None, reply: Any = None) -> None:
         """Mark the request in `unit` as served by `node` with `reply`, or else as abandoned, and record its latency."""
         self._pending_count -= 1
-        unit.fan_out.pending_count -= 1
-        if unit.fan_out.has_latency:
+        if unit.fan_out is not None:
+            unit.fan_out.pending_count -= 1
+        if unit.has_latency:
             self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
         if self.on_finished is not None:
             self.on_finished(unit, node, reply)

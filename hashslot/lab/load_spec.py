@@ -2,6 +2,7 @@
 
 zipf:1.1                            Zipf-distributed keys with this exponent; 0 is uniform
 zipf:1.1,keys=100000,rate=2000      with this many keys and requests per second
+uniform,rate=max,depth=16           as much as the cluster takes, in pipelines of 16 requests
 zipf:1.4,split=8                    the hottest key is split into eight keys
 zipf:1.1,hot=0.7,hotslot=4000       70 % of the requests go to a few keys in the slots from 4000 on
 zipf:0.9,reads=1,fill=yes           a cache: only reads, and a SET after each miss
@@ -21,18 +22,23 @@ from hashslot.formats.units import has_time_unit, parse_duration
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.text.numbers import parse_memory
 
+MAX_RATE = "max"
+"""The rate of a load that is not paced."""
 _LIMITS = {
     "keys": 10_000_000,
-    "size": 1_000_000,
+    "size": 1 << 20,
     "rate": 100_000,
     "split": 1000,
     "fanout": 1000,
+    "connections": 1000,
+    "depth": 10_000,
     "hotslot": SLOT_COUNT - 1,
     "local_cache": 3_600_000,
 }
 """The maximum of each integer parameter of a generated load."""
 _GENERATED_PARAMETERS = (
-    "skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill", "local_cache", "fanout"
+    "skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill", "local_cache", "fanout",
+    "connections", "depth",
 )  # fmt: skip
 _COMMON_PARAMETERS = ("replica_reads",)
 _KEY_SHAPE_PARAMETERS = ("skew", "tags", "split")
@@ -92,6 +98,9 @@ class LoadSpec(Struct, frozen=True):
         fill: Whether a read that misses is followed by a write of its key, as in an application with a cache.
         local_cache: For how many milliseconds the client answers reads of a key from its own copy.
         fanout: The number of requests that the application sends at once, and waits for together.
+        connections: The most connections to each node. Each has one pipeline in flight.
+        depth: The most requests in a pipeline. With 0, that is all that are due, or 16 if the load is not paced.
+        is_paced: If false, `rate` does not apply, and the load is as much as the cluster takes.
         replica_reads: The fraction of the reads that go to a replica.
         key_source: If not "", the keys and their popularity come from this source, as in `hashslot simulate`.
         replay: If set, this log is sent instead of generated requests.
@@ -112,6 +121,9 @@ class LoadSpec(Struct, frozen=True):
     replica_reads: float = 0.0
     key_source: str = ""
     replay: ReplaySpec | None = None
+    connections: int = 32
+    depth: int = 0
+    is_paced: bool = True
 
     @property
     def sources(self) -> frozenset[str]:
@@ -128,6 +140,8 @@ class LoadSpec(Struct, frozen=True):
             for name in (*_GENERATED_PARAMETERS[1:], *_COMMON_PARAMETERS)
             if getattr(self, name) != getattr(defaults, name)
         ]
+        if not self.is_paced:
+            overrides.append(f",rate={MAX_RATE}")
         if self.replay is not None:
             return str(self.replay) + "".join(overrides)
         return (f"keys={escape_commas(self.key_source)}" if self.key_source else f"zipf:{self.skew:g}") + "".join(overrides)
@@ -155,12 +169,17 @@ def parse_load(text: str) -> LoadSpec:
         raise InvalidLoadError("Invalid --load: give keys=HOST:PORT, and the password in HASHSLOT_AUTH.")
     if key_source:
         _refuse_parameters(pairs, _KEY_SHAPE_PARAMETERS, f"does not apply to the keys of {key_source}. Leave it out")
+    is_paced = given.get("rate", "").lower() != MAX_RATE
+    if not is_paced:
+        del given["rate"]
     fill, values = _parse_yes_or_no("fill", given.pop("fill", "no")), {}
     for name, value in given.items():
         limit = _LIMITS.get(name, 5 if name == "skew" else 1)
-        number = _parse_in_range(name, value, int(name in ("keys", "split", "fanout")), limit)
+        number = _parse_in_range(name, value, int(name in ("keys", "split", "fanout", "connections")), limit)
         values[name] = int(number) if name in _LIMITS else number
-    return LoadSpec(**values, fill=fill, key_source=key_source)  # type: ignore[arg-type]
+    if not is_paced and values.get("fanout", 1) > 1:
+        raise InvalidLoadError("Invalid --load: fanout needs a fixed rate, such as rate=2000.")
+    return LoadSpec(**values, fill=fill, key_source=key_source, is_paced=is_paced)  # type: ignore[arg-type]
 
 
 def _split_parameter(token: str) -> tuple[str, str]:

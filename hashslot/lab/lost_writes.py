@@ -26,7 +26,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.lab.load import KEY_TTL_S, PREFIX
+from hashslot.lab.sampler import KEY_TTL_S, PREFIX
 from hashslot.verify.checker import Anomaly, check_history
 from hashslot.verify.history import Action, Operation, Outcome
 from hashslot.verify.workload import HASH_TAGS, RoutingClient, parse_value
@@ -80,6 +80,10 @@ class CheckedWriter:
     def list_appends(self) -> list[Operation]:
         """Return the appends to the retained lists that may have taken effect."""
         return [append for item in self._lists for append in item.appends]
+
+    def list_keys(self) -> list[str]:
+        """Return the keys of the retained lists."""
+        return [item.key for item in self._lists]
 
     def list_lost_appends(self) -> list[Operation]:
         """Return the acknowledged appends to the retained lists that were missing when those were last read."""
@@ -142,16 +146,16 @@ class CheckedWriter:
 class LostWriteCounter:
     """Runs the writers, and sums up their results."""
 
-    def __init__(self, access: ConnectOptions) -> None:
+    def __init__(self, access: ConnectOptions, prefix: str = PREFIX) -> None:
         """Create the clients that detect lost writes by reading their writes back. They log in with `access`.
 
-        Call `set_members` and then `run` to start them.
+        Their keys begin with `prefix`. Call `set_members` and then `run` to start them.
         """
         self._addresses: list[Address] = []
         self._lost_in_abandoned_lists = 0
         run_id = secrets.token_hex(4)  # Another lab may use the same cluster.
         self._writers = [
-            CheckedWriter(RoutingClient(self._addresses, access, random.Random()), f"{PREFIX}check:{{{tag}}}:{run_id}:")
+            CheckedWriter(RoutingClient(self._addresses, access, random.Random()), f"{prefix}check:{{{tag}}}:{run_id}:")
             for tag in choose_hash_tags()
         ]
 
@@ -215,6 +219,10 @@ class LostWriteCounter:
     def list_appends(self) -> list[Operation]:
         """Return all writers' appends that may have taken effect."""
         return [append for writer in self._writers for append in writer.list_appends()]
+
+    def list_keys(self) -> list[str]:
+        """Return the keys of all writers' retained lists."""
+        return [key for writer in self._writers for key in writer.list_keys()]
 
     def list_lost_appends(self) -> list[Operation]:
         """Return all writers' acknowledged appends that the last check did not find."""

@@ -24,6 +24,7 @@ class RequestRecord(Struct, gc=False):
         is_hit: Whether a GET found a value. None for other requests.
         version: The number of the write whose value it wrote or read, or 0 for an initial value. None if unknown.
         has_latency: Whether it counts in the latency percentiles. With a fan-out, only the last request of each does.
+        count: The number of requests that it stands for: those of its pipeline, if an unpaced load has served them at once.
     """
 
     slot: int | None
@@ -39,6 +40,7 @@ class RequestRecord(Struct, gc=False):
     key: Any = None
     version: int | None = None
     has_latency: bool = True
+    count: int = 1
 
 
 class RequestLog(Struct):

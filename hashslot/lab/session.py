@@ -23,7 +23,7 @@ from hashslot.client.replies import Address
 from hashslot.lab.actions import LabActions, explain_key
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.demos import ExperimentRunner
-from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator
+from hashslot.lab.load import REQUEST_TIMEOUT_S, LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
@@ -31,6 +31,7 @@ from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
 from hashslot.lab.overload import OverloadWatch
 from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.recording import write_frame
+from hashslot.lab.sampler import KeyNaming
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
 from hashslot.local.remote_control.local_cluster import LocalCluster
@@ -44,6 +45,8 @@ _NODE_SETTINGS = {"cluster-slot-stats-enabled": "yes", "appendonly": "yes"}
 killed would wait for an operator."""
 _MONITOR_CONNECTIONS = 3
 """Connections per node: one each for polling its state, its slot statistics and its migrations."""
+_SLOT_MAP_CONNECTIONS = 4
+"""Connections per node over which the load generator fetches the slot map."""
 
 
 class LabOptions(Struct):
@@ -66,12 +69,15 @@ class LabOptions(Struct):
     server: ServerProgram = HASHSLOT
     seed: int | None = None
     """Determines the generated requests."""
+    naming: KeyNaming = KeyNaming()
+    request_timeout_s: float = REQUEST_TIMEOUT_S
 
 
 class LabParts(Struct):
     """The parts of a lab. `cluster` is None if the lab did not start it. The `listeners` receive every frame."""
 
     cluster: LocalCluster | None
+    access: ConnectOptions
     monitor: ClusterMonitor
     connections: AsyncConnectionPool
     generator: LoadGenerator
@@ -135,10 +141,17 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
         entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings, options.zones)
         echo(f"The cluster is ready: hashslot cli -p {entry[1]}")
     monitor_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _MONITOR_CONNECTIONS)))
-    load_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, CONNECTIONS_PER_NODE)))
-    generator = LoadGenerator(load_pool, options.load, random.Random(options.seed), access)
+    load_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _SLOT_MAP_CONNECTIONS)))
+    generator = LoadGenerator(
+        load_pool,
+        options.load,
+        random.Random(options.seed),
+        access,
+        naming=options.naming,
+        timeout_s=options.request_timeout_s,
+    )
     exit_stack.push_async_callback(generator.close)
-    writes = exit_stack.enter_context(closing(LostWriteCounter(access)))
+    writes = exit_stack.enter_context(closing(LostWriteCounter(access, options.naming.prefix)))
     listeners: list[Callable[[Frame], None]] = []
     monitor = ClusterMonitor(entry, monitor_pool, generator, writes, lambda frame: _broadcast(frame, listeners))
     await monitor.connect()
@@ -152,7 +165,7 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
     overload = OverloadWatch()
     exit_stack.callback(asyncio.create_task(overload.run()).cancel)
     monitor.field_sources += [actions.describe, overload.describe]
-    return LabParts(nodes, monitor, monitor_pool, generator, writes, balancer, actions, listeners)
+    return LabParts(nodes, access, monitor, monitor_pool, generator, writes, balancer, actions, listeners)
 
 
 def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:

@@ -85,7 +85,12 @@ class LabReplay:
     """
 
     def __init__(
-        self, spec: ReplaySpec, addresses: Collection[Address], access: ConnectOptions, add_event: AddEvent
+        self,
+        spec: ReplaySpec,
+        addresses: Collection[Address],
+        access: ConnectOptions,
+        add_event: AddEvent,
+        timeout_s: float = 1.0,
     ) -> None:
         """Create a replay of the request log that `spec` names, for the nodes at `addresses` and the login `access`.
 
@@ -100,7 +105,7 @@ class LabReplay:
         try:
             self.log = LogReplay(
                 expanduser(spec.file), addresses, access, speed=spec.speed, repeat=spec.repeat,
-                rdb=expanduser(spec.rdb) or None, tags=spec.tags, on_rejected=self._on_rejected,
+                rdb=expanduser(spec.rdb) or None, tags=spec.tags, timeout_s=timeout_s, on_rejected=self._on_rejected,
             )  # fmt: skip
         except PlanError as error:
             raise InvalidLoadError(str(error)) from None

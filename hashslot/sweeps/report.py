@@ -182,9 +182,13 @@ class Report:
                 ChartLine(name, [(at / x_unit, low, middle, high) for at, (low, middle, high) in sorted(row.items())])
                 for name, row in summaries.items()
             ]
-            return draw_line_chart(title, x_label, y_label, lines)
+            return draw_line_chart(title, x_label, y_label, lines + self._list_reference_lines(metric, x))
         bars = {name: [row.get(at) for at in xs] for name, row in summaries.items()}
         return draw_bar_chart(title, self._format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
+
+    def _list_reference_lines(self, metric: str, x: str) -> list[ChartLine]:
+        """Return the calculated lines to draw beside `metric` over the parameter `x`. A simulation has none."""
+        return []
 
     def _format_label(self, name: str) -> str:
         """Return the axis label of the parameter or metric `name`."""

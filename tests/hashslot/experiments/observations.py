@@ -1,6 +1,6 @@
 """Logs of requests with known contents."""
 
-from hashslot.experiments.metrics import RunObservations
+from hashslot.experiments.metrics import CpuTimeline, CpuUse, RunObservations
 from hashslot.experiments.phases import TimeSpan
 from hashslot.experiments.results import summarize_run
 from hashslot.lab.request_log import RequestLog, RequestRecord
@@ -29,6 +29,17 @@ def make_load(*, paused=(0, 0), dead=(0, 0), interval_s=0.01):
     return records
 
 
+def use_cpu(generator_cores, *node_cores):
+    """Return the CPU use of processes that have kept these shares of a core busy for ten seconds."""
+    use = CpuUse(nodes=[CpuTimeline() for _ in node_cores])
+    for timeline, cores in zip([use.generator, *use.nodes], [generator_cores, *node_cores], strict=True):
+        timeline.add(0, 0)
+        timeline.add(10, 10 * cores)
+    return use
+
+
 def summarize(records, events=(), seed=1, parameters=(), **observed):
     observations = RunObservations(TimeSpan(0, 10), RequestLog(records), GROUPS, list(events), **observed)
-    return summarize_run(observations, {"server": "valkey", "wait": 0, "settle": 250, **dict(parameters)}, seed, METADATA)
+    return summarize_run(
+        observations, {"server": "valkey", "wait": 0, "node_cpu": 0, "settle": 250, **dict(parameters)}, seed, METADATA
+    )

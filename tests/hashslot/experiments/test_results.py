@@ -10,11 +10,11 @@ from click.testing import CliRunner
 from hashslot import experiment, simulate
 from hashslot.experiments import cli, sweep
 from hashslot.experiments.catalog import load_experiment
-from hashslot.experiments.limits import find_limit, warn_of_shared_cores
-from hashslot.experiments.metrics import find_stale_reads
+from hashslot.experiments.limits import choose_node_cpu, find_limit, warn_of_shared_cores
+from hashslot.experiments.metrics import CpuTimeline, find_stale_reads
 from hashslot.experiments.phases import TimeSpan
 from hashslot.verify.history import Action, Operation, Outcome
-from tests.hashslot.experiments.observations import make_load, request, summarize
+from tests.hashslot.experiments.observations import make_load, request, summarize, use_cpu
 
 PAUSE = TimeSpan(3, 3.2, "pause p1")
 
@@ -78,20 +78,85 @@ def test_read_is_stale_only_if_its_value_was_certainly_overwritten(writes, versi
 
 
 @pytest.mark.parametrize(
-    ("changes", "generator_cores", "busy_share", "limit"),
+    ("changes", "node_cpu", "is_paced", "limit"),
     [
-        ({}, 0.2, 0.3, ""),
-        ({"send_delay_ms": 10, "p99_ms": 1000}, 0.2, 0.3, ""),
-        ({"send_delay_ms": 10, "p99_ms": 12}, 0.2, 0.3, "machine"),
-        ({"send_delay_ms": 100, "p99_ms": 1000}, 0.2, 0.3, "machine"),
-        ({}, 0.2, 0.9, "machine"),
-        ({"send_delay_ms": 240, "skipped": 9}, 0.95, 0.3, "generator"),
-        ({"skipped": 9}, 0.2, 0.3, "backlog"),
+        ({}, 0, True, ""),
+        ({"send_delay_ms": 10, "p99_ms": 1000}, 0, True, ""),
+        ({"send_delay_ms": 10, "p99_ms": 12}, 0, True, "machine"),
+        ({"send_delay_ms": 100, "p99_ms": 1000}, 0, True, "machine"),
+        ({"machine_cpu_percent": 90}, 0, True, "machine"),
+        ({"send_delay_ms": 240, "skipped": 9, "generator_cpu_percent": 95}, 0, True, "generator"),
+        ({"skipped": 9}, 0, True, "backlog"),
+        ({"node_cpu_percent": 95}, 0, True, "node"),
+        ({}, 0.05, False, "node"),
+        ({"generator_cpu_percent": 95}, 0.1, False, "generator"),
+        ({}, 0.1, False, "connections"),
+        ({"errors": 3}, 0.1, False, ""),
     ],
 )
-def test_limit_of_a_run_is_named(changes, generator_cores, busy_share, limit):
-    calm = {"send_delay_ms": 0.8, "p99_ms": 1, "skipped": 0}
-    assert find_limit([calm, calm | changes], generator_cores, busy_share) == limit
+def test_limit_of_a_span_is_named(changes, node_cpu, is_paced, limit):
+    calm = {"send_delay_ms": 0.8, "p99_ms": 1, "skipped": 0, "errors": 0, "outage_ms": 0}
+    calm |= {"node_cpu_percent": 5, "generator_cpu_percent": 20, "machine_cpu_percent": 30}
+    assert find_limit(calm | changes, node_cpu, is_paced=is_paced) == limit
+
+
+def test_chosen_share_of_a_core_shrinks_with_more_nodes_and_fewer_cores():
+    assert [choose_node_cpu(*each) for each in ((1, 2), (6, 2), (6, 64), (6, 1), (50, 2))] == [0.1, 0.04, 0.04, 0.02, 0.02]
+
+
+def test_cpu_time_is_interpolated_and_survives_a_restart():
+    timeline = CpuTimeline()
+    for time_s, counter in ((0, 50), (2, 51), (4, 0.5)):
+        timeline.add(time_s, counter)
+    assert [timeline.measure_rate(TimeSpan(*each)) for each in ((0, 1), (1, 3), (4, 6))] == [0.5, 0.375, 0]
+
+
+def test_record_of_a_pipeline_counts_for_all_its_requests():
+    records = [
+        request(1, 0.001, is_read=True, is_hit=True, count=998),
+        request(2, 0.5, slot=1, is_read=True, is_hit=False, count=2),
+    ]
+    expected = {"throughput": 100, "p99_ms": 1, "p999_ms": 500, "hit_percent": 99.8, "busiest_percent": 99.8}
+    assert expected.items() <= summarize(records).figures.items()
+
+
+def test_note_says_that_the_generator_was_busier_than_the_nodes():
+    assert "mostly its own" in summarize(make_load(), cpu=use_cpu(0.9, 0.1)).figures["notes"]
+
+
+def find_row(runs, label, name="steady"):
+    return next(row for row in experiment.Report(load_experiment(name), runs).table()[1] if row[0] == label)
+
+
+def test_only_the_percentiles_that_abandoned_requests_cut_off_are_marked():
+    runs = [summarize(make_load(dead=(3, 5)))]
+    assert (find_row(runs, "p50 latency, ms")[1], find_row(runs, "p99 latency, ms")[1]) == ("1", ">1000")
+    assert find_row(runs, "requests abandoned")[1] == "200" and find_row(runs, "limit")[1] == "rate"
+    assert "> A lower bound" in str(experiment.Report(load_experiment("steady"), runs))
+
+
+@pytest.mark.parametrize(("shift_s", "cell"), [(0.1, "400 (200 to 600) ~"), (0.5, "400 (200 to 600)")])
+def test_difference_within_the_spread_of_the_repeats_is_marked(shift_s, cell):
+    runs = [
+        summarize(make_load(paused=(3, 3 + 0.2 * seed + size * shift_s)), seed=seed, parameters={"size": size})
+        for seed in (1, 2, 3)
+        for size in (0, 1)
+    ]
+    assert find_row(runs, "longest outage, ms")[2] == cell
+
+
+def test_chart_of_the_capacity_has_one_ideal_line_and_names_the_fixed_parameters():
+    runs = [
+        summarize(
+            [request(1, count=1000 * shards)], parameters={"shards": shards, "skew": skew, "rate": "max", "node_cpu": 0.05}
+        )
+        for shards in (2, 6)
+        for skew in (0, 1.2)
+    ]
+    report = experiment.Report(load_experiment("capacity"), runs)
+    (line,) = report._list_reference_lines("throughput", "shards")
+    assert [point[:2] for point in line.points] == [(2, 200), (6, 600)]
+    assert ">ideal<" in report.svg() and "node-cpu=5% rate=max" in report.svg()
 
 
 def test_comparison_of_more_shards_than_cores_gets_a_warning():
@@ -102,7 +167,7 @@ def test_comparison_of_more_shards_than_cores_gets_a_warning():
 @pytest.fixture(scope="module")
 def report():
     runs = [
-        summarize(make_load(paused=(3, 3 + seed * length_s)), [PAUSE], seed, {"method": method}, generator_cores=seed / 3)
+        summarize(make_load(paused=(3, 3 + seed * length_s)), [PAUSE], seed, {"method": method}, cpu=use_cpu(seed / 3))
         for seed in (1, 2, 3)
         for method, length_s in (("atomic", 0.2), ("<classic>", 1))
     ]
@@ -132,7 +197,8 @@ def test_records_carry_parameters_versions_and_the_machine(report):
 )
 def test_chart_names_its_series_and_its_limit(report, figure, label):
     texts = list(ElementTree.fromstring(report.svg(figure)).itertext())
-    assert {label, "<classic>", "Valkey 9.1.0 on 2 cores, seeds 1 to 3; limited by the generator"} <= set(texts)
+    assert {label, "<classic>"} <= set(texts)
+    assert "Valkey 9.1.0 on 2 cores, seeds 1 to 3; limited by the generator" in texts
 
 
 def test_chart_of_an_unmeasured_metric_is_refused(report):

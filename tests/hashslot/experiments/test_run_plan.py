@@ -58,6 +58,11 @@ def plan(source, **parameters):
         ("nothing.toml", "Cannot read nothing.toml"),
         ("steady rat=5", "Did you mean 'rate'?"),
         ("steady --rate 5", "write rate=VALUE"),
+        ("steady node-cpu=5", "from 1% to 100%"),
+        ("steady node-cpu=some", "from 1% to 100%"),
+        ("steady rate=fast", "rate=fast"),
+        ("capacity fanout=4", "fanout needs a fixed rate"),
+        ("steady log=a.log depth=4", "depth does not apply"),
         ("steady rate=0", "rate must be at least 1"),
         ("steady rate=100000 lasts=5min", "3,000,000 requests"),
         ("steady reads=80", "reads must be between 0 and 1"),
@@ -128,6 +133,16 @@ def test_settings_and_sizes_are_swept():
     plans = plan("steady", size=["1kb", 10], appendfsync=["no", "always"], setting_only_elsewhere=3)
     assert [each.load.size for each in plans] == [1024, 1024, 10, 10]
     assert {"appendonly": "yes", "appendfsync": "always", "only-elsewhere": "3"}.items() <= plans[1].settings.items()
+
+
+def test_runs_that_are_compared_get_the_same_share_of_a_core(monkeypatch):
+    monkeypatch.setattr(sweep, "count_usable_cpus", lambda: 2)
+    assert {each.parameters["node_cpu"] for each in plan("capacity")} == {0.04}
+    assert plan("capacity", node_cpu="none")[0].parameters["node_cpu"] == plan("steady")[0].parameters["node_cpu"] == 0
+
+
+def test_size_of_one_megabyte_is_accepted():
+    assert plan("steady", size="1mb", keys=10)[0].load.size == 1 << 20
 
 
 def test_hosts_have_the_simulators_names_and_zones():

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,6 +15,7 @@ from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.samples import NodeStats
 from hashslot.lab.terminal import TerminalView
+from tests.hashslot.lab.fake_nodes import FIRST, FakeNodes
 from tests.hashslot.lab.pages import LabClient, start_lab
 
 LIMITED = NodeStats(requests=9000, hits=5000, misses=1000, evictions=700, maxmemory=1, maxmemory_policy="allkeys-lru")
@@ -57,27 +57,29 @@ def test_new_shard_helps_only_if_neither_chance_nor_warming_up_explains_the_gain
 
 @pytest.mark.parametrize(("fill", "commands", "hit_rate"), [(True, "GET SET GET GET GET", 0.75), (False, "GET " * 4, 0)])
 def test_miss_is_followed_by_a_write_only_if_the_load_fills(fill: bool, commands: str, hit_rate: float) -> None:
-    address, data, seen = ("127.0.0.1", 1), {}, []
+    data = {}
 
-    async def execute_all(requests: Any, timeout_s: float) -> list[Any]:
-        seen.extend(args[0] for args in requests)
-        data.update(args[1:3] for args in requests if args[0] == "SET")
-        return [data.get(args[1]) for args in requests]
+    def answer(port: int, request: list[bytes]) -> Any:
+        if request[0] == b"GET":
+            return data.get(request[1])
+        data[request[1]] = request[2]
+        return "+OK"
+
+    nodes = FakeNodes(answer)
 
     async def run() -> dict[str, Any]:
-        pool = SimpleNamespace(get_connection=lambda _: SimpleNamespace(execute_all=execute_all))
-        generator = LoadGenerator(pool, LoadSpec(), random.Random(1))
-        generator.set_slot_owners({(0, 16_383): address})
+        generator = LoadGenerator(nodes.install(), LoadSpec(), random.Random(1))
+        generator.set_slot_owners({(0, 16_383): FIRST})
         generator.set_load(LoadSpec(size=0, rate=1, fill=fill))  # An empty value is a hit too.
         generator._scheduler.cancel()
         for _ in range(4):
             generator.send_requests([("GET", "a")])
-            for _ in range(5):
-                await asyncio.sleep(0)
+            await generator.wait_until_idle()
         await generator.close()
         return generator.finish_interval()
 
-    assert asyncio.run(run())["hit_rate"] == hit_rate and seen == commands.split()
+    assert asyncio.run(run())["hit_rate"] == hit_rate
+    assert [command for _, command in nodes.requests_seen] == commands.split()
 
 
 @pytest.mark.real

@@ -10,14 +10,16 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 from hashslot.client import retrying
-from hashslot.client.asynchronous import NoReplyError
-from hashslot.client.replies import Address, NodeReplyError
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import key_slot
 from hashslot.lab import load as load_module
-from hashslot.lab.load import LoadGenerator, RequestSampler
+from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, ReplaySpec, parse_load
+from hashslot.lab.sampler import KeyNaming, RequestSampler
+from tests.hashslot.lab.fake_nodes import DROP, FIRST, HANG, SECOND, FakeNodes, fail_first, serve
 
 
 @pytest.mark.parametrize(
@@ -38,6 +40,7 @@ from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, ReplaySpec, parse
         ("keys=keys.txt,fill=yes", LoadSpec(key_source="keys.txt", fill=True)),
         ("replica-reads=0.5,local-cache=2s", LoadSpec(replica_reads=0.5, local_cache=2000)),
         ("file=a,replica-reads=1", LoadSpec(replay=ReplaySpec("a"), replica_reads=1.0)),
+        ("rate=MAX,depth=4,connections=2", LoadSpec(is_paced=False, depth=4, connections=2)),
         ("none", LoadSpec(rate=0)),
         ("", LoadSpec()),
     ],
@@ -61,6 +64,8 @@ def test_load_descriptions_parse_and_round_trip(text: str, load: LoadSpec) -> No
         ("keys=redis://:secret@127.0.0.1:1", "the password in HASHSLOT_AUTH"),
         ("fill=1", "fill must be yes or no"),
         ("file=a.log,fill=yes", "fill does not apply to file="),
+        ("rate=max,fanout=4", "fanout needs a fixed rate"),
+        ("connections=0", "connections must be between 1 and"),
         ("keys=0", "keys must be between 1 and"),
         ("rate=inf", "rate must be between 0 and"),
         ("reads=nan", "reads must be between"),
@@ -71,9 +76,13 @@ def test_invalid_load_description_is_rejected(text: str, cause: str) -> None:
         parse_load(text)
 
 
+def draw(sampler: RequestSampler, count: int) -> list[Any]:
+    return [unit.requests[0] for unit in sampler.draw(count)]
+
+
 def test_key_frequencies_follow_the_zipf_distribution() -> None:
     sampler = RequestSampler(LoadSpec(skew=1.0, keys=100, reads=0.5), random.Random(1))
-    requests = [sampler.next_request() for _ in range(20_000)]
+    requests = draw(sampler, 20_000)
     keys = Counter(str(request[1]) for request in requests)
     assert 1.8 < keys["lab:0"] / keys["lab:1"] < 2.2 and len(keys) == 100
     assert 0.48 < sum(request[0] == "GET" for request in requests) / len(requests) < 0.52
@@ -81,59 +90,52 @@ def test_key_frequencies_follow_the_zipf_distribution() -> None:
 
 def test_keys_of_a_file_are_requested_by_their_weights() -> None:
     sampler = RequestSampler(LoadSpec(), random.Random(1), {b"\xff": 3.0, b"b": 1.0})
-    keys = Counter(sampler.next_request()[1] for _ in range(4000))
+    keys = Counter(request[1] for request in draw(sampler, 4000))
     assert keys.keys() == {b"\xff", b"b"} and 2900 < keys[b"\xff"] < 3100
 
 
-def test_hot_key_is_split_and_keys_get_hash_tags() -> None:
-    sampler = RequestSampler(LoadSpec(split=3, tags=0.5), random.Random(1))
-    assert {sampler.make_key(0) for _ in range(50)} == {"lab:0#0", "lab:0#1", "lab:0#2"}
-    tagged = [rank for rank in range(1, 101) if "{" in sampler.make_key(rank)]
-    assert len(tagged) == 50
+def test_hot_key_is_split() -> None:
+    sampler = RequestSampler(LoadSpec(split=3, keys=2), random.Random(1))
+    assert (
+        {request[1] for request in draw(sampler, 200)}
+        == {"lab:0#0", "lab:0#1", "lab:0#2", "lab:1"}
+        == set(sampler.list_keys())
+    )
+
+
+@pytest.mark.parametrize("tags", [0.1, 0.2, 0.5, 1])
+def test_tagged_keys_share_ten_tags_evenly(tags: float) -> None:
+    keys = RequestSampler(LoadSpec(keys=1000, tags=tags), random.Random(1)).list_keys()
+    assert list(Counter(key_slot(key.encode()) for key in keys if "{" in key).values()) == [100 * tags] * 10
+
+
+def test_seed_decides_which_popular_keys_share_a_shard() -> None:
+    samplers = (RequestSampler(LoadSpec(), random.Random(1), naming=KeyNaming(seed=seed)) for seed in range(400))
+    shards = [[key_slot(sampler.make_key(rank).encode()) // 4096 for rank in (0, 1)] for sampler in samplers]
+    assert 70 < sum(first == second for first, second in shards) < 130
+
+
+def test_confined_keys_of_a_file_keep_their_slots() -> None:
+    keys = [b"plain", b"user:{7}:cart"]
+    sampler = RequestSampler(LoadSpec(), random.Random(1), dict.fromkeys(keys, 1.0), KeyNaming("own:", is_confined=True))
+    assert list(sampler.list_keys()) == [b"own:{plain}", b"own:user:{7}:cart"]
+    assert list(map(key_slot, sampler.list_keys())) == list(map(key_slot, keys))
 
 
 def test_hot_spot_gets_its_share_in_its_slots() -> None:
     sampler = RequestSampler(LoadSpec(hot=0.7, hotslot=4000), random.Random(1))
-    hot = [key for _, key, *_ in (sampler.next_request() for _ in range(5000)) if "hot" in key]
+    hot = [key for _, key, *_ in draw(sampler, 5000) if "hot" in key]
     assert 3400 < len(hot) < 3600 and len(set(hot)) == 24
     assert all(4000 <= key_slot(key.encode()) < 6048 for key in hot)
 
 
-FIRST, SECOND = ("127.0.0.1", 1), ("127.0.0.1", 2)
-
-
-class FakeConnectionPool:
-    """Replaces `AsyncConnectionPool` with two nodes. The first replies with `error`, or not at all if that is None."""
-
-    def __init__(self, error: str | None, slots: Any = ()) -> None:
-        self.error, self.slots = error, slots
-        self.requests_seen: list[tuple[int, str]] = []
-
-    def get_random_connection(self) -> Any:
-        return self.get_connection(SECOND)
-
-    def get_connection(self, address: Address) -> Any:
-        async def execute(requests: Any, timeout_s: float) -> Any:
-            self.requests_seen.append((address[1], "CLUSTER"))
-            return self.slots
-
-        async def execute_all(requests: Any, timeout_s: float) -> list[Any]:
-            self.requests_seen += [(address[1], args[0]) for args in requests]
-            if address == FIRST and self.error is None:
-                raise NoReplyError("no reply")
-            return [NodeReplyError(self.error) if address == FIRST else b"OK" for _ in requests]
-
-        return SimpleNamespace(address=address, is_busy=False, execute=execute, execute_all=execute_all)
-
-
-def send_one_by_one(nodes: FakeConnectionPool, keys: str) -> LoadGenerator:
+def send_one_by_one(nodes: FakeNodes, keys: str) -> LoadGenerator:
     async def run() -> LoadGenerator:
-        client = LoadGenerator(nodes, LoadSpec(), random.Random(1))
+        client = LoadGenerator(nodes.install(), LoadSpec(), random.Random(1))
         client.set_slot_owners({(0, 16_383): FIRST})
         for key in keys:
             client.send_requests([("GET", key)])
-            for _ in range(10):
-                await asyncio.sleep(0)
+            await client.wait_until_idle()
         await client.close()
         return client
 
@@ -141,14 +143,14 @@ def send_one_by_one(nodes: FakeConnectionPool, keys: str) -> LoadGenerator:
 
 
 def test_moved_reply_refreshes_the_slot_map() -> None:
-    nodes = FakeConnectionPool("MOVED 15495 :2", [[0, 16_383, [b"", 2, b"id"], [b"127.0.0.1", 1, b"other", []]]])
+    nodes = FakeNodes(fail_first("-MOVED 15495 :2"), [[0, 16_383, [b"", 2, b"id"], [b"127.0.0.1", 1, b"other", []]]])
     client = send_one_by_one(nodes, "abc")
     assert (client.moved_count, client.ask_count, client.error_count) == (1, 0, 0)
     assert sorted(nodes.requests_seen) == [(1, "GET"), (2, "CLUSTER"), (2, "GET"), (2, "GET"), (2, "GET")]
 
 
 def test_ask_reply_redirects_only_one_request() -> None:
-    nodes = FakeConnectionPool("ASK 15495 :2")
+    nodes = FakeNodes(fail_first("-ASK 15495 :2"))
     client = send_one_by_one(nodes, "aa")
     assert (client.moved_count, client.ask_count, client.error_count) == (0, 2, 0)
     assert nodes.requests_seen == [(1, "GET"), (2, "ASKING"), (2, "GET")] * 2
@@ -168,7 +170,7 @@ def run_on_simulated_time(
             await real_sleep(0)
 
     async def run() -> dict[str, Any]:
-        client = LoadGenerator(FakeConnectionPool(None), LoadSpec(skew=0, fanout=fanout), random.Random(1))
+        client = LoadGenerator(FakeNodes(fail_first(DROP)).install(), LoadSpec(skew=0, fanout=fanout), random.Random(1))
         client.set_slot_owners(owners)
         client.set_load(client.load)
         while clock.now_s < duration_s:
@@ -206,7 +208,7 @@ def test_running_replay_looks_for_replicas_once_it_is_to_read_from_them(monkeypa
     monkeypatch.setattr(load_module, "LabReplay", lambda *_: replay)
 
     async def run() -> None:
-        client = LoadGenerator(FakeConnectionPool(None), LoadSpec(), random.Random(1))
+        client = LoadGenerator(FakeNodes(fail_first(DROP)).install(), LoadSpec(), random.Random(1))
         for text, is_refreshed in (("file=a", False), ("file=a,replica-reads=1", True)):
             client.set_load(parse_load(text))
             await asyncio.sleep(0)
@@ -217,12 +219,8 @@ def test_running_replay_looks_for_replicas_once_it_is_to_read_from_them(monkeypa
 
 
 def test_writes_after_misses_do_not_dilute_the_latency_of_a_fan_out() -> None:
-    async def execute_all(requests: Any, timeout_s: float) -> list[Any]:
-        return [None] * len(requests)
-
     async def run() -> list[Any]:
-        nodes: Any = FakeConnectionPool(None)
-        nodes.get_connection = lambda address: SimpleNamespace(address=address, is_busy=False, execute_all=execute_all)
+        nodes = FakeNodes(lambda port, request: None).install()
         client = LoadGenerator(nodes, parse_load("fanout=4,fill=yes,reads=1"), random.Random(1))
         client.set_slot_owners({(0, 16_383): FIRST})
         log = client.start_log()
@@ -233,3 +231,62 @@ def test_writes_after_misses_do_not_dilute_the_latency_of_a_fan_out() -> None:
         return log.records
 
     assert {record.is_read for record in asyncio.run(run()) if record.has_latency} == {True}
+
+
+def run_load(nodes: FakeNodes, text: str, is_done: Any, **options: Any) -> tuple[LoadGenerator, list[Any]]:
+    """Send the load `text` to two nodes until `is_done(generator, records)`, and let its requests end."""
+
+    async def run() -> tuple[LoadGenerator, list[Any]]:
+        client = LoadGenerator(nodes.install(), parse_load(text), random.Random(1), **options)
+        client.set_slot_owners({(0, 8191): FIRST, (8192, 16_383): SECOND})
+        log = client.start_log()
+        client.set_load(client.load)
+        async with asyncio.timeout(60):
+            while not is_done(client, log.records):
+                await asyncio.sleep(0.001)
+            client.set_load(replace(client.load, rate=0))
+            await client.wait_until_idle()
+        await client.close()
+        return client, log.records
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("rate", ["20000", "max"])
+def test_load_keeps_to_its_connections_and_depth_and_counts_every_reply(rate: str) -> None:
+    nodes = FakeNodes(serve)
+    client, records = run_load(nodes, f"uniform,rate={rate},connections=3,depth=8", lambda _, records: len(records) > 500)
+    assert (nodes.connection_count, max(len(requests) for _, requests in nodes.pipelines)) == (6, 8)
+    assert sum(record.count for record in records) == len(nodes.requests_seen)
+    assert (client.hit_count, client.miss_count) == (sum(command == "GET" for _, command in nodes.requests_seen), 0)
+
+
+def test_unpaced_load_does_not_count_a_refused_request_as_served() -> None:
+    nodes = FakeNodes(lambda port, request: "-OOM no room" if request[0] == b"SET" else b"value")
+    client, records = run_load(nodes, "uniform,rate=max", lambda client, _: client.error_count > 100, timeout_s=0.1)
+    served_count = sum(record.count for record in records if record.is_served)
+    assert served_count == sum(command == "GET" for _, command in nodes.requests_seen)
+    assert client.error_count == sum(not record.is_served for record in records)
+
+
+def test_hanging_node_holds_back_an_unpaced_load_until_its_requests_are_abandoned() -> None:
+    nodes = FakeNodes(fail_first(HANG))
+    load = "uniform,rate=max,connections=2,depth=4"
+    _, records = run_load(nodes, load, lambda client, _: client.error_count, timeout_s=0.3)
+    first_failure = next(index for index, record in enumerate(records) if record.has_failed)
+    assert sum(record.count for record in records[:first_failure]) < 2000
+    assert records[first_failure].ended_s - records[first_failure].due_s >= 0.3
+
+
+def test_reads_from_replicas_follow_the_login_and_readonly() -> None:
+    nodes = FakeNodes(serve, [[0, 16_383, [b"", 1], [b"", 2]]])
+    access = ConnectOptions(password="secret")
+    run_load(nodes, "reads=1,replica-reads=1,connections=1", lambda _, records: len(records) > 50, access=access)
+    assert (2, [[b"AUTH", b"secret"], [b"READONLY"]]) in nodes.pipelines
+
+
+def test_refused_login_fails_the_requests_without_sending_them() -> None:
+    nodes = FakeNodes(lambda port, request: "-WRONGPASS no")
+    _, records = run_load(nodes, "", lambda _, records: records, access=ConnectOptions(password="x"), timeout_s=0.1)
+    assert not any(record.is_served for record in records)
+    assert {command for _, command in nodes.requests_seen} <= {"AUTH", "CLUSTER"}
