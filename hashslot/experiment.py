@@ -10,13 +10,16 @@ Example:
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
+from hashslot.client.defaults import AUTH_VARIABLES
+from hashslot.client.options import ConnectOptions
 from hashslot.experiments.catalog import ExperimentSource, load_experiment
 from hashslot.experiments.ready import BUILT_IN
 from hashslot.experiments.report import ExperimentReport
-from hashslot.experiments.sweep import perform_sweep, plan_sweep
+from hashslot.experiments.sweep import describe_changes, perform_sweep, plan_sweep
 from hashslot.simulation.values import ScenarioError
 from hashslot.sweeps.progress import show_stages
 
@@ -27,7 +30,13 @@ Report = ExperimentReport
 
 
 def run(
-    experiment: ExperimentSource, *, seed: int = 1, seeds: int = 1, record: str | Path | None = None, **parameters: Any
+    experiment: ExperimentSource,
+    *,
+    seed: int = 1,
+    seeds: int = 1,
+    record: str | Path | None = None,
+    yes: bool = False,
+    **parameters: Any,
 ) -> Report:
     """Run an experiment on a new cluster for every combination of parameter values and seeds, and return the results.
 
@@ -39,6 +48,8 @@ def run(
         seed: The first random seed, which determines the generated requests.
         seeds: The number of runs for each combination.
         record: A file to record to, for `hashslot lab --replay`. Several runs get numbered files.
+        yes: Allow the experiment to load the running cluster that the parameter `cluster` names. Its login and TLS options
+            come from its URL, or the password from HASHSLOT_AUTH.
         **parameters: Values for parameters or redis.conf settings, such as `shards=6`. A list is swept value by value.
 
     Raises: ScenarioError if the experiment or a parameter is invalid, a server cannot do a step, or a run fails.
@@ -51,7 +62,10 @@ def run(
     if seeds < 1:
         raise ScenarioError("seeds must be at least 1.")
     scenario = load_experiment(experiment)
-    plans = plan_sweep(scenario, parameters)
+    password = next(filter(None, map(os.environ.get, AUTH_VARIABLES)), "")
+    plans = plan_sweep(scenario, parameters, ConnectOptions(password=password))
+    if not yes and (changes := describe_changes(plans, seeds)):
+        raise ScenarioError(f"{changes}\nTo allow this, pass yes=True.")
     recording = None if record is None else Path(record)
     report = Report(scenario, [])
     try:

@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
+from hashslot.admin.options import confirm_plan, with_connection_options
 from hashslot.formats.option_types import SETTING
 from hashslot.local.launching.cluster_options import CommandWithSettings
 from hashslot.sweeps.cli import (
@@ -29,6 +31,7 @@ from hashslot.sweeps.cli import (
 )
 
 if TYPE_CHECKING:
+    from hashslot.client.options import ConnectOptions
     from hashslot.experiments.run_plan import ExperimentPlan
     from hashslot.sweeps.report import Report
     from hashslot.sweeps.scenario import Scenario
@@ -89,19 +92,23 @@ def _exit_on_interrupt() -> Iterator[None]:
     help="Record for `hashslot lab --replay`. Several runs get numbered files.",
 )
 @click.option("--show", is_flag=True, help="Print the first run's schedule as TOML instead of running it.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before loading the running cluster that cluster= names.")
+@with_connection_options
 @_exit_on_interrupt()
-def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any) -> None:
-    """Measure resharding and failures on real servers.
+def experiment(access: ConnectOptions, scenario: str | None, assignments: tuple[str, ...], **flags: Any) -> None:
+    """Measure scaling, resharding and failures on real servers.
 
     Each run starts a cluster of hashslot, Redis or Valkey, fills it, applies a load and a schedule, and reports what the
-    clients saw before, during and after each event.
+    clients saw before, during and after each event. With cluster=ADDRESS, it measures a running cluster instead.
 
     \b
       hashslot experiment                                    list the built-in experiments
       hashslot experiment add-shard --help                   list an experiment's parameters
+      hashslot experiment capacity shards=1,2,4,6 skew=0,1.2 -o scaling.svg
       hashslot experiment add-shard method=atomic,classic rate=5000 -o latency.svg
       hashslot experiment failover server=hashslot,valkey-server node-timeout=1s,5s --out runs.csv
       hashslot experiment steady appendfsync=everysec,always --seeds 3
+      hashslot experiment failover fault=planned cluster=10.0.0.5:7000
       hashslot experiment mine.toml                          run your own (docs/experiments.md)
 
     Every combination of parameter values is run with every seed. Durations are in ms unless they have a unit.
@@ -110,7 +117,7 @@ def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any)
     from hashslot.experiments.parameters import SETTING_PREFIX, find_setting
     from hashslot.experiments.ready import BUILT_IN
     from hashslot.experiments.sweep import plan_sweep
-    from hashslot.simulation.values import ScenarioError
+    from hashslot.simulation.values import ScenarioError, list_values, normalize_name
 
     tolerate_unprintable_text()
     if scenario is None:
@@ -122,7 +129,9 @@ def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any)
         given = parse_assignments(assignments, flags)
         given |= {find_setting(name) or SETTING_PREFIX + name: [value] for name, value in flags["settings"]}
         loaded = load_experiment(scenario)
-        plans = plan_sweep(loaded, given)
+        if "cluster" not in map(normalize_name, given) and not any(list_values(loaded.defaults["cluster"])):
+            given |= _convert_connection_options(access)
+        plans = plan_sweep(loaded, given, access)
         if flags["show"]:
             click.echo(_format_as_toml(loaded, plans[0]))
         else:
@@ -132,10 +141,22 @@ def experiment(scenario: str | None, assignments: tuple[str, ...], **flags: Any)
         sys.exit(2)
 
 
+def _convert_connection_options(access: ConnectOptions) -> dict[str, list[str]]:
+    """Return the parameters that the options in `access` stand for without cluster=, where --timeout is the setting.
+
+    Raises: click.UsageError for another connection option.
+    """
+    get_source = click.get_current_context().get_parameter_source
+    for name in ("password", "user", "askpass", "tls"):
+        if get_source(name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"--{name} applies only to a running cluster. Name one with cluster=HOST:PORT.")
+    return {"timeout": [f"{access.timeout_s:.0f}"]} if get_source("timeout") is ParameterSource.COMMANDLINE else {}
+
+
 def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict[str, Any]) -> None:
     """Perform `plans` as the command-line `flags` say. The finished runs are reported even after an error or Ctrl-C."""
     from hashslot.experiments.report import ExperimentReport, parse_figure
-    from hashslot.experiments.sweep import name_recordings, perform_sweep
+    from hashslot.experiments.sweep import describe_changes, name_recordings, perform_sweep
     from hashslot.simulation.values import ScenarioError
     from hashslot.sweeps.progress import show_stages
 
@@ -147,6 +168,9 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     recordings = name_recordings(flags["record"], run_count)
     if set(map(os.path.realpath, recordings)) & set(map(os.path.realpath, flags["files"])):
         raise ScenarioError("--record and --out name the same file. Give each its own.")
+    if changes := describe_changes(plans, len(seeds)):
+        click.echo(changes)
+        confirm_plan(flags["yes"], dry_run=False)
     report = ExperimentReport(scenario, [])
     try:
         with show_stages() as on_progress:
@@ -175,8 +199,7 @@ def _save_finished_runs(report: Report, files: tuple[Path, ...], figure: str) ->
 
 def _format_as_toml(scenario: Scenario, plan: ExperimentPlan) -> str:
     """Return the text of a schedule file that has the parameters and the steps of `plan`."""
-    from hashslot.experiments.parameters import DEFAULTS, find_setting
-    from hashslot.experiments.run_plan import list_step_tables
+    from hashslot.experiments.parameters import DEFAULTS, OWN_CLUSTER, find_setting
     from hashslot.simulation.values import format_name
 
     def format_pairs(table: dict[str, Any]) -> list[str]:
@@ -186,7 +209,9 @@ def _format_as_toml(scenario: Scenario, plan: ExperimentPlan) -> str:
     changed = {
         name: value for name, value in plan.parameters.items() if find_setting(name) or value != DEFAULTS.get(name, value)
     }
+    if plan.existing:
+        changed = {name: value for name, value in changed.items() if name not in OWN_CLUSTER}
     lines = format_pairs({"question": scenario.question, **changed})
-    for step in list_step_tables(scenario, plan.parameters):
+    for step in plan.step_tables:
         lines += ["", "[[steps]]", *format_pairs(step)]
     return "\n".join(lines)

@@ -37,6 +37,16 @@ def _create_loop() -> asyncio.AbstractEventLoop:
     return asyncio.new_event_loop()
 
 
+async def finish_despite_cancel(coroutine: Coroutine[Any, Any, None]) -> None:
+    """Run `coroutine` to its end. If this call is cancelled meanwhile, that takes effect afterwards."""
+    task = asyncio.create_task(coroutine)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        await asyncio.gather(task, return_exceptions=True)
+        raise
+
+
 def run_in_thread(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
     """Run `coroutine` and return its result. After Ctrl-C, cancel it and wait for its cleanup before raising."""
     loop = _create_loop()

@@ -15,7 +15,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields
 from hashslot.experiments.metrics import CpuTimeline, CpuUse
 from hashslot.lab.samples import parse_node_stats
-from hashslot.local.remote_control.server_programs import ServerProgram
+from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.native.choice import ENGINE
@@ -67,7 +67,7 @@ def collect_metadata(server: ServerProgram) -> dict[str, Any]:
     """Return the versions and the machine of a run on `server`."""
     system = f"{platform.system()} {platform.release()} {platform.machine()}"
     return {
-        "server_version": f"{server} ({ENGINE} engine)" if server.is_hashslot else str(server),
+        "server_version": f"{server} ({ENGINE} engine)" if server is HASHSLOT else str(server),
         "hashslot_version": HASHSLOT_VERSION,
         "machine": ", ".join(filter(None, [_read_cpu_model(), system, f"Python {platform.python_version()}"])),
         "cores": count_usable_cpus(),

@@ -117,22 +117,27 @@ class RunObservations(Struct):
         span: The measured part of the run.
         events: For each time in the schedule, the span from the start of its steps until they were complete or undone.
         groups: For each slot, a value that is equal for the slots that have always had the same owner.
+            It is a tuple that begins with the name of their first host.
         appends: The checked writes. `lost` has the acknowledged ones that are missing, or is None if that is unknown.
         is_paced: Whether all loads of the run had a fixed rate.
         has_recovered: Whether the cluster served all slots again after the last step.
+        method: How slots have moved: "atomic", "classic", "atomic and classic", or "" if none has.
+        clock_offset_s: The Unix time at which the monotonic clock was 0.
         totals: Further metrics of the whole run.
         notes: Sentences about the run that the reader must know.
     """
 
     span: TimeSpan
     log: RequestLog
-    groups: Sequence[Hashable]
+    groups: Sequence[tuple[str, ...]]
     events: list[TimeSpan] = []
     appends: list[Operation] = []
     lost: list[Operation] | None = None
     cpu: CpuUse = field(default_factory=CpuUse)
     is_paced: bool = True
     has_recovered: bool = True
+    method: str = ""
+    clock_offset_s: float = 0.0
     totals: SpanMetrics = {}
     notes: list[str] = []
 

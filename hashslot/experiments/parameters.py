@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -17,6 +17,7 @@ from hashslot.sweeps.scenario import Scenario
 AUTO = "auto"
 _PARAMETERS: dict[str, tuple[Any, str]] = {
     "server": ("hashslot", "hashslot, or the name or path of a redis-server or valkey-server"),
+    "cluster": ("", "HOST:PORT or URL of a running cluster to measure, instead of new ones"),
     "shards": (3, "shards at the start"),
     "replicas": (SIMULATOR_DEFAULTS["replicas"], "replicas per primary"),
     "nodes": (0, "all nodes, instead of shards"),
@@ -60,6 +61,8 @@ GENERATED_LOAD = (
     "rate", "connections", "depth", "fanout", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache"
 )  # fmt: skip
 REPLAYED_LOAD = ("log", "speed", "rdb", "tag")
+OWN_CLUSTER = ("server", "shards", "replicas", "nodes", "zones", "node_timeout", "node_cpu", "sync", "lag", "latency")
+"""The parameters of a cluster that the experiment starts."""
 UNIT_ADVICE = "A time without a unit is in milliseconds. For seconds, write 5s."
 SETTING_PREFIX = "setting_"
 """Marks a setting that hashslot does not know, but another server may."""
@@ -96,11 +99,24 @@ def resolve_values(scenario: Scenario, given: Mapping[str, Any]) -> dict[str, li
         unused.append("skew")
     for name in given.keys() & unused:
         raise ScenarioError(f"{format_name(name)} does not apply to {_describe_load(values)}. Leave it out.")
+    if any(values["cluster"]):
+        _check_for_existing_cluster(values, given)
+        unused += OWN_CLUSTER
+    else:
+        unused.append("cluster")
     if "classic" not in map(normalize_name, values["method"]):
         if values["pipeline"] != [DEFAULTS["pipeline"]]:
             raise ScenarioError("pipeline applies only to a migration key by key. Add method=classic.")
         unused.append("pipeline")
     return {name: each for name, each in values.items() if name not in unused}
+
+
+def _check_for_existing_cluster(values: Mapping[str, list[Any]], given: Collection[str]) -> None:
+    """Raise ScenarioError if the parameter `values`, of which the user has `given` some, need a new cluster."""
+    for name, each in values.items():
+        is_set = name in given or (name in ("sync", "lag", "latency") and any(each))
+        if find_setting(name) or (name in OWN_CLUSTER and is_set):
+            raise ScenarioError(f"{format_name(name)} does not apply to cluster=, which is measured as it is. Leave it out.")
 
 
 def _describe_load(values: Mapping[str, list[Any]]) -> str:

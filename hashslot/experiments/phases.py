@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 
 from msgspec import Struct
@@ -39,18 +39,24 @@ class TimeSpan(Struct, frozen=True):
         return max(0.0, min(self.end_s, other.end_s) - max(self.start_s, other.start_s))
 
 
-def find_outages(records: Iterable[RequestRecord], groups: Sequence[Hashable]) -> list[TimeSpan]:
+def find_outages(records: Iterable[RequestRecord], groups: Sequence[tuple[str, ...]]) -> list[TimeSpan]:
     """Return the spans in which the reads or the writes of one group of slots were waiting, and none was served.
 
-    `groups` has a value for each slot, which is equal for slots that have always had the same owner.
+    `groups` has a value for each slot, which is equal for slots that have always had the same owner. Its first item
+    becomes the name of the span.
     """
-    grouped = defaultdict[Hashable, list[RequestRecord]](list)
+    grouped = defaultdict[tuple[tuple[str, ...], bool], list[RequestRecord]](list)
     for record in records:
         is_cached = record.is_served and record.node is None
         is_rejected = not record.is_served and not record.has_failed
         if record.slot is not None and not is_cached and not is_rejected:
             grouped[groups[record.slot], record.is_read].append(record)
-    outages = (outage for group in grouped.values() for run in _split_at_idle_times(group) for outage in _find_waits(run))
+    outages = (
+        TimeSpan(wait.start_s, wait.end_s, group[0])
+        for (group, _), members in grouped.items()
+        for run in _split_at_idle_times(members)
+        for wait in _find_waits(run)
+    )
     return sorted(outages, key=lambda outage: outage.start_s)
 
 
@@ -78,6 +84,18 @@ def _find_waits(records: Sequence[RequestRecord]) -> Iterator[TimeSpan]:
         if end_s - start_s >= MIN_OUTAGE_S:
             yield TimeSpan(start_s, end_s)
         previous_s = end_s
+
+
+def merge_outages(outages: Iterable[TimeSpan]) -> list[TimeSpan]:
+    """Return one span for each series of overlapping `outages`, which are sorted by their start, with all their names."""
+    merged: list[TimeSpan] = []
+    for outage in outages:
+        if not merged or outage.start_s > merged[-1].end_s:
+            merged.append(outage)
+            continue
+        names = sorted({*merged[-1].name.split(", "), outage.name})
+        merged[-1] = TimeSpan(merged[-1].start_s, max(merged[-1].end_s, outage.end_s), ", ".join(names))
+    return merged
 
 
 def name_phases(number: int) -> tuple[str, str]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
 import textwrap
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -13,7 +15,7 @@ from typing import Any, cast
 
 from hashslot.experiments.limits import LIMIT_NOTES
 from hashslot.experiments.metrics import LATENCY_METRICS, METRIC_LABELS
-from hashslot.experiments.parameters import DEFAULTS, MEANINGS
+from hashslot.experiments.parameters import AUTO, DEFAULTS, MEANINGS
 from hashslot.experiments.phases import name_phases
 from hashslot.experiments.results import MeasuredRun
 from hashslot.formats.charts import ChartLine, TimedLine, draw_bar_chart, draw_time_chart
@@ -26,6 +28,7 @@ from hashslot.sweeps.scenario import ScenarioRun
 
 _TOTAL_LABELS = {"slots_moved": "slots moved", "keys_moved": "keys moved", "memory_mb": "memory of the largest node, MB"}
 _LABELS = METRIC_LABELS | _TOTAL_LABELS
+_VERDICT_LABELS = {"method_used": "method of moving slots", "limit": "limit"}
 _FIGURE = re.compile(r"(?:(before|during\d*|after\d*)_)?(.*?)(?:_(over_time|by_phase))?", re.DOTALL)
 _SIMULATOR_METRICS = {"without_owner_ms": "outage_ms", "write_p99_ms": "p99_ms", "refused": "errors", "unknown": "errors"}
 """The counterparts of the metrics that the chart of a shared schedule may name."""
@@ -95,7 +98,29 @@ class ExperimentReport(Report):
         """The warnings about the results, such as that the load generator or the machine was the limit."""
         counts = Counter(note for run in self._measured for note in run.notes)
         total = len(self.runs)
-        return [note if count == total else f"In {count} of {total} runs: {note}" for note, count in counts.items()]
+        notes = [note if count == total else f"In {count} of {total} runs: {note}" for note, count in counts.items()]
+        if self._has_hidden_methods:
+            notes.insert(
+                0, "These runs have moved slots by different methods. To compare like with like, add method=classic."
+            )
+        return notes
+
+    @property
+    def _has_hidden_methods(self) -> bool:
+        """Whether method=auto has moved slots in one way in some runs, and in another way in others."""
+        methods = {run.figures["method_used"] for run in self.runs if run.parameters.get("method") == AUTO}
+        return len(methods - {""}) > 1
+
+    def json_lines(self) -> str:
+        """Return the results as JSON Lines with one object per run, which has its `intervals` too.
+
+        A single run is followed by its events.
+        """
+        lines = []
+        for row, run in zip(self.rows(), self._measured, strict=True):
+            intervals = [{"start_s": span.start_s, **metrics} for span, metrics in run.intervals.items()]
+            lines.append(json.dumps(row | {"intervals": intervals}, ensure_ascii=False))
+        return "\n".join([*lines, *super().json_lines().split("\n")[len(lines) :]])
 
     # Text -------------------------------------------------------------------------------------------------------------
 
@@ -108,6 +133,7 @@ class ExperimentReport(Report):
             self.scenario.question,
             " ".join([*assignments, self.seeds]),
             f"{self._describe_servers()}: {first.figures['machine']}",
+            *self._describe_settings(),
             *self._describe_events(),
         ]
         table = format_table(headings, rows, right=headings[1 + len(self.swept) :])
@@ -131,7 +157,14 @@ class ExperimentReport(Report):
     def _describe_servers(self) -> str:
         """Return the servers' versions and the number of cores."""
         versions = dict.fromkeys(run.figures["server_version"] for run in self.runs)
-        return f"{', '.join(versions)} on {format_count(self.runs[0].figures['cores'], 'core')}"
+        place = "measured from" if "cluster" in self.runs[0].parameters else "on"
+        return f"{', '.join(versions)} {place} {format_count(self.runs[0].figures['cores'], 'core')}"
+
+    def _describe_settings(self) -> list[str]:
+        """Return a line with the redis.conf settings that the nodes of all runs have had, if they have had any."""
+        first, *others = (shlex.split(run.figures.get("settings", "")) for run in self.runs)
+        shared = [each + '""' if each.endswith("=") else each for each in first if all(each in other for other in others)]
+        return [f"Settings: {' '.join(shared)}"] if shared else []
 
     def _describe_events(self) -> list[str]:
         """Return a line for each event, with the steps that it has in any run."""
@@ -153,6 +186,10 @@ class ExperimentReport(Report):
         labels = {run.parameters["server"]: run.figures["server_version"].partition(" (")[0] for run in self.runs}
         if len(set(labels.values())) < len(labels):
             return self
+        if self._has_hidden_methods:
+            for server, label in labels.items():
+                methods = {run.figures["method_used"] for run in self.runs if run.parameters["server"] == server}
+                labels[server] = f"{label} ({' or '.join(sorted(methods))})"
         runs = [replace(run, parameters=run.parameters | {"server": labels[run.parameters["server"]]}) for run in self.runs]
         return replace(self, runs=runs)
 
@@ -165,8 +202,9 @@ class ExperimentReport(Report):
         phases = self._list_phase_names()
         groups = self._label_servers()._group_runs()
         rows = []
-        for metric, label in (_LABELS | {"limit": "limit"}).items():
-            if not collect_values(metric, self.runs) or metric == "abandoned_after_ms":
+        for metric, label in (_LABELS | _VERDICT_LABELS).items():
+            values = collect_values(metric, self.runs)
+            if not values or metric == "abandoned_after_ms" or (metric == "method_used" and not any(values)):
                 continue
             prefixes = [*(f"{phase}_" for phase in phases), ""]
             cells = {key: tuple(self._format_cell(metric, prefix, key, groups) for prefix in prefixes) for key in groups}
@@ -180,9 +218,9 @@ class ExperimentReport(Report):
         """Return the cell of `metric` for the runs `groups[key]`, in the phase that `prefix` selects."""
         runs = groups[key]
         name = prefix + metric
-        if metric == "limit":
-            no_limit = "-" if runs[0].parameters.get("rate") == MAX_RATE else "rate"
-            return " or ".join(dict.fromkeys(limit or no_limit for limit in collect_values(name, runs))) or "-"
+        if metric in _VERDICT_LABELS:
+            default = "rate" if metric == "limit" and runs[0].parameters.get("rate") != MAX_RATE else "-"
+            return " or ".join(dict.fromkeys(value or default for value in collect_values(name, runs))) or "-"
         text = self._format_spread(name, runs)
         if any(_is_lower_bound(run, metric, prefix) for run in runs):
             text = _LOWER_BOUND + text
@@ -244,10 +282,14 @@ class ExperimentReport(Report):
             parts.append(f"limited by the {' and the '.join(doubts)}")
         if down_count := sum(not run.figures["recovered"] for run in self.runs):
             parts.append(f"{format_count(down_count, 'run')} ended without recovery")
+        if methods := sorted({run.figures["method_used"] for run in self.runs} - {""}):
+            parts.append(f"{' or '.join(methods)} migration")
         if metric in LATENCY_METRICS and any(collect_values("abandoned", self.runs)):
             parts.append("abandoned requests cut the latency off")
         fixed = self._format_fixed_parameters(
-            lambda name, value: name in ("shards", "rate") or (name != "server" and value != DEFAULTS.get(name))
+            lambda name, value: (
+                name in ("shards", "rate") or (name not in ("server", "method") and value != DEFAULTS.get(name))
+            )
         )
         if fixed:
             parts.append(" ".join(fixed))

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from hashslot.experiments.limits import LIMIT_NOTES, find_limit
 from hashslot.experiments.metrics import RunObservations, SpanMeter, SpanMetrics
 from hashslot.experiments.parameters import UNIT_ADVICE
-from hashslot.experiments.phases import TimeSpan, divide_run
+from hashslot.experiments.phases import TimeSpan, divide_run, merge_outages
 from hashslot.sweeps.scenario import ScenarioRun
 
 _NOT_RECOVERED = (
@@ -25,6 +26,7 @@ _GENERATOR_IS_BUSIER = (
     "The load generator used more CPU time than the busiest node, so the latencies are mostly its own. To load the nodes, "
     "set node-cpu."
 )
+_MAX_LISTED_OUTAGES = 20
 _INTERVAL_S = 0.25
 _MAX_INTERVALS = 240
 """A long run has intervals of a multiple of `_INTERVAL_S`."""
@@ -61,6 +63,8 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
     notes = list(observed.notes)
     if spans and spans[0].name != "before":
         notes.append(f"The first event came too early to measure anything before it. {UNIT_ADVICE}")
+    if not observed.events:
+        notes += _describe_outages(meter.outages, observed)
     if not observed.has_recovered:
         notes.append(_NOT_RECOVERED)
     elif _ends_in_outage(phases) and parameters["after"]:
@@ -68,7 +72,12 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
     notes += [LIMIT_NOTES[limit] for limit in limits if limit in LIMIT_NOTES]
     if {"generator", "machine"} & set(limits) and _is_generator_busier(whole) and not parameters["node_cpu"]:
         notes.append(_GENERATOR_IS_BUSIER)
-    verdicts = {"recovered": observed.has_recovered, "limit": limits[0] if limits else "", **phase_limits}
+    verdicts = {
+        "method_used": observed.method,
+        "recovered": observed.has_recovered,
+        "limit": limits[0] if limits else "",
+        **phase_limits,
+    }
     by_phase = {f"{span.name}_{name}": value for span, metrics in phases.items() for name, value in metrics.items()}
     return MeasuredRun(
         parameters,
@@ -79,6 +88,24 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
         intervals={shift(span): meter.measure(span) for span in _list_intervals(run)},
         notes=notes,
     )
+
+
+def _describe_outages(outages: list[TimeSpan], observed: RunObservations) -> list[str]:
+    """Return a note on each of the longest `outages` in a run without steps, with the time by which to find its cause."""
+    run = observed.span
+    merged = [outage for outage in merge_outages(outages) if run.measure_overlap_s(outage)]
+    longest = sorted(merged, key=lambda outage: -outage.length_s)[:_MAX_LISTED_OUTAGES]
+    notes = []
+    for outage in sorted(longest, key=lambda outage: outage.start_s):
+        clock = datetime.fromtimestamp(outage.start_s + observed.clock_offset_s, UTC)
+        bound = "at least " if outage.end_s > run.end_s else ""
+        notes.append(
+            f"Outage of {bound}{1000 * outage.length_s:,.0f} ms for slots of {outage.name}, "
+            f"at {outage.start_s - run.start_s:.1f} s ({clock:%H:%M:%S} UTC)."
+        )
+    if len(merged) > len(longest):
+        notes.append(f"These are the longest of {len(merged)} outages.")
+    return notes
 
 
 def _is_generator_busier(metrics: SpanMetrics) -> bool:

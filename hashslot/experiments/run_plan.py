@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
 
+from hashslot.experiments.existing import ExistingCluster
 from hashslot.experiments.parameters import AUTO, DEFAULTS, GENERATED_LOAD, MEANINGS, UNIT_ADVICE, find_setting
 from hashslot.experiments.schedule import MAX_NODES, PlannedStep, SchedulePlanner, check_load
 from hashslot.experiments.throttle import CAN_THROTTLE
@@ -15,6 +16,7 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.definitions import choose_hot_slot
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, escape_commas, parse_load
 from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS
+from hashslot.lab.user_load import read_key_weights
 from hashslot.local.launching.node_options import SYNC_SETTINGS
 from hashslot.local.remote_control.server_programs import ServerProgram
 from hashslot.simulation.values import ScenarioError, format_name, resolve_name
@@ -26,6 +28,8 @@ _MAX_RUN_MS = 20 * 60_000
 MAX_REQUESTS = 3_000_000
 """Each request takes about 400 bytes until its run has been analysed."""
 _MIN_NODE_CPU = 0.01
+_KEY_OVERHEAD_BYTES = 200
+_ALLOCATION_FACTOR = 1.25
 _RANGES = {
     "shards": (1, MAX_NODES),
     "nodes": (1, MAX_NODES),
@@ -54,7 +58,13 @@ _SETTINGS_WITH_PARAMETERS = {"cluster-node-timeout": "node-timeout", **dict.from
 
 
 class ExperimentPlan(Struct, frozen=True):
-    """Everything that a run needs. `SchedulePlanner` explains `shards` and `shard_counts`."""
+    """Everything that a run needs. `SchedulePlanner` explains `shards` and `shard_counts`.
+
+    Attributes:
+        source: The name or the file of the experiment, or "" if a program has passed it.
+        step_tables: The steps as the experiment has given them.
+        existing: The running cluster to measure, or None to start one.
+    """
 
     parameters: dict[str, Any]
     server: ServerProgram
@@ -63,6 +73,9 @@ class ExperimentPlan(Struct, frozen=True):
     steps: list[PlannedStep]
     shards: list[list[str]]
     shard_counts: list[int]
+    source: str
+    step_tables: Any
+    existing: ExistingCluster | None
 
     @property
     def loads(self) -> list[LoadSpec]:
@@ -79,22 +92,63 @@ class ExperimentPlan(Struct, frozen=True):
         return float(self.parameters[name]) / 1000
 
 
-def plan_run(scenario: Scenario, parameters: dict[str, Any], server: ServerProgram) -> ExperimentPlan:
-    """Return the plan for running `scenario` with `parameters` on `server`. Raises: ScenarioError if it cannot be run."""
+def plan_run(scenario: Scenario, parameters: dict[str, Any], target: ServerProgram | ExistingCluster) -> ExperimentPlan:
+    """Return the plan for running `scenario` with `parameters` on `target`. Raises: ScenarioError if it cannot be run."""
+    existing = target if isinstance(target, ExistingCluster) else None
+    server = target.server if isinstance(target, ExistingCluster) else target
+    if existing:
+        parameters = parameters | _describe_existing_cluster(existing)
     _check_parameters(parameters, server)
     shards = _count_shards(parameters)
     load = _build_load(parameters, shards)
     check_load(load, parameters["replicas"])
     planner = SchedulePlanner(server, shards, parameters["replicas"], parameters["zones"], load)
-    steps = planner.plan(list_step_tables(scenario, parameters))
-    settings = _build_settings(parameters)
+    if existing:
+        planner.adopt_cluster(list(map(len, existing.shards)))
+    tables = list_step_tables(scenario, parameters)
+    steps = planner.plan(tables)
+    settings = {} if existing else _build_settings(parameters)
     if any(step.action == "balance" for step in steps):
         if parameters["method"] != "auto":
             raise ScenarioError("The balancer chooses how it moves slots. Leave out method.")
         settings.setdefault("cluster-slot-stats-enabled", "yes")
-    plan = ExperimentPlan(parameters, server, settings, load, steps, planner.shards, planner.shard_counts)
+    plan = ExperimentPlan(
+        parameters, server, settings, load, steps, planner.shards, planner.shard_counts, scenario.source, tables, existing
+    )
     _check_length(plan)
+    if existing:
+        _check_loads_for_existing_cluster(plan.loads, existing)
     return plan
+
+
+def _describe_existing_cluster(cluster: ExistingCluster) -> dict[str, Any]:
+    """Return the parameters that the running `cluster` determines. Its address replaces a URL, which may have a password."""
+    return {
+        "cluster": str(cluster),
+        "server": cluster.server.name,
+        "shards": len(cluster.shards),
+        "replicas": max(map(len, cluster.shards)) - 1,
+        "node_timeout": min(cluster.node_timeout_ms, _RANGES["node_timeout"][1]),
+        "zones": 1,
+        **dict.fromkeys(("node_cpu", "sync", "lag", "latency"), 0),
+    }
+
+
+def _check_loads_for_existing_cluster(loads: Sequence[LoadSpec], cluster: ExistingCluster) -> None:
+    """Raise ScenarioError if `loads` could overwrite the keys of `cluster`, or make it evict them."""
+    if any(load.replay for load in loads):
+        raise ScenarioError("A log would overwrite keys of the cluster. With cluster=, use keys=FILE, which renames them.")
+    sizes = {(load.key_source, load.fill, load.tags): 0 for load in loads}  # Other changes of a load reuse its keys.
+    for load in loads:
+        key_count = len(read_key_weights(load.key_source)) if load.key_source else load.keys
+        key_set = load.key_source, load.fill, load.tags
+        sizes[key_set] = max(sizes[key_set], round(key_count * (_ALLOCATION_FACTOR * load.size + _KEY_OVERHEAD_BYTES)))
+    for free_bytes, share in cluster.free_bytes:
+        if (needed_bytes := sum(sizes.values()) * share) > free_bytes / 2:
+            raise ScenarioError(
+                f"The keys would take {needed_bytes / 1e6:,.1f} MB of a shard that has {max(0, free_bytes) / 1e6:,.1f} MB "
+                "left below maxmemory. Lower keys or size, so that they take at most half of that, and nothing is evicted."
+            )
 
 
 def list_step_tables(scenario: Scenario, parameters: Mapping[str, Any]) -> Any:
@@ -199,7 +253,7 @@ def _check_length(plan: ExperimentPlan) -> None:
 
 def check_memory(plan: ExperimentPlan, memory_bytes: int) -> None:
     """Raise ScenarioError if the generated values of `plan` alone exceed `memory_bytes`, which is 0 if unknown."""
-    if not memory_bytes or plan.settings.get("maxmemory", "0") != "0":
+    if not memory_bytes or plan.existing or plan.settings.get("maxmemory", "0") != "0":
         return
     loads = [load for load in plan.loads if not load.sources and not load.fill]
     needed_bytes = max((load.keys * load.size for load in loads), default=0) * (1 + plan.parameters["replicas"])

@@ -10,8 +10,12 @@ from contextlib import AsyncExitStack, closing
 from itertools import groupby
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import NodeReplyError
+from hashslot.experiments.event_loop import finish_despite_cancel
+from hashslot.experiments.existing import choose_key_prefix, remove_keys
 from hashslot.experiments.machine import record_cpu_use
 from hashslot.experiments.metrics import CpuUse, RunObservations, SpanMetrics
 from hashslot.experiments.phases import TimeSpan
@@ -20,6 +24,7 @@ from hashslot.experiments.schedule import PlannedStep
 from hashslot.experiments.testbed import ExperimentCluster
 from hashslot.experiments.throttle import CpuThrottle
 from hashslot.formats.quantities import format_count
+from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.monitor import ClusterNotFoundError
 from hashslot.lab.own_nodes import ActionError
 from hashslot.lab.sampler import KeyNaming
@@ -39,27 +44,24 @@ _WATCH_INTERVAL_S = 0.1
 async def perform_run(
     plan: ExperimentPlan, seed: int, recording: Path | None, show: Callable[[str], None]
 ) -> RunObservations:
-    """Run `plan` on a new cluster, and return what was observed. `show` receives the name of each stage.
+    """Run `plan` on a new or a running cluster, and return what was observed. `show` receives the name of each stage.
 
     Raises: ScenarioError if the cluster cannot be started, or a step fails.
     """
-    replicas = plan.parameters["replicas"]
-    nodes = plan.shard_counts[0] * (1 + replicas)
-    options = LabOptions(
-        nodes=nodes, replicas=replicas, settings=plan.settings, load=plan.load, server=plan.server, seed=seed,
-        naming=KeyNaming(seed=seed), request_timeout_s=plan.get_seconds("request_timeout"),
-    )  # fmt: skip
+    options = _build_lab_options(plan, seed)
     try:
         async with AsyncExitStack() as exit_stack:
-            show(f"starting {format_count(nodes, 'node')} of {plan.server}")
+            show(
+                f"connecting to {plan.existing}"
+                if plan.existing
+                else f"starting {format_count(options.nodes, 'node')} of {plan.server}"
+            )
             lab = await open_lab(options, exit_stack, lambda _: None)
             cluster = ExperimentCluster(lab, plan)
-            await cluster.name_hosts()
-            if any(load.replica_reads for load in plan.loads):
-                show("waiting for the replicas")
-                await cluster.announce_replicas()
-            await cluster.fill(lambda count: show(f"writing keys: {count:,}"))
-            await cluster.apply_delays()
+            if plan.existing:
+                removal = remove_keys(lab.generator, cluster.list_written_keys(), options.naming.prefix, show)
+                exit_stack.push_async_callback(finish_despite_cancel, removal)
+            await cluster.prepare(show)
             if recording is not None:
                 await lab.monitor.poll_heat()
                 lab.record_frames(exit_stack.enter_context(recording.open("w", encoding="utf-8")))
@@ -74,6 +76,19 @@ async def perform_run(
         raise ScenarioError(f"The run on {plan.server} has failed: {error}") from error
 
 
+def _build_lab_options(plan: ExperimentPlan, seed: int) -> LabOptions:
+    """Return the options of the lab that performs `plan` with `seed`."""
+    options = LabOptions(load=plan.load, seed=seed, request_timeout_s=plan.get_seconds("request_timeout"))
+    if plan.existing:
+        naming = KeyNaming(choose_key_prefix(), seed, is_confined=True)
+        return replace(options, entry=plan.existing.entry, access=plan.existing.access, may_change=True, naming=naming)
+    replicas = plan.parameters["replicas"]
+    nodes = plan.shard_counts[0] * (1 + replicas)
+    return replace(
+        options, nodes=nodes, replicas=replicas, settings=plan.settings, server=plan.server, naming=KeyNaming(seed=seed)
+    )
+
+
 class _RunMeasurement:
     """The part of a run that is under load."""
 
@@ -84,7 +99,7 @@ class _RunMeasurement:
         self._plan = plan
         self._show = show
         self._log = lab.generator.start_log()
-        self._cpu = CpuUse(count_usable_cpus())
+        self._cpu = CpuUse(0 if plan.existing else count_usable_cpus())
         self._notes: list[str] = []
         self._has_recovered = True
         self._replay_error = ""
@@ -108,11 +123,16 @@ class _RunMeasurement:
                     watcher.cancel()
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
+        self._notes += self._cluster.notes + self._describe_load()
+        if self._plan.existing:  # A write that is cut off could arrive after its key has been deleted.
+            self._lab.generator.set_load(LoadSpec(rate=0))
+            await self._lab.generator.wait_until_idle()
         await self._lab.generator.close()
+        observed.method = " and ".join(sorted(self._cluster.methods))
         observed.totals = self._compute_totals()
         observed.appends = self._lab.writes.list_appends()
         observed.lost = await self._find_lost_writes()
-        observed.notes = self._notes + self._describe_load()
+        observed.notes = self._notes
         return observed
 
     async def _warm_up(self) -> None:
@@ -155,10 +175,12 @@ class _RunMeasurement:
         span = TimeSpan(start_s, time.monotonic())
         await self._drain(span)
         await self._lab.monitor.poll()
-        groups = list(zip(*self._cluster.layouts, strict=True))
+        cluster = self._cluster  # The last layout shows what a user has moved by hand.
+        groups = list(zip(cluster.list_initial_hosts(), *cluster.layouts[1:], self._lab.monitor.sample.owners, strict=True))
         return RunObservations(
-            span, self._log, groups, events, cpu=self._cpu, is_paced=self._plan.is_paced, has_recovered=self._has_recovered
-        )
+            span, self._log, groups, events, cpu=self._cpu, is_paced=self._plan.is_paced, has_recovered=self._has_recovered,
+            clock_offset_s=time.time() - time.monotonic(),
+        )  # fmt: skip
 
     async def _drain(self, span: TimeSpan) -> None:
         """Let the load continue until the requests of `span` have ended, and the CPU time at its end has been sampled."""
@@ -211,24 +233,26 @@ class _RunMeasurement:
             self._notes.append("Lost writes are not counted, because an evicted key looks like a lost one.")
             return None
         self._show("checking writes")
-        if monitor.frame["unserved"]:
+        if monitor.frame["unserved"] and not self._plan.existing:
             await self._cluster.heal()
             await self._cluster.wait_for_recovery()
         start_s = time.monotonic()
         while not await self._lab.writes.check(start_s):
             if time.monotonic() - start_s > _CHECK_TIMEOUT_S:
-                self._notes.append("Lost writes are not counted, because some slots were not served even after healing.")
+                self._notes.append("Lost writes are not counted, because some slots were not served at the end.")
                 return None
             await asyncio.sleep(_WATCH_INTERVAL_S)
         await monitor.publish_lost_writes()
         return self._lab.writes.list_lost_appends()
 
     def _describe_load(self) -> list[str]:
-        """Return a note on the error replies to generated requests, or on the rejected requests of a log."""
-        if self._log.error_codes:
-            return [f"Nodes have replied with these errors: {', '.join(sorted(self._log.error_codes))}."]
+        """Return notes on the error replies, and on the rejected requests of a log."""
+        notes = []
         replay = self._lab.generator.replay
-        if replay is not None and replay.log.stats.rejected:
-            kinds = ", ".join(sorted(replay.log.stats.rejected))
-            return [f"The errors include requests of the log that a cluster rejects ({kinds}). `hashslot plan` lists them."]
-        return []
+        if codes := self._log.error_codes.union(replay.log.stats.error_replies if replay else ()):
+            notes.append(f"Nodes have replied with these errors: {', '.join(sorted(codes))}.")
+        if replay and (kinds := ", ".join(sorted(replay.log.stats.rejected))):
+            notes.append(
+                f"The errors include requests of the log that a cluster rejects ({kinds}). `hashslot plan` lists them."
+            )
+        return notes

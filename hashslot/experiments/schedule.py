@@ -47,6 +47,7 @@ STEP_OPTIONS = {
 }
 """The actions of real clusters, each with the options that it accepts."""
 MOVING_ACTIONS = ("add_shard", "remove_shard", "move_slot", "balance")
+EXISTING_CLUSTER_ACTIONS = ("failover", "move_slot", "command", "load")
 NETWORK_FAULTS = ("partition", "lag", "slow")
 
 
@@ -87,6 +88,13 @@ class SchedulePlanner:
         self._members = hosts
         self.shards = [hosts[index::shards] for index in range(shards)]
         self.shard_counts = [shards]
+        self._is_existing = False
+
+    def adopt_cluster(self, shard_sizes: Sequence[int]) -> None:
+        """Plan for a running cluster instead, whose shards have `shard_sizes` nodes. Some may lack replicas."""
+        self._is_existing = True
+        self.shards = [hosts[:size] for hosts, size in zip(self.shards, shard_sizes, strict=True)]
+        self._members = [host for hosts in self.shards for host in hosts]
 
     def plan(self, tables: Any) -> list[PlannedStep]:
         """Return the steps that `tables` describe, in the order of time. Raises: ScenarioError if one cannot be done."""
@@ -135,6 +143,11 @@ class SchedulePlanner:
         """Raise ScenarioError unless this cluster can do `action` with `options`."""
         if action not in STEP_OPTIONS:
             raise ScenarioError("Only `hashslot simulate` has it. On real servers, pause makes a node fall silent.")
+        if self._is_existing and action not in EXISTING_CLUSTER_ACTIONS:
+            raise ScenarioError(
+                "With cluster=, the only steps are failover, move-slot, command and load. Try `failover fault=planned`, or "
+                "run `steady lasts=5min` and act by hand."
+            )
         for option in options:
             if option not in STEP_OPTIONS[action]:
                 raise ScenarioError(f"It does not accept {option!r}.")

@@ -10,15 +10,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from hashslot.client.options import ConnectOptions
 from hashslot.experiments.event_loop import run_in_thread
+from hashslot.experiments.existing import KEY_PREFIX, survey_cluster
 from hashslot.experiments.limits import choose_node_cpu, warn_of_shared_cores
 from hashslot.experiments.machine import collect_metadata
 from hashslot.experiments.parameters import AUTO, resolve_values
+from hashslot.experiments.provenance import describe_run, list_caveats
 from hashslot.experiments.results import MeasuredRun, summarize_run
 from hashslot.experiments.run_plan import ExperimentPlan, check_memory, plan_run
 from hashslot.experiments.runner import perform_run
-from hashslot.experiments.throttle import CAN_THROTTLE, MAX_STOP_S
-from hashslot.lab.load_spec import InvalidLoadError
+from hashslot.experiments.throttle import CAN_THROTTLE
+from hashslot.formats.quantities import format_count
+from hashslot.lab.load_spec import InvalidLoadError, LoadSpec
 from hashslot.lab.user_load import check_sources
 from hashslot.local.remote_control.messages import NotStarted
 from hashslot.local.remote_control.server_programs import find_server_program
@@ -30,15 +34,20 @@ from hashslot.sweeps.scenario import Scenario
 from hashslot.sweeps.sweep import combine_values
 
 
-def plan_sweep(scenario: Scenario, given: Mapping[str, Any]) -> list[ExperimentPlan]:
-    """Return a plan for each combination of the `given` values. Raises: ScenarioError if any of them cannot be run."""
+def plan_sweep(scenario: Scenario, given: Mapping[str, Any], access: ConnectOptions | None = None) -> list[ExperimentPlan]:
+    """Return a plan for each combination of the `given` values. `access` is the login for a running cluster.
+
+    Raises: ScenarioError if any of them cannot be run.
+    """
     values = resolve_values(scenario, given)
     for keys in values.get("keys", ()):
         if isinstance(keys, str) and not Path(keys).expanduser().is_file():
             raise ScenarioError(f"keys must be a number such as 100000, or a file with keys. There is no file {keys!r:.60}.")
     try:
-        servers = {name: find_server_program(name) for name in values["server"]}
-        plans = [plan_run(scenario, parameters, servers[parameters["server"]]) for parameters in combine_values(values)]
+        targets: dict[str, Any] = {name: find_server_program(name) for name in values.get("server", ())}
+        for address in values.get("cluster", ()):
+            targets[address] = run_in_thread(survey_cluster(address, access or ConnectOptions()))
+        plans = [plan_run(scenario, each, targets[each.get("server") or each["cluster"]]) for each in combine_values(values)]
         for load in {load for plan in plans for load in plan.loads}:
             check_sources(load)
     except (NotStarted, InvalidLoadError) as error:
@@ -63,6 +72,32 @@ def _count_serving_nodes(plan: ExperimentPlan) -> int:
     """Return the most nodes that the load of `plan` sends requests to."""
     uses_replicas = any(load.replica_reads for load in plan.loads)
     return max(plan.shard_counts) * (len(plan.shards[0]) if uses_replicas else 1)
+
+
+def describe_changes(plans: Sequence[ExperimentPlan], seed_count: int) -> str:
+    """Return what `plans`, each with `seed_count` seeds, will do to running clusters, or "" if they start their own."""
+    lines = []
+    for plan in plans:
+        if plan.existing is None:
+            return ""
+        lines.append(f"The cluster at {plan.existing} runs {plan.server}:")
+        for hosts, addresses in zip(plan.shards, plan.existing.shards, strict=True):
+            lines.append("  " + ", ".join(f"{host} is {address}" for host, address in zip(hosts, addresses, strict=True)))
+    lines.append(f"{format_count(len(plans) * seed_count, 'run')} will load it, which can slow down its other clients:")
+    for plan in plans:
+        lines += [f"  {_describe_load(load)}" for load in plan.loads]
+        lines += [f"  at {step.at_ms / 1000:g} s: {step.text}" for step in plan.steps]
+    lines.append(f"The load writes only keys that begin with {KEY_PREFIX}, and deletes them afterwards.")
+    if any(step.action != "load" for plan in plans for step in plan.steps):
+        lines.append("The steps are not undone.")
+    return "\n".join(dict.fromkeys(lines))
+
+
+def _describe_load(load: LoadSpec) -> str:
+    """Return the rate and the keys of `load`, for a user who is asked to allow it."""
+    rate = f"{load.rate:,} requests per second" if load.is_paced else "as many requests as it takes"
+    keys = f"the keys of {load.key_source}" if load.key_source else format_count(load.keys, "key")
+    return f"{rate}, {1 - load.reads:.0%} of them writes, for {keys} of {format_count(load.size, 'byte')}"
 
 
 def name_recordings(path: Path | None, count: int) -> list[Path]:
@@ -97,12 +132,9 @@ def perform_sweep(
     note = warn_of_shared_cores((shards for plan in plans for shards in plan.shard_counts), count_usable_cpus())
     for index, (seed, plan) in enumerate(product(seeds, plans)):
         path = recordings[index] if recordings else None
+        description = describe_run(plan, seed)
         observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
-        if share := plan.parameters["node_cpu"]:
-            observed.notes.append(
-                f"Each node had {100 * share:g}% of a core (node-cpu). It was stopped for up to {1000 * MAX_STOP_S:g} ms "
-                "at a time, which the latencies include."
-            )
-        elif note:
+        observed.notes += list_caveats(plan, description["file_system"])
+        if note and not plan.parameters["node_cpu"] and not plan.existing:
             observed.notes.append(note)
-        yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server))
+        yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server) | description)

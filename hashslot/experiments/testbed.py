@@ -6,19 +6,22 @@ The nodes are polled only when a step needs their state, because a poll delays t
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.cluster.slots import key_slot
+from hashslot.experiments.event_loop import finish_despite_cancel
+from hashslot.experiments.existing import list_shards
 from hashslot.experiments.run_plan import ExperimentPlan
 from hashslot.experiments.schedule import MOVING_ACTIONS, PlannedStep
 from hashslot.experiments.throttle import CpuThrottle
 from hashslot.lab.definitions import compute_step_timeout_s, is_replaced
-from hashslot.lab.own_nodes import ActionError
+from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.sampler import RequestSampler
 from hashslot.lab.session import LabParts
 from hashslot.lab.timeline import find_owner_changes
@@ -39,15 +42,16 @@ class ExperimentCluster:
     Attributes:
         layouts: The ID of each slot's owner at the start, and after each step that has moved slots.
         moved_slots: The slots that those steps have moved.
-        key_counts: The number of keys that `fill` has written to each slot.
+        key_counts: The number of keys that were written before the run to each slot.
+        methods: How slots have moved: "atomic", "classic" or both.
+        notes: Sentences about the steps that the reader of the results must know.
     """
 
     def __init__(self, lab: LabParts, plan: ExperimentPlan) -> None:
-        """Take control of the cluster that `lab` has started for `plan`."""
-        assert lab.actions.own_nodes is not None
+        """Take control of the cluster that `lab` has started or attached to for `plan`."""
+        lab.actions.on_admin_output = self._note_methods
         self._lab = lab
         self._monitor = lab.monitor
-        self._nodes = lab.actions.own_nodes
         self._plan = plan
         self._ids: dict[str, str] = {}
         self._spare_primaries = [shard[0] for shard in plan.shards[plan.shard_counts[0] :]]
@@ -59,10 +63,55 @@ class ExperimentCluster:
         self.layouts: list[Sequence[str]] = []
         self.moved_slots: list[int] = []
         self.key_counts = Counter[int]()
+        self.methods: set[str] = set()
+        self.notes: list[str] = []
+        self._written: set[str | bytes] = set()
+
+    @property
+    def _nodes(self) -> OwnNodes:
+        """The nodes of a cluster that the run has started."""
+        assert self._lab.actions.own_nodes is not None
+        return self._lab.actions.own_nodes
 
     # Preparing --------------------------------------------------------------------------------------------------------
 
-    async def name_hosts(self) -> None:
+    async def prepare(self, show: Callable[[str], None]) -> None:
+        """Make the cluster ready for the load, and pass each stage to `show`. A running cluster only gets the keys."""
+        if self._plan.existing:
+            self._name_existing_hosts()
+        else:
+            await self._name_hosts()
+            if any(load.replica_reads for load in self._plan.loads):
+                show("waiting for the replicas")
+                await self._announce_replicas()
+        await self._fill(lambda count: show(f"writing keys: {count:,}"))
+        if not self._plan.existing:
+            await self._wait_until_healthy()
+            await self._apply_delays()
+
+    def _name_existing_hosts(self) -> None:
+        """Name the nodes of a running cluster by their present roles. Raises: ActionError if its shape has changed."""
+        shards = list_shards(self._monitor)
+        if list(map(len, shards)) != list(map(len, self._plan.shards)):
+            raise ActionError("the cluster's shards have changed since the command began. Run it again.")
+        for hosts, nodes in zip(self._plan.shards, shards, strict=True):
+            self._ids.update(zip(hosts, nodes, strict=True))
+        self.layouts.append(self._monitor.sample.owners)
+
+    def list_initial_hosts(self) -> list[str]:
+        """Return the name of the host that has owned each slot at the start."""
+        hosts = {node: host for host, node in self._ids.items()}
+        return [hosts.get(owner, "no host") for owner in self.layouts[0]]
+
+    def list_written_keys(self) -> Iterator[str | bytes]:
+        """Yield every key that the run may have written so far."""
+        yield from self._written
+        for load in self._plan.loads:
+            if load.fill:
+                yield from self._lab.generator.create_sampler(load).list_keys()
+        yield from self._lab.writes.list_keys()
+
+    async def _name_hosts(self) -> None:
         """Name the nodes, and start the shards that the schedule adds, so that their start does not disturb the load."""
         await self._wait_until_healthy()
         primaries = [owner for _, _, owner in self._monitor.sample.ranges]
@@ -75,7 +124,7 @@ class ExperimentCluster:
             self._ids.update(zip(hosts, shards[primary], strict=True))
         self.layouts.append(self._monitor.sample.owners)
 
-    async def announce_replicas(self) -> None:
+    async def _announce_replicas(self) -> None:
         """Wait until every node of the empty cluster lists all replicas, so that clients find them. Raises: ActionError.
 
         CLUSTER SLOTS leaves out a replica until gossip has reported that it has replicated something.
@@ -94,19 +143,18 @@ class ExperimentCluster:
         ranges = await connection.execute([("CLUSTER", "SLOTS")], _REQUEST_TIMEOUT_S)
         return all(len(members) == len(self._plan.shards[0]) for _, _, *members in ranges)
 
-    async def fill(self, on_progress: Callable[[int], None]) -> None:
-        """Write the keys of all generated loads, except a cache's, and wait until the replicas have them."""
-        written: set[str | bytes] = set()
+    async def _fill(self, on_progress: Callable[[int], None]) -> None:
+        """Write the keys of all generated loads, except a cache's."""
+        written = self._written
         for load in self._plan.loads:
             if load.replay is not None or load.fill:
                 continue
             sampler = self._lab.generator.create_sampler(load)
             keys = (key for key in sampler.list_keys() if key not in written)
             while batch := list(islice(keys, min(_FILL_BATCH_KEYS, 1 + _FILL_BATCH_BYTES // (load.size + 1)))):
-                await self._write_keys(sampler, batch)
                 written.update(batch)
+                await finish_despite_cancel(self._write_keys(sampler, batch))  # Or a late write would outlive the clean-up.
                 on_progress(len(written))
-        await self._wait_until_healthy()
 
     async def _write_keys(self, sampler: RequestSampler, keys: Iterable[str | bytes]) -> None:
         """Write the initial values of `keys`, with one pipeline per primary."""
@@ -124,7 +172,7 @@ class ExperimentCluster:
             if isinstance(reply, NodeReplyError):
                 raise ActionError(f"a node has refused {requests[0][0]}: {reply}")
 
-    async def apply_delays(self) -> None:
+    async def _apply_delays(self) -> None:
         """Give all nodes the `lag` and the `latency` of the plan's parameters."""
         for action in ("lag", "slow"):
             self._reset_delay(action, list(self._ids.values()))
@@ -197,7 +245,7 @@ class ExperimentCluster:
     async def heal(self) -> None:
         """End the faults of all steps, and bring back all nodes."""
         await self._perform_action("heal")
-        await self.apply_delays()
+        await self._apply_delays()
 
     async def _inject_fault(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """Inject the fault of `step` into `nodes`, and undo it after its duration, if it has one."""
@@ -248,6 +296,13 @@ class ExperimentCluster:
             for slots in find_owner_changes(before, self._monitor.sample).values():
                 self.moved_slots += slots
 
+    def _note_methods(self, output: str) -> None:
+        """Learn from the `output` of a command that has moved slots which methods it has used."""
+        self.methods.update(re.findall(r"\| (atomic|classic)\b", output))
+        if "continuing with the classic method" in output:
+            self.methods.add("classic")
+            self.notes.append("An atomic move failed, and continued key by key. To see the error, use method=atomic.")
+
     async def _balance(self) -> None:
         """Run the lab's balancer until it has finished. Raises: ActionError if it fails or takes too long."""
         balancer = self._lab.balancer
@@ -258,12 +313,15 @@ class ExperimentCluster:
         if balancer.has_failed or not balancer.has_finished:
             raise ActionError(f"the balancer has not finished: {balancer.text}")
         await self._perform_action("balance", state="off")
+        if balancer.moved_slot_count:
+            self.methods.add("atomic" if self._plan.server.has_atomic_migration else "classic")
+            self._note_methods("\n".join(balancer.remarks))
 
     # Waiting ----------------------------------------------------------------------------------------------------------
 
     async def wait_for_recovery(self) -> bool:
         """Wait until all slots are served, and none by a node that is still down. Return whether that has happened."""
-        faults = self._nodes.list_faults()
+        faults = self._lab.actions.describe()["faults"]
         down = [*faults["killed"], *faults["paused"], *faults["partitioned"]]
 
         def has_recovered() -> bool:

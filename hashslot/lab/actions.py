@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import shlex
+import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -71,6 +72,8 @@ class LabActions:
         self._access = access
         self.own_nodes = own_nodes
         self._connections = AsyncConnectionPool(access, is_admin=True)
+        self.on_admin_output: Callable[[str], None] | None = None
+        """Receives what each `hashslot cluster` command has printed, if it has succeeded."""
         self._activities: list[str] = []
         """The long steps that are in progress, as text."""
         self._actions: dict[str, Callable[..., Awaitable[str]]] = {}
@@ -287,20 +290,24 @@ class LabActions:
         args = (*args, *to_command_line_args(self._access))
         command, environment = build_hashslot_command(["cluster", *args, "--yes"])
         environment |= dict.fromkeys(AUTH_VARIABLES, self._access.password)
-        process = await asyncio.create_subprocess_exec(
-            *command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.PIPE,
-        )  # fmt: skip
-        try:
-            _, stderr = await process.communicate()
-        except asyncio.CancelledError:
-            if self.own_nodes is not None and process.returncode is None:  # Its cluster is about to be stopped.
-                process.kill()
-                await process.wait()
-            raise
+        with tempfile.TemporaryFile() as output:  # Unlike a pipe, it lets the command finish after this process has ended.
+            process = await asyncio.create_subprocess_exec(
+                *command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=asyncio.subprocess.PIPE
+            )
+            try:
+                _, stderr = await process.communicate()
+            except asyncio.CancelledError:
+                if self.own_nodes is not None and process.returncode is None:  # Its cluster is about to be stopped.
+                    process.kill()
+                    await process.wait()
+                raise
+            output.seek(0)
+            stdout = output.read()
         if process.returncode:
             last_line = stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
             raise ActionError(last_line or f"hashslot cluster {args[0]} exited with status {process.returncode}")
+        if self.on_admin_output is not None:
+            self.on_admin_output(b"\n".join([stdout, stderr]).decode("utf-8", "replace"))
         return shlex.join(["hashslot", "cluster", *args])
 
     async def _change_load(self, load: str) -> str:

@@ -136,10 +136,11 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
             unit.slot, unit.is_read, unit.began_s, unit.sent_s, time.monotonic(), is_served, node, unit.has_failed,
             unit.redirects,
         )  # fmt: skip
+        record.has_latency = is_served or unit.has_failed  # A refusal is quick because it does no work.
         if is_served and request[0].upper() in ("GET", b"GET"):
             record.is_hit = reply is not None
         if isinstance(unit, GeneratedUnit) and self.load.is_paced:
-            record.has_latency = unit.has_latency
+            record.has_latency &= unit.has_latency
             record.key = request[1]
             record.version = read_version(reply if unit.is_read else request[2])
         self._log.records.append(record)
@@ -282,6 +283,18 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         """Start sending `requests`, each of which has its key as its second argument. Their latency counts from now."""
         self._submit(list(map(build_unit, requests)), time.monotonic())
 
+    async def execute(self, requests: Iterable[Sequence[Any]]) -> list[Sequence[Any]]:
+        """Send `requests` instead of a load and without logging them, and return those that no node has served."""
+        unserved = []
+        on_finished = self.on_finished
+        self.on_finished = lambda unit, node, _: None if node else unserved.append(unit.requests[0])
+        try:
+            self.send_requests(requests)
+            await self.wait_until_idle()
+        finally:
+            self.on_finished = on_finished
+        return unserved
+
     def _submit(self, units: list[GeneratedUnit], due_s: float) -> None:
         """Start sending `units`, whose latency counts from `due_s`."""
         now_s = time.monotonic()
@@ -289,7 +302,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         self._pending_count += len(units)
         for unit in units:
             self._start_clock(unit, due_s, now_s)
-            if self._log is not None and load.is_paced and not unit.is_read:
+            if self._log is not None and load.is_paced and unit.requests[0][0] == "SET":
                 self._stamp_write(unit)
         if load.fanout > 1:
             for start in range(0, len(units), load.fanout):

@@ -63,6 +63,11 @@ MAX_EVENTS = 200
 class ClusterNotFoundError(Exception):
     """The address does not respond or is not a cluster node. The message is one line with a remedy."""
 
+    def __init__(self, problem: str) -> None:
+        """Describe the `problem`, and add the lab's remedy."""
+        super().__init__(f"{problem}. Run `hashslot lab` without an address to start a cluster.")
+        self.problem = problem
+
 
 class ClusterMonitor:
     """Keeps an up-to-date sample of the cluster that `entry` belongs to, and passes each new frame to `on_frame`."""
@@ -199,8 +204,7 @@ class ClusterMonitor:
             self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)
         if not self.sample.nodes:
             host, port = self._entry
-            message = f"{host}:{port} is not responding or is not a cluster node ({self._last_error})"
-            raise ClusterNotFoundError(f"{message}. Run `hashslot lab` without an address to start a cluster.")
+            raise ClusterNotFoundError(f"{host}:{port} is not responding or is not a cluster node ({self._last_error})")
         await self._poll_all_stats()
         self._update_members()
         self._load_generator.set_slot_owners(

@@ -140,12 +140,10 @@ class _PipelineConnection(asyncio.BufferedProtocol):
     async def _connect(self) -> None:
         """Open the connection, with TLS if that is configured."""
         options = self._lane.options
-        tls = options.access.tls
+        context = options.access.tls.context if options.access.tls else None
         try:
             async with asyncio.timeout(options.timeout_s):
-                await asyncio.get_running_loop().create_connection(
-                    lambda: self, *self._lane.address, ssl=tls and tls.context
-                )
+                await asyncio.get_running_loop().create_connection(lambda: self, *self._lane.address, ssl=context)
         except OSError:
             self.close()
 

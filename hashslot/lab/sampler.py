@@ -181,7 +181,7 @@ class RequestSampler:
             indexes = [index or choose(self._parts) for index in indexes]
         if load.hot:
             indexes = [choose(self._hot_indexes) if draw_fraction() < load.hot else index for index in indexes]
-        reads = self._reads
+        reads: Any = self._reads  # The stubs of msgspec lack `__copy__`, which is faster than `copy.copy`.
         writes = self._writes
         read_share = load.reads
         return [(reads if draw_fraction() < read_share else writes)[index].__copy__() for index in indexes]

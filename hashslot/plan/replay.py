@@ -263,7 +263,10 @@ class LogReplay(RetryingClient[ReplayUnit]):
                 self.stats.error_replies[str(error).partition(" ")[0]] += 1
         if unit.slot is not None:
             self.stats.by_node[sender] += unit.count
-        self._finish(unit, None if meaning else sender, None if meaning else replies[0])
+        if error is None:
+            self._finish(unit, sender, replies[0])
+        else:
+            self._finish(unit)
 
     def _give_up(self, unit: ReplayUnit) -> None:
         """Stop retrying the replayed requests in `unit`, and count them as errors."""
@@ -280,7 +283,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
     def _finish(self, unit: ReplayUnit, node: Address | None = None, reply: Any = None) -> None:
         """Mark the requests in `unit` as finished. Record their latency, unless they only load the initial data.
 
-        `node` has served them, and `reply` is its first reply.
+        `node` has served them without an error, and `reply` is its first reply.
         """
         self._pending -= 1
         if unit.count:

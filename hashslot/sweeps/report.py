@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from statistics import median
@@ -137,7 +138,7 @@ class Report:
         text = io.StringIO()
         writer = csv.DictWriter(text, list(dict.fromkeys(name for row in rows for name in row)), lineterminator="\n")
         writer.writeheader()
-        writer.writerows(rows)
+        writer.writerows({name: _escape_formula(value) for name, value in row.items()} for row in rows)
         return text.getvalue()
 
     def json_lines(self) -> str:
@@ -222,6 +223,12 @@ class Report:
 def collect_values(metric: str, runs: Iterable[ScenarioRun]) -> list[Any]:
     """Return the values of `metric` in those `runs` that have one."""
     return [value for run in runs if (value := run.figures.get(metric)) is not None]
+
+
+def _escape_formula(value: Any) -> Any:
+    """Return `value` with an apostrophe before it if it is text, other than a number, that a spreadsheet would evaluate."""
+    is_formula = isinstance(value, str) and value.startswith(("=", "+", "-", "@")) and not re.fullmatch(r"[+-][\d.]*", value)
+    return f"'{value}" if is_formula else value
 
 
 def _are_booleans(values: list[float]) -> bool:

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.defaults import AUTH_VARIABLES
+from hashslot.client.replies import parse_info_fields
 from hashslot.gossip.ids import Address
 from hashslot.local.interrupts import unblock_interrupts
 from hashslot.local.launching.launch_options import LaunchOptions
@@ -60,7 +61,7 @@ class _ForeignNode:
     def start(self, options: Sequence[str] = ()) -> None:
         """Start the server with the further arguments `options`. A new node is waited for, to learn its ID.
 
-        Raises: NotStarted if a new node exits or does not respond.
+        Raises: NotStarted if a new node exits, does not respond, or is not the process that was started.
         """
         with self.log.open("ab") as log:
             self._process = subprocess.Popen([*self.command, *options], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
@@ -73,11 +74,22 @@ class _ForeignNode:
             self.id = self._fetch_id()
 
     def _fetch_id(self) -> str:
-        """Return the reply to CLUSTER MYID, or "" if the node is not ready."""
+        """Return the reply to CLUSTER MYID, or "" if the node is not ready.
+
+        Raises: NotStarted if the server is another process than the one that was started, which signals would not reach.
+        """
         with suppress(OSError), closing(BlockingConnection(self.address.ip, self.address.port, timeout_s=1.0)) as connection:
-            (reply,) = connection.execute_all([("CLUSTER", "MYID")])
-            if isinstance(reply, bytes):
-                return reply.decode()
+            node_id, info = connection.execute_all([("CLUSTER", "MYID"), ("INFO", "server")])
+            if not isinstance(node_id, bytes):
+                return ""
+            if parse_info_fields(info).get("process_id", str(self.pid)) == str(self.pid):
+                return node_id.decode()
+            with suppress(OSError):
+                connection.execute_all([("SHUTDOWN", "NOSAVE")])
+            raise NotStarted(
+                f"{self.command[0]} runs the server as another process, which could not be killed or paused. "
+                "In a script, start the server with `exec`."
+            )
         return ""
 
     def send_signal(self, number: int) -> None:

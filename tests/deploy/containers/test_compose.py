@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from hashslot import experiment
 from tests.deploy.containers.compose import INSTALL
 from tests.support.tools import IN_CI, skip_or_fail
 
@@ -96,6 +97,15 @@ def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: ComposeClus
         assert {(node.host, node.port) for node in cluster.get_nodes()} == {(HOST, port) for port in PORTS}
         assert len(cluster.get_primaries()) == len(cluster.get_replicas()) == 3
         assert cluster.cluster_info(target_nodes=cluster.get_random_node())["cluster_state"] == "ok"
+
+
+def test_experiment_measures_the_cluster_and_leaves_its_keys_alone(nodes: ComposeCluster) -> None:
+    with connect_from_host() as cluster:
+        cluster.set("kept", "mine")
+        keys = set(cluster.scan_iter())
+        (row,) = experiment.run("capacity", cluster=f"{HOST}:7000", yes=True, keys=1000, writes=10, lasts="1s").rows()
+        assert row["throughput"] > 0 and (row["shards"], row["lost"]) == (3, 0)
+        assert set(cluster.scan_iter()) == keys and cluster.get("kept") == "mine"
 
 
 def test_another_container_reaches_the_same_cluster(nodes: ComposeCluster, client_image: str) -> None:

@@ -5,7 +5,7 @@ from hashslot.experiments.phases import TimeSpan
 from hashslot.experiments.results import summarize_run
 from hashslot.lab.request_log import RequestLog, RequestRecord
 
-GROUPS = ["p1", "p2"]
+GROUPS = [("p1",), ("p2",)]
 """Slot 0 is on p1, and slot 1 on p2."""
 METADATA = {"server_version": "Valkey 9.1.0", "machine": "a laptop", "cores": 2}
 

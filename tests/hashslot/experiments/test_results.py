@@ -201,6 +201,19 @@ def test_chart_names_its_series_and_its_limit(report, figure, label):
     assert "Valkey 9.1.0 on 2 cores, seeds 1 to 3; limited by the generator" in texts
 
 
+def test_csv_has_no_cell_that_a_spreadsheet_would_evaluate():
+    run = summarize(make_load(), parameters={"keys": "=1+1.csv", "limit_setting": "-1"})
+    (row,) = csv.DictReader(experiment.Report(load_experiment("steady"), [run]).csv().splitlines())
+    assert (row["keys"], row["limit_setting"]) == ("'=1+1.csv", "-1")
+
+
+def test_run_without_steps_lists_its_outages():
+    assert summarize(make_load(paused=(1, 1.5), dead=(8, 99))).notes == [
+        "Outage of 500 ms for slots of p1, at 1.0 s (00:00:01 UTC).",
+        "Outage of at least 2,990 ms for slots of p1, at 8.0 s (00:00:08 UTC).",
+    ]
+
+
 def test_chart_of_an_unmeasured_metric_is_refused(report):
     with pytest.raises(experiment.ScenarioError, match="No run has measured hit-percent"):
         report.svg("hit-percent")

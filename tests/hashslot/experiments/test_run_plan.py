@@ -10,6 +10,7 @@ from hashslot.experiments import cli, sweep
 from hashslot.experiments.catalog import load_experiment
 from hashslot.experiments.metrics import METRIC_LABELS
 from hashslot.experiments.parameters import DEFAULTS
+from hashslot.experiments.provenance import list_caveats
 from hashslot.experiments.schedule import STEP_OPTIONS
 from hashslot.lab.definitions import CACHE_LOAD
 from hashslot.local.remote_control.server_programs import HASHSLOT, parse_server_version
@@ -63,6 +64,8 @@ def plan(source, **parameters):
         ("steady rate=fast", "rate=fast"),
         ("capacity fanout=4", "fanout needs a fixed rate"),
         ("steady log=a.log depth=4", "depth does not apply"),
+        ("steady --tls", "only to a running cluster"),
+        ("steady cluster=nowhere:port", "Invalid cluster"),
         ("steady rate=0", "rate must be at least 1"),
         ("steady rate=100000 lasts=5min", "3,000,000 requests"),
         ("steady reads=80", "reads must be between 0 and 1"),
@@ -143,6 +146,27 @@ def test_runs_that_are_compared_get_the_same_share_of_a_core(monkeypatch):
 
 def test_size_of_one_megabyte_is_accepted():
     assert plan("steady", size="1mb", keys=10)[0].load.size == 1 << 20
+
+
+@pytest.mark.parametrize(
+    ("source", "parameters", "file_system", "text"),
+    [
+        ("steady", {"appendfsync": "always"}, "tmpfs", "fsync costs nothing"),
+        ("steady", {"appendfsync": "always"}, "ext4", ""),
+        ("steady", {}, "tmpfs", ""),
+        ("failover", {"fault": "restart"}, "ext4", "came back empty"),
+        ("failover", {"fault": "restart", "appendonly": "yes"}, "ext4", ""),
+        ("failover", {"node_timeout": 100}, "ext4", "node timeout of 300 ms"),
+        ("failover", {"node_timeout": 100, "server": "old"}, "ext4", ""),
+    ],
+)
+def test_condition_that_changes_the_conclusion_gets_a_note(source, parameters, file_system, text):
+    notes = list_caveats(plan(source, **parameters)[0], file_system)
+    assert [text in note for note in notes] == ([True] if text else [])
+
+
+def test_timeout_option_is_a_setting_without_a_running_cluster():
+    assert 'timeout = "5"' in CliRunner().invoke(cli.experiment, ["steady", "--timeout", "5", "--show"]).output
 
 
 def test_hosts_have_the_simulators_names_and_zones():

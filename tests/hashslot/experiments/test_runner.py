@@ -4,6 +4,7 @@ import asyncio
 import csv
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -16,9 +17,11 @@ from hashslot import experiment
 from hashslot.cluster.slots import key_slot
 from hashslot.experiments.phases import MIN_OUTAGE_S
 from hashslot.lab.recording import read_frames
+from hashslot.lab.sampler import KeyNaming
 from tests.support.manual import shell_blocks
 from tests.support.planted_faults import LOST_WRITES, PAUSE_MS, PlantedPause, lose_writes
 from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 from tests.support.tools import INSTALL, find, skip_or_fail
 
 pytestmark = pytest.mark.real
@@ -105,10 +108,65 @@ def test_classic_migration_moves_as_many_keys_at_once_as_the_pipeline_says():
             until(lambda: client.execute_command("CLUSTER COUNTKEYSINSLOT", slot) == 0, "the move", timeout_s=120)
             calls.append(client.info("commandstats")["cmdstat_migrate"]["calls"])
 
-    slot = min(key_slot(b"tag %d" % number) for number in range(10))
+    slot = min(key_slot(KeyNaming(seed=1).scatter(f"tag {number}").encode()) for number in range(10))
     steps = [{"move-slot": slot, "to": "p2"}, {"call": count_migrations}]
     row = run_once(steps, shards=2, replicas=0, tags=1, writes=0, method="classic", pipeline=5)
     assert (row["keys_moved"], calls) == (100, [20])
+    assert row["method_used"] == "classic"
+
+
+def test_report_says_that_auto_has_compared_two_methods():
+    steps = [{"at": 200, "move-slot": "0-9", "to": "p2"}]
+    report = experiment.run(steps, server=["hashslot", find_server("redis")], shards=2, replicas=0, **SHORT | SMALL)
+    assert [row["method_used"] for row in report.rows()] == ["atomic", "classic"]
+    assert "different methods" in report.notes[0] and "(classic)" in report.svg()
+
+
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_full_load_keeps_a_throttled_node_at_its_share(kind):
+    row = run_once("capacity", server=find_server(kind), shards=2, rate="max", node_cpu="3%", skew=3, lasts="2s")
+    assert (row["errors"], row["hit_percent"]) == (0, 100) and row["busiest_percent"] > 80
+    assert row["node_cpu_percent"] < 6 and "3% of a core" in row["notes"]
+
+
+def test_throttled_nodes_are_not_failed_over_but_a_paused_one_is():
+    roles = []
+
+    def read_roles(hosts):
+        roles.append([redis.Redis(port=hosts[name].port).role()[0] for name in ("r1", "r2", "r3")])
+
+    steps = [
+        {"at": 0, "command": ["EVAL", "for i = 1, 2e7 do end", 0], "to": "p2"},  # Many seconds at this share.
+        {"at": "4s", "call": read_roles},
+        {"at": "5s", "pause": "p1"},
+    ]
+    row = run_once(steps, rate="max", node_cpu="2%", node_timeout="2s")
+    assert roles == [[b"slave"] * 3] and row["during3_outage_ms"] > 1000 and row["recovered"]
+
+
+def test_script_that_does_not_exec_its_server_is_refused_and_leaves_none(tmp_path):
+    path = tmp_path / "wrapper"
+    path.write_text(f'#!/bin/sh\n{find_server("valkey")} "$@" &\necho $! > {tmp_path}/pid\nwait\n')
+    path.chmod(0o755)
+    with pytest.raises(experiment.ScenarioError, match="with `exec`"):
+        run_once("failover", server=path)
+    pid = int((tmp_path / "pid").read_text())
+    until(lambda: not psutil.pid_exists(pid) or not is_alive(psutil.Process(pid)), "the end of the server")
+
+
+def test_refused_requests_of_a_log_are_errors(tmp_path):
+    path = tmp_path / "shop.log"
+    path.write_text("".join(f'{1700000000 + n / 200:.6f} [0 127.0.0.1:5] "SET" "a" "1"\n' for n in range(100)))
+    row = run_once("steady", log=path, shards=1, replicas=0, writes=0, maxmemory=1, lasts="1s")
+    assert (row["throughput"], row["p99_ms"]) == (0, None) and row["errors"] > 0 and "these errors: OOM." in row["notes"]
+
+
+def test_command_in_a_result_repeats_its_run(tmp_path):
+    row = run_once("failover", fault="planned", shards=1, before=200, save="", seed=7)
+    subprocess.run([sys.executable, "-m", *shlex.split(row["command"]), "-o", tmp_path / "again.jsonl"], check=True)
+    again = json.loads((tmp_path / "again.jsonl").read_text().splitlines()[0])
+    assert all(again[name] == row[name] for name in ("experiment", "steps", "settings", "seed", "command"))
+    assert json.loads(again["steps"]) == [{"at": 200, "failover": "r1"}] and again["intervals"]
 
 
 def test_faults_with_a_duration_end():
@@ -156,6 +214,12 @@ def test_tutorials_comparison_runs_as_printed(tmp_path):
     assert "p99 latency" in (tmp_path / "resharding.svg").read_text()
 
 
+def test_readmes_scaling_chart_runs_as_printed(tmp_path):
+    (block,) = (each for each in shell_blocks("README.md") if each.marker == "measure")
+    subprocess.run([sys.executable, "-m", *block.text.split()], cwd=tmp_path, check=True)
+    assert ">ideal<" in (tmp_path / "scaling.svg").read_text()
+
+
 def is_alive(process):
     try:
         return process.status() != psutil.STATUS_ZOMBIE
@@ -168,7 +232,7 @@ def is_alive(process):
     [("hashslot", os.killpg, signal.SIGINT), ("valkey", os.killpg, signal.SIGINT), ("valkey", os.kill, signal.SIGKILL)],
 )
 def test_interrupted_run_leaves_no_process_or_file(tmp_path, kind, send, number):
-    (tmp_path / "a.toml").write_text("shards = 1\nlasts = '5min'\n[[steps]]\npause = 'r1'")
+    (tmp_path / "a.toml").write_text("shards = 1\nnode-cpu = '2%'\nrate = 'max'\nlasts = '5min'\n[[steps]]\npause = 'r1'")
     temporary = tmp_path / "tmp"
     temporary.mkdir()
     command = [*HASHSLOT, "experiment", tmp_path / "a.toml", f"server={find_server(kind)}"]
@@ -189,6 +253,31 @@ def test_interrupted_run_leaves_no_process_or_file(tmp_path, kind, send, number)
     assert "Traceback" not in errors and process.returncode in (130, -signal.SIGKILL)
     until(lambda: not any(map(is_alive, children)), "the end of all nodes")
     assert list(temporary.rglob("node.log")) == []
+
+
+def test_throttle_resumes_its_node_when_the_controlling_program_is_killed():
+    controller = """if 1:
+        import asyncio, sys
+        from hashslot.experiments.throttle import CpuThrottle
+        throttle = CpuThrottle(0.01, 15)
+        asyncio.run(throttle.set_nodes({int(sys.argv[1]): int(sys.argv[2])}))
+        sys.stdin.read()
+    """
+    with start("valkey") as server, redis.Redis(port=server.port) as client:
+        node = psutil.Process(client.info()["process_id"])
+        with psutil.Popen(
+            [sys.executable, "-c", controller, str(node.pid), str(server.port)], stdin=subprocess.PIPE
+        ) as process:
+
+            def work_until_stopped():
+                client.eval("for i = 1, 1e6 do end", 0)
+                return any(node.status() == psutil.STATUS_STOPPED for _ in range(100))
+
+            until(work_until_stopped, "a stop", timeout_s=60)
+            (throttle,) = process.children()
+            process.kill()
+        until(lambda: not is_alive(throttle), "the end of the throttle")
+        assert node.status() != psutil.STATUS_STOPPED and client.ping()
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "valkey"])
