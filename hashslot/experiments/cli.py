@@ -108,7 +108,7 @@ def experiment(access: ConnectOptions, scenario: str | None, assignments: tuple[
       hashslot experiment add-shard method=atomic,classic rate=5000 -o latency.svg
       hashslot experiment failover server=hashslot,valkey-server node-timeout=1s,5s --out runs.csv
       hashslot experiment steady appendfsync=everysec,always --seeds 3
-      hashslot experiment failover fault=planned cluster=10.0.0.5:7000
+      hashslot experiment failover fault=planned cluster=HOST:PORT
       hashslot experiment mine.toml                          run your own (docs/experiments.md)
 
     Every combination of parameter values is run with every seed. Durations are in ms unless they have a unit.

@@ -44,7 +44,7 @@ export class Controls {
     });
     onSubmit("move-form", (button, fields) => this.send(button, { action: "move-slot", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
     onSubmit("load-form", (button, fields) => {
-      const kept = [["keys", this.load.key_source], ["replica-reads", this.load.replica_reads], ["local-cache", this.load.local_cache], ["fanout", this.load.fanout]];
+      const kept = [["keys", this.load.key_source], ["replica-reads", this.load.replica_reads], ["local-cache", this.load.local_cache], ["fanout", this.load.fanout], ["connections", this.load.connections], ["depth", this.load.depth]];
       const pairs = [...fields, ...kept].filter(([, value]) => value);
       this.send(button, { action: "load", load: pairs.map((pair) => pair.join("=")).join(",") });
     });
