@@ -63,7 +63,7 @@ def list_caveats(plan: ExperimentPlan, file_system: str) -> list[str]:
     if share := plan.parameters["node_cpu"]:
         notes.append(
             f"Each node had {100 * share:g}% of a core (node-cpu). It was stopped for up to {1000 * MAX_STOP_S:g} ms at a "
-            "time, which the latencies include."
+            "time, which latencies and outages include."
         )
     is_persistent = plan.settings["appendonly"].lower() == "yes" or plan.settings["save"].strip('"')
     if is_persistent and file_system in _MEMORY_FILE_SYSTEMS:

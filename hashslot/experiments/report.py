@@ -23,7 +23,7 @@ from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.lab.load_spec import MAX_RATE
 from hashslot.simulation.values import ScenarioError, format_name, format_value, normalize_name, resolve_name
-from hashslot.sweeps.report import Report, collect_values, compute_spread, format_legend_value
+from hashslot.sweeps.report import Report, collect_values, compute_spread, format_legend_value, shorten_large_rates
 from hashslot.sweeps.scenario import ScenarioRun
 
 _TOTAL_LABELS = {"slots_moved": "slots moved", "keys_moved": "keys moved", "memory_mb": "memory of the largest node, MB"}
@@ -39,7 +39,12 @@ _CHARTS_OF_FULL_LOAD = {
 """The default charts that another replaces if rate=max."""
 _UNEVEN_LOAD = ("skew", "tags", "split", "hot")
 """Runs that differ only in these parameters share an ideal line."""
-_AXIS_LABELS = {"rate": "requests per second", "node_cpu": "share of a core for each node", "depth": "requests per pipeline"}
+_AXIS_LABELS = {
+    "shards": "shards",
+    "rate": "requests per second",
+    "node_cpu": "share of a core for each node",
+    "depth": "requests per pipeline",
+}
 _LOWER_BOUND = ">"
 _WITHIN_SPREAD = "~"
 _MARK_MEANINGS = {
@@ -295,7 +300,7 @@ class ExperimentReport(Report):
             parts.append(" ".join(fixed))
         return f"{self.scenario.question}\n{'; '.join(parts)}"
 
-    def _list_reference_lines(self, metric: str, x: str) -> list[ChartLine]:
+    def _list_reference_lines(self, metric: str, x: str, unit: int) -> list[ChartLine]:
         """Return the ideal lines for a full load's throughput over the shards: proportional to the smallest cluster's."""
         if (metric, x) != ("throughput", "shards") or not self._has_full_load:
             return []
@@ -308,7 +313,7 @@ class ExperimentReport(Report):
                 smallest.setdefault(legend, runs)
         lines = []
         for legend, runs in smallest.items():
-            per_shard = median(collect_values(metric, runs)) / counts[0]
+            per_shard = median(collect_values(metric, runs)) / counts[0] / unit
             ends = {count: count * per_shard for count in (counts[0], counts[-1])}
             lines.append(ChartLine(legend, [(count, ideal, ideal, ideal) for count, ideal in ends.items()]))
         return lines
@@ -328,24 +333,29 @@ class ExperimentReport(Report):
 
     def _draw_over_time(self, title: str, metric: str) -> str:
         """Return a chart with a line for each run, and a bar for each phase during an event."""
+        label, unit = shorten_large_rates(_LABELS[metric], collect_values(metric, self.runs))
         series = [
             TimedLine(
                 self._name_series([run.parameters[name] for name in self.swept]),
-                [(span.start_s + span.length_s / 2, metrics[metric]) for span, metrics in run.intervals.items()],
+                [
+                    (span.start_s + span.length_s / 2, _divide(metrics[metric], unit))
+                    for span, metrics in run.intervals.items()
+                ],
                 [(span.start_s, span.end_s) for span in run.phases if span.name.startswith("during")],
             )
             for run in self._measured
         ]
-        return draw_time_chart(title, _LABELS[metric], "during", series)
+        return draw_time_chart(title, label, "during", series)
 
     def _draw_by_phase(self, title: str, metric: str) -> str:
         """Return a bar chart of the median and the range of `metric` in each phase."""
         phases = self._list_phase_names()
+        label, unit = shorten_large_rates(_LABELS[metric], collect_values(metric, self.runs))
         bars = {}
         for key, runs in self._group_runs().items():
             columns = [collect_values(f"{phase}_{metric}", runs) for phase in phases]
-            bars[self._name_series(key)] = [compute_spread(values) if values else None for values in columns]
-        return draw_bar_chart(title, "phase", _LABELS[metric], phases, bars)
+            bars[self._name_series(key)] = [compute_spread(values, unit) if values else None for values in columns]
+        return draw_bar_chart(title, "phase", label, phases, bars)
 
 
 def _is_lower_bound(run: ScenarioRun, metric: str, prefix: str) -> bool:
@@ -359,6 +369,11 @@ def _is_within_spread(values: list[float], others: list[float]) -> bool:
     if min(len(values), len(others)) < 2 or format_value(median(values)) == format_value(median(others)):
         return False
     return min(values) <= max(others) and min(others) <= max(values)
+
+
+def _divide(value: float | None, unit: int) -> float | None:
+    """Return `value` in `unit`, or None if it was not measured."""
+    return None if value is None else value / unit
 
 
 def _wrap_line(text: str) -> str:

@@ -300,10 +300,11 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         now_s = time.monotonic()
         load = self.load
         self._pending_count += len(units)
-        for unit in units:
-            self._start_clock(unit, due_s, now_s)
-            if self._log is not None and load.is_paced and unit.requests[0][0] == "SET":
-                self._stamp_write(unit)
+        units = [self._start_clock(unit, due_s, now_s) for unit in units]
+        if self._log is not None and load.is_paced:
+            for unit in units:
+                if unit.requests[0][0] == "SET":
+                    self._stamp_write(unit)
         if load.fanout > 1:
             for start in range(0, len(units), load.fanout):
                 members = units[start : start + load.fanout]
@@ -318,11 +319,9 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
             self._count_reads(len(cached), 0)
         self._send(units)
 
-    def _start_clock(self, unit: GeneratedUnit, due_s: float, sent_s: float) -> None:
-        """Make the latency of `unit` count from `due_s`, and its timeout from `sent_s`."""
-        unit.began_s = due_s
-        unit.sent_s = sent_s
-        unit.retry_until_s = sent_s + self._timeout_s
+    def _start_clock(self, unit: GeneratedUnit, due_s: float, sent_s: float) -> GeneratedUnit:
+        """Return a copy of the shared `unit` whose latency counts from `due_s`, and its timeout from `sent_s`."""
+        return replace(unit, began_s=due_s, sent_s=sent_s, retry_until_s=sent_s + self._timeout_s)
 
     def _stamp_write(self, unit: GeneratedUnit) -> None:
         """Give the value of the SET in `unit` the next version, by which a stale read is recognized."""
@@ -434,9 +433,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
             self._finish_together(sender, units, replies, sent_s)
             return
         for unit, reply in zip(units, replies, strict=True):
-            if not unit.began_s:
-                self._start_clock(unit, sent_s, sent_s)
-            self._handle_replies(unit, (reply,), sender)
+            self._handle_replies(unit if unit.began_s else self._start_clock(unit, sent_s, sent_s), (reply,), sender)
 
     def _finish_together(self, node: Address | None, units: list[GeneratedUnit], replies: list[Any], sent_s: float) -> None:
         """Count `units` as served by `node` at their first attempt. In the log, the first of them stands for all."""
@@ -457,10 +454,10 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
     def _handle_unanswered(self, address: Address, units: list[GeneratedUnit], sent_s: float) -> None:
         """Retry `units`, which the node at `address` has not answered. `sent_s` is 0 if they were never sent."""
         for unit in units:
-            if not unit.began_s and sent_s:
-                self._start_clock(unit, sent_s, sent_s)
             if unit.began_s:
                 self._handle_failure(unit, address)
+            elif sent_s:
+                self._handle_failure(self._start_clock(unit, sent_s, sent_s), address)
             else:
                 self._pending_count -= 1  # It was only drawn in advance.
 

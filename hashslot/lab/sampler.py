@@ -1,7 +1,7 @@
 """Names the keys of a load, and draws its requests. No I/O.
 
-Encoding a request and hashing its key take longer than a node needs to serve it. So each request is prepared once, and a
-draw only copies it.
+Encoding a request and hashing its key take longer than a node needs to serve it. So each request is prepared once, and all
+its draws share it.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class FanOut(Struct, gc=False):
 
 
 class GeneratedUnit(RequestUnit, kw_only=True, gc=False):
-    """One generated request, with its encoding `data`. Its `began_s` is 0 for as long as it has no due time."""
+    """One generated request, with its encoding `data`. While `began_s` is 0, it is shared, and must not change."""
 
     data: bytes
     fan_out: FanOut | None = None
@@ -181,10 +181,10 @@ class RequestSampler:
             indexes = [index or choose(self._parts) for index in indexes]
         if load.hot:
             indexes = [choose(self._hot_indexes) if draw_fraction() < load.hot else index for index in indexes]
-        reads: Any = self._reads  # The stubs of msgspec lack `__copy__`, which is faster than `copy.copy`.
+        reads = self._reads
         writes = self._writes
         read_share = load.reads
-        return [(reads if draw_fraction() < read_share else writes)[index].__copy__() for index in indexes]
+        return [(reads if draw_fraction() < read_share else writes)[index] for index in indexes]
 
     def build_write(self, key: str | bytes) -> tuple[str | bytes | int, ...]:
         """Return the arguments of the SET that writes `key`."""

@@ -20,6 +20,7 @@ from hashslot.sweeps.scenario import Scenario, ScenarioRun
 
 _MIN_MS_FOR_SECONDS = 2000
 """An axis in milliseconds that reaches this value is drawn in seconds."""
+_MIN_RATE_FOR_THOUSANDS = 50_000
 
 
 @with_old_names
@@ -183,12 +184,12 @@ class Report:
                 ChartLine(name, [(at / x_unit, low, middle, high) for at, (low, middle, high) in sorted(row.items())])
                 for name, row in summaries.items()
             ]
-            return draw_line_chart(title, x_label, y_label, lines + self._list_reference_lines(metric, x))
+            return draw_line_chart(title, x_label, y_label, lines + self._list_reference_lines(metric, x, y_unit))
         bars = {name: [row.get(at) for at in xs] for name, row in summaries.items()}
         return draw_bar_chart(title, self._format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
 
-    def _list_reference_lines(self, metric: str, x: str) -> list[ChartLine]:
-        """Return the calculated lines to draw beside `metric` over the parameter `x`. A simulation has none."""
+    def _list_reference_lines(self, metric: str, x: str, unit: int) -> list[ChartLine]:
+        """Return the calculated lines to draw beside `metric`, in `unit`, over the parameter `x`. A simulation has none."""
         return []
 
     def _format_label(self, name: str) -> str:
@@ -248,6 +249,13 @@ def _choose_unit(label: str, values: list[float]) -> tuple[str, int]:
     """Return the axis `label` in a unit that suits `values`, and the number to divide them by."""
     if label.endswith(", ms") and max(values) >= _MIN_MS_FOR_SECONDS:
         return f"{label.removesuffix('ms')}s", 1000
+    return shorten_large_rates(label, values)
+
+
+def shorten_large_rates(label: str, values: list[float]) -> tuple[str, int]:
+    """Return the axis `label` and a divisor for `values`, which is 1000 for rates whose ticks would touch the label."""
+    if label.endswith("served per second") and max(values, default=0) >= _MIN_RATE_FOR_THOUSANDS:
+        return f"{label}, thousands", 1000
     return label, 1
 
 

@@ -154,7 +154,7 @@ def test_chart_of_the_capacity_has_one_ideal_line_and_names_the_fixed_parameters
         for skew in (0, 1.2)
     ]
     report = experiment.Report(load_experiment("capacity"), runs)
-    (line,) = report._list_reference_lines("throughput", "shards")
+    (line,) = report._list_reference_lines("throughput", "shards", 1)
     assert [point[:2] for point in line.points] == [(2, 200), (6, 600)]
     assert ">ideal<" in report.svg() and "node-cpu=5% rate=max" in report.svg()
 
