@@ -23,8 +23,8 @@ _STILL_FAILING = (
     "that happens if the replicas lag, or if a failover leaves too few of them."
 )
 _GENERATOR_IS_BUSIER = (
-    "The load generator used more CPU time than the busiest node, so the latencies are mostly its own. To load the nodes, "
-    "set node-cpu."
+    "The load generator used more CPU time than the busiest node, so the usual latency says more about it than about the "
+    "servers."
 )
 _MAX_LISTED_OUTAGES = 20
 _INTERVAL_S = 0.25

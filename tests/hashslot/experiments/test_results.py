@@ -121,7 +121,7 @@ def test_record_of_a_pipeline_counts_for_all_its_requests():
 
 
 def test_note_says_that_the_generator_was_busier_than_the_nodes():
-    assert "mostly its own" in summarize(make_load(), cpu=use_cpu(0.9, 0.1)).figures["notes"]
+    assert "more CPU time than the busiest node" in summarize(make_load(), cpu=use_cpu(0.9, 0.1)).figures["notes"]
 
 
 def find_row(runs, label, name="steady"):
