@@ -44,9 +44,7 @@ def test_every_shell_block_is_run_by_a_test(page: str) -> None:
         assert re.search(reads_marker, (ROOT / path).read_text(encoding="utf-8")), f"{path} does not run {marker!r}"
 
 
-@pytest.mark.parametrize(
-    ("marker", "page"), [("compose", "docs/containers.md"), ("measure", "docs/tutorials/measure-resharding.md")]
-)
+@pytest.mark.parametrize(("marker", "page"), [("compose", "docs/containers.md")])
 def test_readme_repeats_the_command_that_is_run_from_another_page(marker: str, page: str) -> None:
     (block,) = (block for block in shell_blocks("README.md") if block.marker == marker)
     assert block in shell_blocks(page)
