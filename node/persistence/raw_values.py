@@ -4,7 +4,7 @@ Only the framing of a value is parsed, so a value of any module can be read. A l
 comes in pieces, each of which is a valid value of the same type. A value that refers to a table of its file is decoded and
 encoded again, because its bytes mean nothing elsewhere.
 
-On request, the native engine collects the keys that it can read in a `RawKeyTable`. `list_records` defines what a table means.
+On request, the native engine collects the keys that it can read in a `RawKeyTable`, whose meaning `list_records` defines.
 """
 
 from __future__ import annotations

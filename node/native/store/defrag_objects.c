@@ -7,6 +7,9 @@
 
 enum { OBJECT_COST = 2, TREE_LEAF_COST = 4, BYTES_PER_COST = 256 };
 
+/* Moving an object depends on CPython's layout. Before raising this, check that in the new version's source. */
+enum { FIRST_UNCHECKED_PYTHON = 0x030f0000 };
+
 static PyTypeObject *graph_type;
 static ChildVisitor visit_graph;
 
@@ -231,6 +234,7 @@ bool defrag_child(ObjectWalk *walk, PyObject **reference, int depth) {
 }
 
 bool defrag_value(ObjectWalk *walk, PyObject **reference, bool resumes) {
+    if (PY_VERSION_HEX >= FIRST_UNCHECKED_PYTHON) return true;
     if (!resumes) *walk = (ObjectWalk){.budget = walk->budget};
     if (walk->budget <= 0) return false;
     bool is_first_step = !walk->has_begun;
