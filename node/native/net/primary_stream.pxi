@@ -129,10 +129,22 @@ cdef class PrimaryStream:
             incoming.write(data[:size])
             self.has_tls_ended = not read_records(self.tls, incoming, self.session, self.tls.WANT_READ, read_size, parts)
         finally:
-            self.tls.release_buffers()
+            if incoming.pending or self.tls.outgoing.pending:
+                self.tls.release_buffers()
         cdef bytes plaintext = b"".join(parts)
         memcpy(data, PyBytes_AS_STRING(plaintext), len(plaintext))
         return len(plaintext)
+
+    cdef bytes encrypt(self, bytes data):
+        """Return the bytes to send for the short `data`, like `TlsSession.encrypt`."""
+        if self.tls.pending_output:
+            return self.tls.encrypt(data)
+        try:
+            self.session.write(data)
+            return self.tls.outgoing.read()
+        except BaseException:
+            self.tls.release_buffers()
+            raise
 
     cdef object enter_python(self):
         """Prepare for a call of the connection, and return it."""
@@ -197,6 +209,6 @@ cdef class PrimaryStream:
             args += b"SYNC", b"%d" % link
         data = encode_request(args)
         if self.tls is not None:
-            data = self.tls.encrypt(data)
+            data = self.encrypt(data)
         self.transport.write(data)
         return 0

@@ -57,7 +57,8 @@ class TlsSession:
         self.error: ssl.SSLError | None = None
         """The error that ended reading, if any."""
         self._detached = False
-        self._pending_output = b""
+        self.pending_output = b""
+        """What `take_pending_output` would return."""
 
     def decrypt(self, data: bytes) -> bytes:
         """Process bytes from the peer, including the handshake, and return the plaintext that they complete.
@@ -87,7 +88,7 @@ class TlsSession:
     def encrypt(self, data: bytes | bytearray | memoryview[Any]) -> bytes:
         """Encrypt `data` and return the bytes to send, preceded by any pending protocol output."""
         view, offset = memoryview(data), 0
-        chunks = [self.take_pending_output()] if self._pending_output else []
+        chunks = [self.take_pending_output()] if self.pending_output else []
         try:
             while offset < len(view):
                 offset += self.session.write(view[offset : offset + _ENCRYPT_MAX_BYTES])
@@ -105,11 +106,11 @@ class TlsSession:
         if self.incoming.pending:
             self.incoming.read()
         if self.outgoing.pending:
-            self._pending_output += self.outgoing.read()
+            self.pending_output += self.outgoing.read()
 
     def take_pending_output(self) -> bytes:
         """Remove and return the bytes that TLS itself needs to send: handshake messages, key updates and alerts."""
-        output, self._pending_output = self._pending_output, b""
+        output, self.pending_output = self.pending_output, b""
         return output
 
     def detach(self) -> None:
