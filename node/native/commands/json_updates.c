@@ -129,7 +129,8 @@ static int json_mset_command(Call *call, Request *r) {
     for (int i = 1; i < r->argc; i += 3) {
         enum { STAGED_COPIES_MAX = 64 }; /* the journal keeps every version of a document */
 
-        if ((repeats && (reshapes || i > 3 * STAGED_COPIES_MAX))
+        bool may_filter = i > 1 && memchr(r->argv[i + 1].data, '?', r->argv[i + 1].size); /* which depends on values */
+        if ((repeats && (reshapes || may_filter || i > 3 * STAGED_COPIES_MAX))
             || set_value(call, r, i, SET_ALWAYS, "json.mset", &reshapes) < 0)
             return journal_end(DECLINED);
     }

@@ -118,6 +118,13 @@ def test_generated_paths_give_the_same_results(form: str) -> None:
     assert engines.served.total() > 100 and ("large" in form or min(engines.served.values()) > 0)
 
 
+def test_filter_of_json_mset_does_not_see_an_earlier_write_of_the_same_request() -> None:
+    engines = ValueComparison()
+    store(engines, b"k", {"a": 1}, is_open=False)
+    engines.run(b"JSON.MSET", b"k", b"$.a", b"2", b"k", b"$[?(@==2)]", b"3")
+    engines.compare(b"k", "a filter after a write")
+
+
 def test_escapes_and_brackets_in_strings_are_skipped_at_every_offset() -> None:
     engines, rng = ValueComparison(), seeded_random("json strings")
     for _ in range(500):
