@@ -34,9 +34,9 @@ from hashslot.plan.columns import (
 from hashslot.plan.operations import find_command
 from hashslot.plan.records import KeyCount, PlanError, StoredKey, TracedRequest, format_key
 
-_KEY_COLUMNS = (*KEY_COLUMNS, "anonymized key", "cache key", "object", "object id", "obj id")
-_COUNT_COLUMNS = (*COUNT_COLUMNS, "op count")
-_SIZE_COLUMNS = (*SIZE_COLUMNS, "value size", "value bytes", "object size", "obj size")
+_OTHER_KEY_COLUMNS = ("anonymized key", "cache key", "object", "object id", "obj id")
+_OTHER_COUNT_COLUMNS = ("op count",)
+_OTHER_SIZE_COLUMNS = ("value size", "value bytes", "object size", "obj size")
 _OPERATION_COLUMNS = ("op", "operation", "command", "cmd", "method")
 _TIME_COLUMN = re.compile(r"(op |request |clock )?(time|timestamp|ts|datetime)( \(?[mun]?s\)?)?")
 
@@ -52,6 +52,8 @@ _NUMBER = re.compile(r"\d+(\.\d+)?")
 _UNIX_TIME = re.compile(r"1\d{9}(\d{3}){0,3}(\.\d+)?")
 _CLOCK_TIME = re.compile(r"([\d/.-]{8,10}[T ])?\d\d?:\d\d:\d\d([.,]\d+)? ?(Z|[-+][\d:]+|[AP]M)?")
 _DATE = re.compile(r"\d{4}-\d\d-\d\d")
+_KEY_WITH_TIME = re.compile(rb"[\w:/.-]\d{4}-\d\d-\d\d \d\d:")
+"""A key such as "visits:2026-01-01 10:00:00", whose space separates no columns."""
 _TWITTER_KINDS = ["number", "number", "number", "operation", "number"]
 """The columns that follow the time and the key."""
 
@@ -108,23 +110,34 @@ def is_operation_and_key(line: bytes) -> bool:
 def detect_trace_header(lines: Sequence[bytes]) -> TraceColumns | None:
     """Return the columns that the first of `lines` names, or None unless it is the header of a trace.
 
-    A table of sizes is a trace too if its keys repeat.
+    A table of sizes is a trace too if its keys repeat. A table of counts is one only if they do, and its rows fit.
     """
     for delimiter in DELIMITERS:
         names = split_header(lines[0].lstrip(b"# "), delimiter)
-        key, count, size, database, operation = (
-            find_column(names, known)
-            for known in (_KEY_COLUMNS, _COUNT_COLUMNS, _SIZE_COLUMNS, DATABASE_COLUMNS, _OPERATION_COLUMNS)
-        )
+        key = _find_preferred_column(names, KEY_COLUMNS, _OTHER_KEY_COLUMNS)
         if key is None:
             continue
+        count = _find_preferred_column(names, COUNT_COLUMNS, _OTHER_COUNT_COLUMNS)
+        size = _find_preferred_column(names, SIZE_COLUMNS, _OTHER_SIZE_COLUMNS)
+        database = find_column(names, DATABASE_COLUMNS)
+        operation = find_column(names, _OPERATION_COLUMNS)
         if (len(names), key, size, operation) == (7, 1, 3, 5) and names[4].startswith("client"):
             return _TwitterColumns(delimiter)
         columns = TraceColumns(delimiter, len(names), key, count, size, database, operation)
+        has_repeats = _has_repeated_keys(lines[1:], columns)
+        has_totals = count is not None and names[count] in COUNT_COLUMNS and names[key] in KEY_COLUMNS
+        if has_totals and not (has_repeats and all(map(columns.can_parse, lines[1:]))):
+            return None
         has_times = any(map(_TIME_COLUMN.fullmatch, names))
-        if operation is not None or has_times or (size is not None and _has_repeated_keys(lines[1:], columns)):
+        if operation is not None or has_times or (size is not None and has_repeats):
             return columns
     return None
+
+
+def _find_preferred_column(names: Sequence[str], preferred: Sequence[str], others: Sequence[str]) -> int | None:
+    """Return the index of the first of `names` that is `preferred`, or else of the first that is among `others`."""
+    index = find_column(names, preferred)
+    return find_column(names, others) if index is None else index
 
 
 def _has_repeated_keys(lines: Sequence[bytes], columns: TraceColumns) -> bool:
@@ -160,8 +173,8 @@ def infer_trace_columns(lines: Sequence[bytes]) -> TraceColumns | None:
         if len(kinds) > 2 and delimiter != " " and kinds[0] == "number" and _is_rising([row[0] for row in rows]):
             kinds[0] = "time" if "operation" in kinds else "time or rank"
         is_key_with_count = kinds == ["time", "number"]  # A number of ten digits may as well be an ID.
-        is_request_line = delimiter == " " and kinds[:2] == ["operation", "path"]  # Caches have such keys.
-        if {"time", "time or rank", "operation"}.isdisjoint(kinds) or is_key_with_count or is_request_line:
+        has_spaces_in_keys = delimiter == " " and _has_spaces_in_keys(lines, kinds)
+        if {"time", "time or rank", "operation"}.isdisjoint(kinds) or is_key_with_count or has_spaces_in_keys:
             continue
         has_header = not any(_classify_column([cell]) in ("time", "operation") for cell in rows[0])
         if not has_header and (columns := _assign_columns(kinds, delimiter)):
@@ -172,6 +185,13 @@ def infer_trace_columns(lines: Sequence[bytes]) -> TraceColumns | None:
             f"Make its first line name each column, as in {delimiter.join(('time', 'op', 'key', 'size'))}\n{USE_HEADER}",
         )
     return None
+
+
+def _has_spaces_in_keys(lines: Sequence[bytes], kinds: list[str]) -> bool:
+    """Return whether `lines`, whose words are of `kinds`, list HTTP requests or keys with a time, as caches have them."""
+    if kinds[:2] == ["operation", "path"] or kinds == ["number", "operation", "path"]:
+        return True
+    return "operation" not in kinds and 2 * sum(bool(_KEY_WITH_TIME.search(line)) for line in lines) > len(lines)
 
 
 def _classify_columns(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -202,6 +222,8 @@ def _assign_columns(kinds: list[str], delimiter: str) -> TraceColumns | None:
     """Return the columns of a trace whose cells are of `kinds`, or None if they have several readings."""
     keys = [index for index, kind in enumerate(kinds) if kind in ("text", "path")]
     sizes = [index for index, kind in enumerate(kinds) if kind == "number"]
+    if not keys and "time" in kinds[1:] and "date" not in kinds:  # That time may as well be a key of ten digits.
+        return None
     if not keys and len(sizes) == 1:
         keys, sizes = sizes, []
     if len(keys) != 1 or len(sizes) > 1 or kinds.count("operation") > 1 or "time or rank" in kinds:

@@ -160,6 +160,25 @@ def test_trace_may_have_counts_redis_commands_and_commas_in_keys(read: Read) -> 
     assert read("1668757755,5\n1668757756,2\n") == [KeyCount(b"1668757755", 5), KeyCount(b"1668757756", 2)]
 
 
+def test_columns_key_and_size_win_over_other_names_for_them(read: Read) -> None:
+    assert read("object,key,size\nhash,a,10\nhash,b,20\n") == [StoredKey(0, b"a", 10), StoredKey(0, b"b", 20)]
+    assert read("time,object,key,value_size,size\n1,hash,a,10,70\n") == [TracedRequest(b"a", 1, b"GET", 70)]
+
+
+@pytest.mark.parametrize(
+    ("data", "keys"),
+    [
+        ("key,count,method\n/a,5,GET\n/a,2,HEAD\n", [b"/a", b"/a"]),
+        ("key,calls,time\na,5,0.3\nb,2,0.1\n", [b"a", b"b"]),
+        ("      5 GET /a\n      2 GET /b\n", [b"GET /a", b"GET /b"]),
+        ("v:2026-01-01 10:00:00,5\nv:2026-01-01 10:01:00,2\n", [b"v:2026-01-01 10:00:00", b"v:2026-01-01 10:01:00"]),
+        ("  5 v:2026-01-01 10:00:00\n  2 v:2026-01-01 10:01:00\n", [b"v:2026-01-01 10:00:00", b"v:2026-01-01 10:01:00"]),
+    ],
+)
+def test_list_with_counts_is_no_trace_although_it_has_times_or_operations(read: Read, data: str, keys: list[bytes]) -> None:
+    assert read(data) == [KeyCount(keys[0], 5), KeyCount(keys[1], 2)]
+
+
 def test_size_of_a_key_that_repeats_late_counts_once_with_a_note(tmp_path: Path) -> None:
     (tmp_path / "input").write_text("key,size\n" + "".join(f"k{number % 300},10\n" for number in range(400)))
     source = WorkloadSource(tmp_path / "input")
@@ -186,6 +205,8 @@ def test_size_counts_once_in_all_traces_even_if_the_table_forgets_keys(tmp_path:
         ("when,name\n1700000000,a\n1700000001,b\n", "seems to be a request trace"),
         ("1,a,70\n2,b,50\n", "seems to be a request trace"),
         ("get,a,70\nget,b,50\n", "seems to be a request trace"),
+        ("1700000000,get,1234567001,70\n1700000001,get,1234567002,50\n", "seems to be a request trace"),
+        ("get,1234567001,70\nget,1234567002,50\n", "seems to be a request trace"),
         ("LLEN a\nGET b\n", "a command without MONITOR's time"),
         ("op,key\nget,a\nfrob,b\n", "line 3 does not fit a request trace"),
         ('get,a\nget,"b\nget,c\n', "line 2 does not fit a request trace"),
