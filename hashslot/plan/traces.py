@@ -162,21 +162,26 @@ def infer_trace_columns(lines: Sequence[bytes]) -> TraceColumns | None:
 
     Raises: PlanError if one has, but the key or the size could be in several columns.
     """
-    for delimiter in ("\t", ",", ";", " "):
+    for delimiter in DELIMITERS:
         rows = _split_rows(lines, delimiter)
         kinds = _classify_columns(rows)
         if len(kinds) < 2 or 2 * len(rows) < len(lines):
+            continue
+        if delimiter == "|" and "operation" not in kinds:  # Keys are often joined with this character.
             continue
         joined_kinds = _classify_columns([_join_key_cells(row, delimiter) for row in rows])
         if joined_kinds[0] in ("time", "number") and joined_kinds[2:] == _TWITTER_KINDS:
             return _TwitterColumns(delimiter)
         if len(kinds) > 2 and delimiter != " " and kinds[0] == "number" and _is_rising([row[0] for row in rows]):
             kinds[0] = "time" if "operation" in kinds else "time or rank"
+        if kinds == ["number", "text"] and _has_relative_times(rows):
+            kinds[0] = "time"
         is_key_with_count = kinds == ["time", "number"]  # A number of ten digits may as well be an ID.
         has_spaces_in_keys = delimiter == " " and _has_spaces_in_keys(lines, kinds)
         if {"time", "time or rank", "operation"}.isdisjoint(kinds) or is_key_with_count or has_spaces_in_keys:
             continue
-        has_header = not any(_classify_column([cell]) in ("time", "operation") for cell in rows[0])
+        first_cells = [cell for cell, kind in zip(rows[0], kinds, strict=False) if kind in ("time", "operation")]
+        has_header = all(_classify_column([cell]) == "text" for cell in first_cells)
         if not has_header and (columns := _assign_columns(kinds, delimiter)):
             return columns
         raise PlanError(
@@ -205,11 +210,26 @@ def _classify_column(cells: Sequence[str]) -> str:
     tests: dict[str, Callable[[str], object]] = {
         "time": lambda cell: _UNIX_TIME.fullmatch(cell) or _CLOCK_TIME.fullmatch(cell),
         "date": _DATE.fullmatch,
-        "operation": lambda cell: len(cell) > 1 and cell.lower() in _COMMANDS,
+        "operation": _is_operation,
         "number": _NUMBER.fullmatch,
         "path": lambda cell: cell.startswith(("/", "http")),
     }
     return next((kind for kind, test in tests.items() if 2 * sum(bool(test(cell)) for cell in cells) > len(cells)), "text")
+
+
+def _is_operation(cell: str) -> bool:
+    """Return whether `cell` is one of `_COMMANDS`, or a Redis command for one key."""
+    if cell.lower() in _COMMANDS:
+        return True
+    command = find_command([cell.encode()]) if cell.isalpha() else None
+    return command is not None and command.key_index > 0
+
+
+def _has_relative_times(rows: Sequence[Sequence[str]]) -> bool:
+    """Return whether the numbers that begin `rows` are times, and not counts, which `sort -n` gives once for each key."""
+    numbers = [row[0] for row in rows]
+    has_repeated_keys = len({row[-1] for row in rows}) < len(rows)
+    return _is_rising(numbers) and ("." in numbers[0] or (has_repeated_keys and set(numbers) != {"1"}))
 
 
 def _is_rising(cells: Sequence[str]) -> bool:

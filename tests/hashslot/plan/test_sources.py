@@ -143,6 +143,9 @@ TRACE = [("set", "a:1", 70), ("get", "a:1", 70), ("get", "b", 0), ("delete", "a:
         ("", "170000000{n} {key}"),
         ("", "{OP} {key}"),
         ("", "{op},{key}"),
+        ("", "170000000{n}|{op}|{key}"),
+        ("", "0.0{n} {key}"),
+        ("", "1{n} {key}"),
     ],
 )
 def test_trace_gives_a_request_for_each_row(read: Read, header: str, row: str) -> None:
@@ -156,6 +159,7 @@ def test_trace_gives_a_request_for_each_row(read: Read, header: str, row: str) -
 
 def test_trace_may_have_counts_redis_commands_and_commas_in_keys(read: Read) -> None:
     assert read("key,op,op_count\n7,HSET,3\n") == [TracedRequest(b"7", 3, b"SET", 0)]
+    assert read("R,a\nhset,a\n") == [TracedRequest(b"a", 1, b"GET", 0), TracedRequest(b"a", 1, b"SET", 0)]
     assert read("0,a,b,3,9,1,gets,0\n") == [TracedRequest(b"a,b", 1, b"GET", 9)]
     assert read("1668757755,5\n1668757756,2\n") == [KeyCount(b"1668757755", 5), KeyCount(b"1668757756", 2)]
 
