@@ -156,10 +156,10 @@ def test_hung_replica_pauses_the_balancer_and_delays_no_command(tmp_path, monkey
 
         timeouts, execute = [], AdminConnection._execute_pipeline
 
-        def record_timeout(connection, requests):
+        def record_timeout(connection, *args):
             if connection.host.port == hung.port:
                 timeouts.append(connection._connect_options.timeout_s)
-            return execute(connection, requests)
+            return execute(connection, *args)
 
         with monkeypatch.context() as patch:
             patch.setattr(AdminConnection, "_execute_pipeline", record_timeout)

@@ -57,7 +57,7 @@ class Operator:
         """Make the tool wait as an actor, and reach the nodes through the world's connections."""
         world, main, sleep = self.world, getcurrent(), time.sleep
 
-        def execute_pipeline(connection: AdminConnection, requests: list[Any]) -> list[Any]:
+        def execute_pipeline(connection: AdminConnection, requests: list[Any], _encode: object = None) -> list[Any]:
             host = world.find_host(connection.host.name, connection.host.port)
             if host is None or not host.is_running or host in world.hidden_from_tool:
                 raise NodeUnreachable(connection.host, "connection refused")

@@ -180,10 +180,10 @@ def test_search_data_of_redis_stack_is_restored_or_named(tmp_path, single, monke
 
     execute_many, dictionary_requests = AdminConnection.execute_many, []
 
-    def accept_dictionaries(connection, requests, database=0):
+    def accept_dictionaries(connection, requests, *args):
         requests = list(requests)
         if not str(requests[0][0]).startswith("FT.DICT"):
-            return execute_many(connection, requests, database)
+            return execute_many(connection, requests, *args)
         dictionary_requests.extend(requests)
         return [0]
 
