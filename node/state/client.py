@@ -187,7 +187,7 @@ class TrackingOptions:
     "CLIENT",
     "last_request slow_path_flags database resp encode "
     # The native `list_busy_clients` tests the slots from `query_bytes` to `is_replica`.
-    "query_bytes arg_bytes output_bytes blocked_key_count blocked_on postponed subscriptions transaction is_replica",
+    "query_bytes arg_bytes output_bytes blocked_key_count blocked_on postponed subscriptions transaction tls is_replica",
 )
 class Client(ClientFields):
     """One connected client. Times are Unix time in ms, and sizes are in bytes.
@@ -414,11 +414,11 @@ class Client(ClientFields):
 
 
 def _list_busy_clients(clients: Iterable[Client]) -> list[Client]:
-    """Return those of `clients` that are replicas, wait, or hold buffers, subscriptions or a transaction. Most do not."""
+    """Return those of `clients` that are replicas, use TLS, wait, or hold buffers, subscriptions or a transaction."""
     return [
         client
         for client in clients
-        if (client.query_bytes or client.arg_bytes or client.output_bytes or client.blocked_key_count)
+        if (client.query_bytes or client.arg_bytes or client.output_bytes or client.blocked_key_count or client.tls)
         or (client.blocked_on or client.postponed or client.subscriptions or client.transaction or client.is_replica)
     ]
 

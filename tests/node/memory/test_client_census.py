@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from hashslot.node.memory.clients import estimate_client_memory
+from hashslot.node.memory.clients import CLIENT_BYTES, TLS_BYTES, estimate_client_memory, evict_clients
 from tests.support.engines.connections import ServedNode
 from tests.support.seeds import FUZZ_SEED
 
@@ -69,4 +69,19 @@ def test_totals_agree_with_a_pass_over_all_clients(engine: str) -> None:
         assert census.subscribed_count == sum(bool(client.subscriptions) for client in clients)
         assert census.watching_count == sum(bool(client.transaction and client.transaction.watched) for client in clients)
     for wire in wires:
+        wire.close()
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_idle_tls_connections_count_as_client_memory_and_are_evicted(engine: str) -> None:
+    served = ServedNode(**ENGINES[engine])
+    admin, *idle = [served.connect() for _ in range(21)]
+    for wire in idle:
+        wire.connection.client.tls = True
+    expected = len(served.node.clients) * CLIENT_BYTES + 20 * TLS_BYTES
+    assert b"mem_clients_normal:%d\r\n" % expected in admin.execute("INFO memory")
+    served.node.config.maxmemory_clients = expected - 1
+    evict_clients(served.node.core, served.node.census)
+    assert served.node.stats.evicted_clients == 1
+    for wire in admin, *idle:
         wire.close()
