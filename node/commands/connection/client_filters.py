@@ -131,7 +131,9 @@ def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
         if name == b"user":
             candidates = ctx.node.users.list_possible_clients([args[index].decode("utf-8", "surrogateescape")])
         index += 1
-    matching = [client for client in candidates if all(matches(client) for matches in filters)]
+    matching = list(candidates)
+    for matches in filters:
+        matching = [client for client in matching if matches(client)]
     return [client for client in matching if client is not ctx.client] if skip_me else matching
 
 
