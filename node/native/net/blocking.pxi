@@ -1,6 +1,9 @@
 # Blocking and waking clients on the fast path. node/clients/blocking.py keeps their state, and handles
 # timeouts, CLIENT UNBLOCK and redirects. A client that Python has blocked, or that has sent much since, is woken by Python.
 
+cdef extern from "commands/key_values.h":
+    const char *get_type_name(const Entry *e)
+
 cdef enum:
     RETRY_ARGS_MAX = 64  # longer blocked requests are retried by Python
 
@@ -12,6 +15,8 @@ cdef class NativeBlocking:
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients.blocking import AWAITED_TYPES
         from hashslot.node.protocol.resp import NULL_ARRAY
+        from hashslot.node.types import VALUE_TYPES
+        self.type_names = {kind: VALUE_TYPES[kind].name.encode() for kind in AWAITED_TYPES if kind is not None}
         self.dispatcher, self.registry, self.value_types = dispatcher, node.blocking, AWAITED_TYPES
         self.waiters, self.ready_keys, self.null_array = node.blocking.observed_keys, node.blocking.ready_keys, NULL_ARRAY
         self.databases, self.replaced_keys = node.databases, self.registry.replaced_keys
@@ -89,8 +94,13 @@ cdef class NativeBlocking:
         cdef Slice[RETRY_ARGS_MAX] argv
         cdef Request request
         cdef Table *table = table_for_key(database_tables(self.databases[key[0]]), text.data, text.size)
-        if table_find(table, hash_bytes(text.data, text.size), text.data, text.size) == NULL:
-            return waiter.kind is not None
+        cdef uint64_t *bucket = table_find(table, hash_bytes(text.data, text.size), text.data, text.size)
+        kind = waiter.kind
+        if bucket == NULL:
+            return kind is not None
+        cdef const char *type_name = get_type_name(bucket_entry(bucket[0]))
+        if type_name == NULL or (kind is not None and strcmp(type_name, <bytes>self.type_names[kind])):
+            return type_name != NULL  # a retry could take what another of its keys holds for an earlier client
         cdef NativeTransport link = waiter.client.native_transport
         if link is None or not self.can_wake(link, waiter) or self.replaced_keys:
             return False

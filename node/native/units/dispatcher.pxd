@@ -77,6 +77,7 @@ cdef class NativeBlocking:
     cdef Dispatcher dispatcher
     cdef object registry, null_array
     cdef tuple value_types  # indexed by WaitKind
+    cdef dict type_names  # what TYPE calls each of them
     cdef dict waiters  # `BlockedClients.observed_keys`
     cdef object ready_keys, databases
     cdef set replaced_keys

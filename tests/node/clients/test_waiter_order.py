@@ -174,3 +174,15 @@ def test_consumers_that_an_entry_has_skipped_are_reported_as_just_seen(native: b
     assert admin.execute("XINFO CONSUMERS s g").count(b"idle\r\n:7\r\n") == 4
     for wire in admin, *workers:
         wire.close()
+
+
+@pytest.mark.parametrize("native", [True, False])
+def test_key_of_another_type_does_not_let_a_client_overtake_an_earlier_one(native: bool) -> None:
+    served = ServedNode(native=native)
+    admin, earlier, later = [served.connect() for _ in range(3)]
+    earlier.execute("BZPOPMIN jobs 0")
+    later.execute("BZPOPMIN jobs other 0")
+    admin.execute("MULTI", "RPUSH other x", "ZADD jobs 1 job", "EXEC")
+    assert [bool(wire.take()) for wire in (earlier, later)] == [True, False]
+    for wire in admin, earlier, later:
+        wire.close()
