@@ -28,7 +28,12 @@ from hashslot.cluster.slots import key_slot
 from hashslot.node.base.logs import log
 from hashslot.node.base.priority_queue import PriorityQueue
 from hashslot.node.clients.pubsub import PubSub
-from hashslot.node.clients.stream_demands import EVENTS_THAT_KEEP_CONSUMERS, StreamDemand, describe_stream_read
+from hashslot.node.clients.stream_demands import (
+    EVENTS_THAT_KEEP_CONSUMERS,
+    EVENTS_THAT_SERVE_NO_READER,
+    StreamDemand,
+    describe_stream_read,
+)
 from hashslot.node.keyspace.database import Database
 from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.protocol.deferred import Deferred
@@ -426,6 +431,8 @@ class BlockedClients:
 
     def mark_ready(self, key: BlockingKey, event: str) -> None:
         """Queue the requests that are blocked on `key` to be retried, after the keyspace `event`."""
+        if event in EVENTS_THAT_SERVE_NO_READER:
+            return
         self.ready_keys.append(key)
         if key in self._deletable_keys and event not in EVENTS_THAT_KEEP_CONSUMERS:
             self._unsettle(key)

@@ -13,9 +13,8 @@ from msgspec import Struct
 from hashslot.node.protocol.registry import Args
 from hashslot.node.state.client import Client
 
-EVENTS_THAT_KEEP_CONSUMERS: Final = frozenset(
-    ["xadd", "xdel", "xtrim", "xsetid", "xgroup-create", "xgroup-createconsumer", "xgroup-setid", "expire", "persist"]
-)
+EVENTS_THAT_SERVE_NO_READER: Final = frozenset(["xdel", "xtrim", "xgroup-createconsumer"])
+EVENTS_THAT_KEEP_CONSUMERS: Final = frozenset(["xadd", "xsetid", "xgroup-create", "xgroup-setid", "expire", "persist"])
 """After any other change of a stream, every blocked XREADGROUP must run, because it may have to create its consumer."""
 
 
@@ -24,12 +23,14 @@ class StreamDemand(Struct, frozen=True, gc=False):
 
     Attributes:
         streams: The arguments after STREAMS.
+        min_idle: The argument of CLAIM. A request's timer covers later entries too, so a futile retry need not set it.
         user, client_flags: The client's state, by which the request may be refused.
-        client_id: 0, unless a futile retry has effects: it tracks the keys again, or sets the timer of CLAIM.
+        client_id: 0, unless a futile retry would track the keys again, which only XREAD does.
     """
 
     group: bytes | None
     streams: tuple[bytes, ...]
+    min_idle: bytes | None
     user: str
     client_flags: int
     client_id: int
@@ -37,8 +38,7 @@ class StreamDemand(Struct, frozen=True, gc=False):
 
 def describe_stream_read(client: Client, args: Args, key_count: int) -> tuple[StreamDemand, bytes | None]:
     """Return the demand of the valid XREAD or XREADGROUP request `args`, and the name of its consumer if it has one."""
-    group = consumer = None
-    has_effects = client.tracking is not None
+    group = consumer = min_idle = None
     first_key = len(args) - 2 * key_count
     index = 1
     while index < first_key - 1:
@@ -46,8 +46,11 @@ def describe_stream_read(client: Client, args: Args, key_count: int) -> tuple[St
         if option == b"GROUP":
             group, consumer = args[index + 1 : index + 3]
             index += 3
+        elif option == b"CLAIM":
+            min_idle = args[index + 1]
+            index += 2
         else:
-            has_effects |= option == b"CLAIM"
             index += 1 if option == b"NOACK" else 2
     streams = tuple(args[first_key:])
-    return StreamDemand(group, streams, client.user, client.slow_path_flags, client.id if has_effects else 0), consumer
+    client_id = client.id if group is None and client.tracking is not None else 0
+    return StreamDemand(group, streams, min_idle, client.user, client.slow_path_flags, client_id), consumer

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -186,3 +187,36 @@ def test_key_of_another_type_does_not_let_a_client_overtake_an_earlier_one(nativ
     assert [bool(wire.take()) for wire in (earlier, later)] == [True, False]
     for wire in admin, earlier, later:
         wire.close()
+
+
+def count_retries(requests: list[str], change: str, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Return how many of 20 consumers run again after `change`. Each has sent `requests`, with its number for `%`."""
+    redis = Harness()
+    for key in "s", *(f"own{number}" for number in range(20)):
+        redis.run("XADD", key, 1, "f", "v")
+        redis.run("XGROUP", "CREATE", key, "g", "$")
+    for number in range(20):
+        client = redis.connect()
+        for request in requests:
+            redis.node.run(client, request.replace("%", str(number)).encode().split())
+        assert redis.node.blocking.is_blocked(client)
+    retry = Mock(wraps=redis.node.executor.retry_blocked)
+    monkeypatch.setattr(redis.node.executor, "retry_blocked", retry)
+    redis.run(*change.split())
+    return retry.call_count
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        ["CLIENT TRACKING ON", "XREADGROUP GROUP g c% BLOCK 0 STREAMS s >"],
+        ["XREADGROUP GROUP g c% CLAIM 60000 BLOCK 0 STREAMS s >"],
+    ],
+)
+def test_entry_skips_idle_consumers_that_use_tracking_or_claim(requests: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    assert count_retries(requests, "XADD s 2 f v", monkeypatch) == 2
+
+
+@pytest.mark.parametrize("change", ["XREADGROUP GROUP g new STREAMS s >", "XDEL s 1", "XTRIM s MAXLEN 0"])
+def test_new_consumer_or_removed_entry_wakes_no_reader(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert count_retries(["XREADGROUP GROUP g c% BLOCK 0 STREAMS s own% > >"], change, monkeypatch) == 0
