@@ -166,7 +166,7 @@ class BlockedClients:
         self.replaced_keys: set[BlockingKey] = set()
         """The ready keys whose database was flushed or swapped."""
         self._unsettled_keys: set[BlockingKey] = set()
-        """The ready keys that may have lost consumers, so that no request on a stream may be skipped."""
+        """The keys whose blocked requests may have lost their consumers, so that the next retry may skip none of them."""
         self.next_due_ms = LLONG_MAX
         """No request times out or is retried before this time. One timer is set for it, instead of one per request."""
 
@@ -244,6 +244,7 @@ class BlockedClients:
             self._deletable_keys[key] -= 1
             if not self._deletable_keys[key]:
                 del self._deletable_keys[key]
+                self._unsettled_keys.discard(key)
 
     def _update_due_time(self, waiter: BlockedRequest) -> None:
         """Record when `tick` must next look at the request `waiter`, if ever."""
@@ -432,6 +433,11 @@ class BlockedClients:
     def mark_ready(self, key: BlockingKey, event: str) -> None:
         """Queue the requests that are blocked on `key` to be retried, after the keyspace `event`."""
         if event in EVENTS_THAT_SERVE_NO_READER:
+            return
+        if event == "xgroup-delconsumer":  # As in Redis, a blocked consumer is created again by the next change.
+            for queue in self.observed_keys[key].values():
+                if (first := queue.get_first()).consumer is not None:
+                    self._unsettled_keys.update(first.keys)
             return
         self.ready_keys.append(key)
         if key in self._deletable_keys and event not in EVENTS_THAT_KEEP_CONSUMERS:

@@ -220,3 +220,18 @@ def test_entry_skips_idle_consumers_that_use_tracking_or_claim(requests: list[st
 @pytest.mark.parametrize("change", ["XREADGROUP GROUP g new STREAMS s >", "XDEL s 1", "XTRIM s MAXLEN 0"])
 def test_new_consumer_or_removed_entry_wakes_no_reader(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert count_retries(["XREADGROUP GROUP g c% BLOCK 0 STREAMS s own% > >"], change, monkeypatch) == 0
+
+
+@pytest.mark.parametrize("native", [True, False])
+def test_deleted_consumer_that_is_blocked_returns_only_with_the_next_entry(native: bool) -> None:
+    served = ServedNode(native=native)
+    admin, *workers = [served.connect() for _ in range(5)]
+    admin.execute("XGROUP CREATE s g $ MKSTREAM", "XGROUP CREATE t g $ MKSTREAM")
+    for number, worker in enumerate(workers):
+        worker.execute(f"XREADGROUP GROUP g c{number} BLOCK 0 STREAMS s t > >")
+    admin.execute("XGROUP DELCONSUMER s g c3")
+    assert b"c3" not in admin.execute("XINFO CONSUMERS s g")
+    admin.execute("XADD t 1 f v")
+    assert b"c3" in admin.execute("XINFO CONSUMERS s g")
+    for wire in admin, *workers:
+        wire.close()
