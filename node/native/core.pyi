@@ -151,6 +151,9 @@ def is_heap_exhausted() -> bool:
 def release_step() -> bool:
     """Return some freed memory to the operating system. Return whether there is more to do."""
 
+def request_defrag() -> None:
+    """Make the next defragmentation begin however little memory is wasted. For tests, whose process has other data."""
+
 def defrag_step(max_buckets: int) -> bool:
     """Run one defragmentation step over about `max_buckets` buckets. Return whether there is more to do."""
 

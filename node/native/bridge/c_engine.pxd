@@ -69,6 +69,7 @@ cdef extern from "store/table.h" nogil:
     void entry_overwrite_expiry(SlotTables *s, Entry *e, int64_t expire_at)
     uint64_t *iterator_next(TableIterator *it)
     bint defrag_tables(int64_t max_buckets)
+    void defrag_request_pass()
     void defrag_unregister(SlotTables *s)
 
 cdef extern from "store/eviction.h":

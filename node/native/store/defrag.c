@@ -109,6 +109,8 @@ static bool begin_pass(void) {
     return progress.slots != NULL;
 }
 
+void defrag_request_pass(void) { remaining_waste = INT64_MIN / 2; }
+
 int defrag_tables(int64_t max_buckets) {
     if (heap_release_evacuated()) return 1;
     if (!progress.slots && !begin_pass()) return heap_release_evacuated();

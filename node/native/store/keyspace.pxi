@@ -131,6 +131,11 @@ def release_step():
     return python_allocator_release_step()
 
 
+def request_defrag():
+    """Make the next defragmentation begin however little memory is wasted. For tests, whose process has other data."""
+    defrag_request_pass()
+
+
 def defrag_step(int64_t max_buckets):
     """Run one defragmentation step over about `max_buckets` buckets. Return whether there is more to do."""
     return defrag_tables(max_buckets)

@@ -310,6 +310,9 @@ uint64_t *iterator_next(TableIterator *it);
  * (store/heap.h). Call it only between event-loop iterations. */
 int defrag_tables(int64_t max_buckets);
 
+/* Make the next pass begin however little memory is wasted. */
+void defrag_request_pass(void);
+
 /* Include these tables in defragmentation. */
 void defrag_register(SlotTables *s);
 

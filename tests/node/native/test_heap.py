@@ -38,6 +38,7 @@ def test_defragmentation_frees_memory_and_preserves_values() -> None:
             keys.by_slot[number % 16384 if number % 3 else 7].pop(key)
             if number < 20_000:
                 del fields[b"f%d" % number]
+    core.request_defrag()
     while core.defrag_step(1000):
         pass
     after, gathered = core.heap_usage()
@@ -58,6 +59,7 @@ def test_defragmentation_returns_memory_a_few_megabytes_at_a_time() -> None:
     for number in range(0, 150_000, 2):
         del keys[b"%d" % number]
     resident = [core.heap_usage()[1]]
+    core.request_defrag()
     while core.defrag_step(10_000):
         resident.append(core.heap_usage()[1])
     assert resident[0] - core.heap_usage()[1] > 10 << 20
@@ -73,6 +75,7 @@ def test_empty_chunks_do_not_pile_up_over_many_defragmentation_passes() -> None:
         for number in range(8000):
             if number % 8:
                 del keys[b"%d" % number]
+        core.request_defrag()
         has_more = core.defrag_step(1)
         for size in range(16, 800, 16):
             keys[b"temporary"] = b"v" * size
@@ -106,6 +109,7 @@ def test_values_stay_intact_if_they_change_between_the_steps_of_a_compaction() -
         add(step % 8)
     wire.execute("DEL " + " ".join(f"l{number} z{number}" for number in range(2, 8)))
     steps = 0
+    core.request_defrag()
     while core.defrag_step(20):
         steps += 1
         if steps < 500:

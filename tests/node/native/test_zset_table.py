@@ -110,6 +110,7 @@ def test_order_survives_defragmentation() -> None:
             del model[member]
             table.remove(member)
     resident = core.heap_usage()[1]
+    core.request_defrag()
     while core.defrag_step(10_000):
         pass
     assert core.heap_usage()[1] < resident
