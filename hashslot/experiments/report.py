@@ -23,7 +23,14 @@ from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.lab.load_spec import MAX_RATE
 from hashslot.simulation.values import ScenarioError, format_name, format_value, normalize_name, resolve_name
-from hashslot.sweeps.report import Report, collect_values, compute_spread, format_legend_value, shorten_large_rates
+from hashslot.sweeps.report import (
+    Report,
+    collect_values,
+    compute_spread,
+    format_legend_value,
+    needs_linear_axis,
+    shorten_large_rates,
+)
 from hashslot.sweeps.scenario import ScenarioRun
 
 _TOTAL_LABELS = {"slots_moved": "slots moved", "keys_moved": "keys moved", "memory_mb": "memory of the largest node, MB"}
@@ -314,8 +321,9 @@ class ExperimentReport(Report):
         lines = []
         for legend, runs in smallest.items():
             per_shard = median(collect_values(metric, runs)) / counts[0] / unit
-            ends = {count: count * per_shard for count in (counts[0], counts[-1])}
-            lines.append(ChartLine(legend, [(count, ideal, ideal, ideal) for count, ideal in ends.items()]))
+            ideals = {count: count * per_shard for count in counts}  # On a logarithmic x-axis, the line is not straight.
+            points = [(count, ideal, ideal, ideal) for count, ideal in ideals.items()]
+            lines.append(ChartLine(legend, points, is_calculated=True))
         return lines
 
     def _format_label(self, name: str) -> str:
@@ -345,7 +353,7 @@ class ExperimentReport(Report):
             )
             for run in self._measured
         ]
-        return draw_time_chart(title, label, "during", series)
+        return draw_time_chart(title, label, "during", series, is_linear=needs_linear_axis(label))
 
     def _draw_by_phase(self, title: str, metric: str) -> str:
         """Return a bar chart of the median and the range of `metric` in each phase."""

@@ -34,10 +34,14 @@ _STYLE = (
 
 @dataclass(slots=True)
 class ChartLine:
-    """One named series of a line chart. Each point is (x, minimum y, median y, maximum y)."""
+    """One named series of a line chart. Each point is (x, minimum y, median y, maximum y).
+
+    A line that `is_calculated` is dashed and has no markers, so that it is not taken for a measurement.
+    """
 
     name: str
     points: list[tuple[float, float, float, float]] = field(default_factory=list)
+    is_calculated: bool = False
 
 
 @dataclass(slots=True)
@@ -52,14 +56,16 @@ class TimedLine:
 class ChartAxis:
     """A linear or logarithmic scale that maps `values` to the pixels from `first_px` to `last_px`."""
 
-    def __init__(self, values: Sequence[float], first_px: float, last_px: float, *, from_zero: bool = False) -> None:
+    def __init__(
+        self, values: Sequence[float], first_px: float, last_px: float, *, from_zero: bool = False, is_linear: bool = False
+    ) -> None:
         """Choose a scale and round ticks that cover `values`, mapped onto the pixels from `first_px` to `last_px`.
 
-        The scale is logarithmic if the values are positive and differ by a factor of 20 or more. `from_zero` makes a
-        linear scale start at 0.
+        The scale is logarithmic if the values are positive and differ by a factor of 20 or more, unless `is_linear`.
+        `from_zero` makes a linear scale start at 0.
         """
         lowest, highest = min(values), max(values)
-        self.is_log = lowest > 0 and highest / lowest >= LOG_SCALE_RATIO
+        self.is_log = not is_linear and lowest > 0 and highest / lowest >= LOG_SCALE_RATIO
         if self.is_log:
             self.ticks = _choose_log_ticks(lowest, highest)
         else:
@@ -121,12 +127,13 @@ def _wrap_title(text: str, scale: float = 1.2) -> list[str]:
 
 
 def _svg_marker(kind: str, x: float, y: float, colour: str) -> str:
-    """Return the SVG element for a data point marker. `kind` is one of `MARKERS`."""
+    """Return the SVG element for a marker. `kind` is one of `MARKERS`, or "dashes" for the legend of a dashed line."""
     shapes = {
         "circle": f'<circle cx="{x:g}" cy="{y:g}" r="4" fill="{colour}"/>',
         "square": f'<path d="M{x - 4:g} {y - 4:g}h8v8h-8z" fill="{colour}"/>',
         "diamond": f'<path d="M{x:g} {y - 5:g}l5 5l-5 5l-5-5z" fill="{colour}"/>',
         "triangle": f'<path d="M{x:g} {y - 5:g}l5 9h-10z" fill="{colour}"/>',
+        "dashes": f'<path d="M{x - 6:g} {y:g}h5m3 0h5" stroke="{colour}" stroke-width="2"/>',
     }
     return shapes[kind]
 
@@ -134,10 +141,12 @@ def _svg_marker(kind: str, x: float, y: float, colour: str) -> str:
 class ChartCanvas:
     """An SVG drawing that is laid out from top to bottom: title, legend, plot area."""
 
-    def __init__(self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: bool = False) -> None:
+    def __init__(
+        self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: Sequence[str] = ("square",)
+    ) -> None:
         """Start an SVG chart by drawing its `title` and a legend of the series `names` in `colours`.
 
-        `marks` gives each legend entry its own marker shape. A second line of `title` becomes a subtitle.
+        `marks` are the marker shapes of the legend's entries. A second line of `title` becomes a subtitle.
         """
         self.parts: list[str] = []
         self.top = 8.0
@@ -155,7 +164,7 @@ class ChartCanvas:
             if x > 20 and x + width > WIDTH - 20:
                 x, self.top = 20.0, self.top + 18
             colour = colours[index % len(colours)]
-            self.parts.append(_svg_marker(MARKERS[index % len(MARKERS)] if marks else "square", x + 5, self.top - 4, colour))
+            self.parts.append(_svg_marker(marks[index % len(marks)], x + 5, self.top - 4, colour))
             self.parts.append(svg_text(x + 16, self.top, name))
             x += width
         self.top += 14 if names else -8
@@ -183,31 +192,42 @@ class ChartCanvas:
         return "\n".join([head, style, *self.parts, "</svg>"]) + "\n"
 
 
-def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[ChartLine]) -> str:
-    """Return an SVG line chart. Each line connects medians, with error bars from minimum to maximum."""
-    canvas = ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
+def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[ChartLine], *, is_linear: bool = False) -> str:
+    """Return an SVG line chart. Each line connects medians, with error bars from minimum to maximum.
+
+    With `is_linear`, the y-axis is never logarithmic.
+    """
+    marks = ["dashes" if line.is_calculated else MARKERS[index % len(MARKERS)] for index, line in enumerate(lines)]
+    canvas = ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=marks)
     x_axis = ChartAxis([point[0] for line in lines for point in line.points], LEFT + 14, WIDTH - RIGHT - 14)
     values = [value for line in lines for point in line.points for value in point[1:]]
-    y_axis = ChartAxis(values, canvas.bottom, canvas.top, from_zero=True)
+    y_axis = ChartAxis(values, canvas.bottom, canvas.top, from_zero=True, is_linear=is_linear)
     canvas.draw_y_axis(y_axis, y_label)
     x_values = sorted({point[0] for line in lines for point in line.points})
     for tick in x_values if len(x_values) <= 8 else x_axis.ticks:
         canvas.parts.append(svg_text(x_axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
     for index, line in enumerate(lines):
-        colour, mark = COLOURS[index % len(COLOURS)], MARKERS[index % len(MARKERS)]
+        colour = COLOURS[index % len(COLOURS)]
         pixels = [(x_axis.to_pixel(x), *map(y_axis.to_pixel, ys)) for x, *ys in line.points]
         path = "L".join(f"{x:g} {middle:g}" for x, _, middle, _ in pixels)
-        canvas.parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
+        dashes = f' stroke-dasharray="{_DASHES[1]}"' if line.is_calculated else ""
+        canvas.parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"{dashes}/>')
         error_bars = "".join(f"M{x:g} {low:g}V{high:g}" for x, low, _, high in pixels if low != high)
         if error_bars:
             canvas.parts.append(f'<path d="{error_bars}" stroke="{colour}" opacity=".6"/>')
-        canvas.parts += [_svg_marker(mark, x, middle, colour) for x, _, middle, _ in pixels]
+        if not line.is_calculated:
+            canvas.parts += [_svg_marker(marks[index], x, middle, colour) for x, _, middle, _ in pixels]
     canvas.draw_x_axis(x_label)
     return canvas.render_svg()
 
 
-def draw_time_chart(title: str, y_label: str, span_label: str, series: Sequence[TimedLine]) -> str:
-    """Return an SVG chart of `series` over seconds, with their spans as bars on top. Equal names share a colour."""
+def draw_time_chart(
+    title: str, y_label: str, span_label: str, series: Sequence[TimedLine], *, is_linear: bool = False
+) -> str:
+    """Return an SVG chart of `series` over seconds, with their spans as bars on top. Equal names share a colour.
+
+    With `is_linear`, the y-axis is never logarithmic.
+    """
     names = list(dict.fromkeys(line.name for line in series))
     canvas = ChartCanvas(title, names if len(names) > 1 else [])
     x_axis = ChartAxis([0.0, *(time_s for line in series for time_s, _ in line.points)], LEFT, WIDTH - RIGHT)
@@ -225,7 +245,7 @@ def draw_time_chart(title: str, y_label: str, span_label: str, series: Sequence[
     canvas.top += _SPAN_ROW_HEIGHT
     canvas.bottom = canvas.top + PLOT_HEIGHT
     values = [value for line in series for _, value in line.points if value is not None]
-    y_axis = ChartAxis(values or [0.0], canvas.bottom, canvas.top, from_zero=True)
+    y_axis = ChartAxis(values or [0.0], canvas.bottom, canvas.top, from_zero=True, is_linear=is_linear)
     canvas.draw_y_axis(y_axis, y_label)
     for tick in x_axis.ticks:
         canvas.parts.append(svg_text(x_axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))

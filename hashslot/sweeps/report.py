@@ -21,6 +21,7 @@ from hashslot.sweeps.scenario import Scenario, ScenarioRun
 _MIN_MS_FOR_SECONDS = 2000
 """An axis in milliseconds that reaches this value is drawn in seconds."""
 _MIN_RATE_FOR_THOUSANDS = 50_000
+_THROUGHPUT_LABEL = "served per second"
 
 
 @with_old_names
@@ -184,7 +185,8 @@ class Report:
                 ChartLine(name, [(at / x_unit, low, middle, high) for at, (low, middle, high) in sorted(row.items())])
                 for name, row in summaries.items()
             ]
-            return draw_line_chart(title, x_label, y_label, lines + self._list_reference_lines(metric, x, y_unit))
+            lines += self._list_reference_lines(metric, x, y_unit)
+            return draw_line_chart(title, x_label, y_label, lines, is_linear=needs_linear_axis(y_label))
         bars = {name: [row.get(at) for at in xs] for name, row in summaries.items()}
         return draw_bar_chart(title, self._format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
 
@@ -252,9 +254,14 @@ def _choose_unit(label: str, values: list[float]) -> tuple[str, int]:
     return shorten_large_rates(label, values)
 
 
+def needs_linear_axis(label: str) -> bool:
+    """Return whether the axis `label` is that of a throughput, whose losses a logarithmic scale would play down."""
+    return _THROUGHPUT_LABEL in label
+
+
 def shorten_large_rates(label: str, values: list[float]) -> tuple[str, int]:
     """Return the axis `label` and a divisor for `values`, which is 1000 for rates whose ticks would touch the label."""
-    if label.endswith("served per second") and max(values, default=0) >= _MIN_RATE_FOR_THOUSANDS:
+    if label.endswith(_THROUGHPUT_LABEL) and max(values, default=0) >= _MIN_RATE_FOR_THOUSANDS:
         return f"{label}, thousands", 1000
     return label, 1
 

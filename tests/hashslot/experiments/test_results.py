@@ -157,6 +157,15 @@ def test_chart_of_the_capacity_has_one_ideal_line_and_names_the_fixed_parameters
     (line,) = report._list_reference_lines("throughput", "shards", 1)
     assert [point[:2] for point in line.points] == [(2, 200), (6, 600)]
     assert ">ideal<" in report.svg() and "node-cpu=5% rate=max" in report.svg()
+    assert report.svg().count("stroke-dasharray") == 1 and "l5 5l-5 5" not in report.svg()  # No third shape of marker.
+
+
+@pytest.mark.parametrize("figure", ["throughput", "throughput_over_time"])
+def test_axis_of_a_throughput_starts_at_zero_however_much_it_varies(figure):
+    runs = [
+        summarize([request(step / 10, count=depth) for step in range(101)], parameters={"depth": depth}) for depth in (1, 64)
+    ]
+    assert 'text-anchor="end">0<' in experiment.Report(load_experiment("capacity"), runs).svg(figure)
 
 
 def test_comparison_of_more_shards_than_cores_gets_a_warning():
