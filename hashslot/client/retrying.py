@@ -22,7 +22,7 @@ from hashslot.client.replies import Address, NodeReplyError, Redirection, Reques
 from hashslot.gossip.messages import SLOT_COUNT
 
 _MAX_BATCH = 500
-"""The most units in a pipeline if a node gets one at a time. The others then wait without their timeout running."""
+"""The most units in a pipeline. The others then wait without their timeout running."""
 _REDIRECTS_BEFORE_DELAY = 5
 """After this many redirects a unit waits for the next retry, because the nodes do not agree on the owner yet."""
 _REFRESH_AFTER_FAILURE_S = 0.02
@@ -57,23 +57,22 @@ UnitT = TypeVar("UnitT", bound=RequestUnit)
 
 
 class _Lane(Struct, Generic[UnitT]):
-    """The units that wait for one node, the setup requests that it has received, and the number of tasks that send to it."""
+    """The units that wait for one node, the setup requests that it has received, and whether a task is sending to it."""
 
     queue: deque[UnitT] = field(default_factory=deque)
     loaded: set[tuple[bytes, ...]] = set()
-    senders: int = 0
+    is_draining: bool = False
 
 
 class RetryingClient(ABC, Generic[UnitT]):
     """Sends units to the owners of their slots. A subclass produces the units, and judges and counts their replies."""
 
-    def __init__(self, pool: AsyncConnectionPool, *, pipelines: int, timeout_s: float, retry_interval_s: float) -> None:
-        """Create a cluster client that sends over `pool`, with at most `pipelines` pipelines in flight to each node.
+    def __init__(self, pool: AsyncConnectionPool, *, timeout_s: float, retry_interval_s: float) -> None:
+        """Create a cluster client that sends over `pool`, with one pipeline in flight to each node, to keep the order.
 
-        With `pipelines=1`, requests stay in order. A failed request is retried every `retry_interval_s` for up to
-        `timeout_s`.
+        A failed request is retried every `retry_interval_s` for up to `timeout_s`.
         """
-        self._pool, self._pipelines = pool, pipelines
+        self._pool = pool
         self._timeout_s, self._retry_interval_s = timeout_s, retry_interval_s
         self._owners: list[Address | None] = [None] * SLOT_COUNT
         self._lanes: dict[Address, _Lane[UnitT]] = defaultdict(_Lane)
@@ -117,8 +116,8 @@ class RetryingClient(ABC, Generic[UnitT]):
             unit.replica = self._choose_replica(unit, address)
             address = unit.replica or address
             lane = self._lanes[address]
-            if not lane.queue and lane.senders < self._pipelines:
-                lane.senders += 1
+            if not lane.is_draining:
+                lane.is_draining = True
                 self._spawn(self._drain_lane(lane, address))
             elif lane.queue and unit.sent_s - lane.queue[0].sent_s > self._retry_interval_s:
                 self._request_slot_map()  # The node hangs, and may be replaced before the next timeout.
@@ -134,8 +133,7 @@ class RetryingClient(ABC, Generic[UnitT]):
     async def _drain_lane(self, lane: _Lane[UnitT], address: Address) -> None:
         """Send the requests queued in `lane` to the node at `address`, one pipeline at a time, until the queue is empty."""
         while lane.queue:
-            size = len(lane.queue) if self._pipelines > 1 else min(len(lane.queue), _MAX_BATCH)
-            batch = [lane.queue.popleft() for _ in range(size)]
+            batch = [lane.queue.popleft() for _ in range(min(len(lane.queue), _MAX_BATCH))]
             is_for_replica = any(unit.replica for unit in batch)
             pipeline: list[Request] = [("READONLY",)] if is_for_replica else []
             ends = []
@@ -156,7 +154,7 @@ class RetryingClient(ABC, Generic[UnitT]):
             else:
                 for unit, end in zip(batch, ends, strict=True):
                     self._handle_replies(unit, replies[end - len(unit.requests) : end], address)
-        lane.senders -= 1
+        lane.is_draining = False
 
     def _follow_redirect(self, unit: UnitT, redirection: Redirection, sender: Address) -> None:
         """Resend the requests in `unit` to the target of a MOVED or ASK `redirection` from the node `sender`.

@@ -90,7 +90,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         It fetches the slot map over `connections`, and opens its own for the load, with the login `access`. `source`
         supplies the randomness, and `naming` the names of the keys.
         """
-        super().__init__(connections, pipelines=1, timeout_s=timeout_s, retry_interval_s=0.2)
+        super().__init__(connections, timeout_s=timeout_s, retry_interval_s=0.2)
         self._access = access or ConnectOptions()
         self._naming = naming
         self._lane_options = LaneOptions(

@@ -127,7 +127,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._builder = RequestBuilder(self._tags)
         self._on_rejected = on_rejected
         pool = AsyncConnectionPool(access or ConnectOptions(), 2)  # The second is for the slot map.
-        super().__init__(pool, pipelines=1, timeout_s=timeout_s, retry_interval_s=_RETRY_INTERVAL_S)
+        super().__init__(pool, timeout_s=timeout_s, retry_interval_s=_RETRY_INTERVAL_S)
         self.set_members(addresses)
         self._pending = 0
         self._latencies: deque[float] = deque(maxlen=_MAX_LATENCIES)
