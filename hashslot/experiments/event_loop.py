@@ -30,6 +30,15 @@ if sys.platform == "linux":
             return super().select(timeout)
 
 
+class InterruptedWithResult(KeyboardInterrupt):
+    """Ctrl-C has cancelled a coroutine, which has nevertheless returned `result`."""
+
+    def __init__(self, result: Any) -> None:
+        """Keep `result`."""
+        super().__init__()
+        self.result = result
+
+
 def _create_loop() -> asyncio.AbstractEventLoop:
     """Return a new event loop, with precise timers on Linux."""
     if sys.platform == "linux":
@@ -48,7 +57,10 @@ async def finish_despite_cancel(coroutine: Coroutine[Any, Any, None]) -> None:
 
 
 def run_in_thread(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
-    """Run `coroutine` and return its result. After Ctrl-C, cancel it and wait for its cleanup before raising."""
+    """Run `coroutine` and return its result. After Ctrl-C, cancel it and wait for its cleanup before raising.
+
+    Raises: InterruptedWithResult if it returns although it was cancelled.
+    """
     loop = _create_loop()
     task = loop.create_task(coroutine)
 
@@ -57,9 +69,14 @@ def run_in_thread(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
         with asyncio.Runner(loop_factory=lambda: loop):
             return loop.run_until_complete(task)
 
-    with ThreadPoolExecutor(1) as pool:
-        try:
-            return pool.submit(run).result()
-        finally:
-            with suppress(RuntimeError):  # The loop is closed, because the task has ended.
-                loop.call_soon_threadsafe(task.cancel)
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            try:
+                return pool.submit(run).result()
+            finally:
+                with suppress(RuntimeError):  # The loop is closed, because the task has ended.
+                    loop.call_soon_threadsafe(task.cancel)
+    except KeyboardInterrupt:
+        if task.done() and not task.cancelled() and task.exception() is None:
+            raise InterruptedWithResult(task.result()) from None
+        raise

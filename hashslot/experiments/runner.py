@@ -170,7 +170,13 @@ class _RunMeasurement:
         stop_writing = asyncio.Event()
         if write_rate:
             self._tasks.create_task(self._lab.writes.write(write_rate, parameters["wait"], stop_writing))
-        events = await self._run_schedule(start_s)
+        try:
+            events = await self._run_schedule(start_s)
+        except asyncio.CancelledError:
+            if self._plan.steps or not self._plan.existing:
+                raise
+            events = []
+            self._end_watch_early(time.monotonic() - start_s)
         stop_writing.set()
         span = TimeSpan(start_s, time.monotonic())
         await self._drain(span)
@@ -181,6 +187,13 @@ class _RunMeasurement:
             span, self._log, groups, events, cpu=self._cpu, is_paced=self._plan.is_paced, has_recovered=self._has_recovered,
             clock_offset_s=time.time() - time.monotonic(),
         )  # fmt: skip
+
+    def _end_watch_early(self, elapsed_s: float) -> None:
+        """Accept Ctrl-C after `elapsed_s` as the end of a run that only watches a running cluster, and keep its results."""
+        task = asyncio.current_task()
+        assert task is not None
+        task.uncancel()
+        self._notes.append(f"The run was interrupted after {elapsed_s:.1f} s.")
 
     async def _drain(self, span: TimeSpan) -> None:
         """Let the load continue until the requests of `span` have ended, and the CPU time at its end has been sampled."""

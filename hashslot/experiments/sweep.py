@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from hashslot.client.options import ConnectOptions
-from hashslot.experiments.event_loop import run_in_thread
+from hashslot.experiments.event_loop import InterruptedWithResult, run_in_thread
 from hashslot.experiments.existing import KEY_PREFIX, survey_cluster
 from hashslot.experiments.limits import choose_node_cpu, warn_of_shared_cores
 from hashslot.experiments.machine import collect_metadata
@@ -133,8 +133,15 @@ def perform_sweep(
     for index, (seed, plan) in enumerate(product(seeds, plans)):
         path = recordings[index] if recordings else None
         description = describe_run(plan, seed)
-        observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
+        is_interrupted = False
+        try:
+            observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
+        except InterruptedWithResult as interrupt:
+            observed = interrupt.result
+            is_interrupted = True
         observed.notes += list_caveats(plan, description["file_system"])
         if note and not plan.parameters["node_cpu"] and not plan.existing:
             observed.notes.append(note)
         yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server) | description)
+        if is_interrupted:
+            raise KeyboardInterrupt

@@ -136,6 +136,20 @@ def test_outage_that_the_user_causes_is_reported(staging):
     staging.assert_untouched()
 
 
+def test_ctrl_c_ends_a_watch_with_a_report_of_its_outages(staging):
+    arguments = ["steady", "lasts=10min", "keys=500", "rate=500", "warmup=100", f"cluster={staging.url}", "--yes"]
+    command = [sys.executable, "-m", "hashslot", "experiment", *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        assert any("measuring" in line for line in process.stderr)
+        staging.nodes[1].execute_command("CLIENT", "PAUSE", 600)
+        staging.nodes[1].ping()  # It is answered when the pause ends.
+        process.send_signal(signal.SIGINT)
+        output, errors = process.communicate()
+    assert process.returncode == 130 and "Traceback" not in errors and "Warning" not in errors, errors
+    assert "Outage of" in output and "interrupted after" in output
+    staging.assert_untouched()
+
+
 def test_slots_move_and_a_replica_is_promoted(staging):
     steps = [{"at": 200, "move-slot": "100-199", "to": "p2"}, {"at": "3s", "failover": "r3"}]
     (row,) = experiment.run(steps, cluster=staging.url, yes=True, **SHORT).rows()
