@@ -90,6 +90,15 @@ def test_wrong_login_and_missing_cluster_are_named(staging):
     assert "Check the address" in invoke(f"steady cluster=127.0.0.1:{free_port()}").output
 
 
+@pytest.mark.parametrize("rules", ["~user:* +@all", "~* +@all -del"])
+def test_login_that_could_not_write_or_remove_the_keys_is_refused(staging, rules):
+    for node in staging.nodes:
+        node.execute_command("ACL", "SETUSER", "app", "reset", "on", f">{PASSWORD}", *rules.split())
+    result = invoke(f"steady cluster={staging.address} --user app -a {PASSWORD} --yes")
+    assert result.exit_code == 2 and f"DEL the keys {KEY_PREFIX}*" in result.output and "may remain" not in result.output
+    staging.assert_untouched()
+
+
 def test_load_that_could_cause_evictions_is_refused(staging):
     staging.nodes[1].execute_command("CONFIG", "SET", "maxmemory", "100mb")
     try:
