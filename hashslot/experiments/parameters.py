@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from hashslot.lab.load import REQUEST_TIMEOUT_S
-from hashslot.lab.load_spec import LoadSpec
+from hashslot.lab.load_spec import MAX_RATE, LoadSpec
 from hashslot.local.launching.suggestions import is_node_option
 from hashslot.node.text.numbers import parse_memory
 from hashslot.simulation.cluster import DEFAULTS as SIMULATOR_DEFAULTS
@@ -130,6 +130,8 @@ def _convert_value(name: str, value: Any) -> Any:
     """Return `value` in the form that the parameter `name` takes, if it is a size such as "4kb" or a switch."""
     if name == "size" and isinstance(value, str):
         return parse_memory(value) or value
+    if name == "rate" and str(value).lower() == MAX_RATE:
+        return MAX_RATE
     if name == "node_cpu" and isinstance(value, str):
         return {"none": 0, AUTO: AUTO}.get(value.lower(), value)
     if name in ("sync", "fill"):

@@ -14,7 +14,7 @@ from hashslot.experiments.schedule import MAX_NODES, PlannedStep, SchedulePlanne
 from hashslot.experiments.throttle import CAN_THROTTLE
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.definitions import choose_hot_slot
-from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, escape_commas, parse_load
+from hashslot.lab.load_spec import MAX_RATE, InvalidLoadError, LoadSpec, escape_commas, parse_load
 from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS
 from hashslot.lab.user_load import read_key_weights
 from hashslot.local.launching.node_options import SYNC_SETTINGS
@@ -170,6 +170,8 @@ def _check_parameters(parameters: Mapping[str, Any], server: ServerProgram) -> N
             message = f"{format_name(name)} must be a whole number from {low} to {high:,}, not {value}."
             raise ScenarioError(f"{message} {UNIT_ADVICE}" if ", ms" in MEANINGS[name] else message)
     _check_node_cpu(parameters["node_cpu"])
+    if isinstance(rate := parameters.get("rate"), str) and rate != MAX_RATE:
+        raise ScenarioError(f"rate must be a number of requests per second such as 10000, or {MAX_RATE}, not {rate}.")
     if 0 < parameters["lasts"] < _MIN_MEASURED_MS:
         raise ScenarioError(f"lasts={parameters['lasts']} is too short to measure. {UNIT_ADVICE}")
     for name in ("sync", "lag", "latency"):

@@ -57,6 +57,7 @@ def plan(source, **parameters):
         ("add-shard count=99", "up to 100 nodes"),
         ("add-shards", "Did you mean 'add-shard'?"),
         ("nothing.toml", "Cannot read nothing.toml"),
+        ("steady rate=unlimited", "such as 10000, or max"),
         ("steady rat=5", "Did you mean 'rate'?"),
         ("steady --rate 5", "write rate=VALUE"),
         ("steady node-cpu=5", "from 1% to 100%"),
@@ -240,3 +241,7 @@ def test_recording_never_overwrites_the_log(tmp_path):
 def test_function_that_takes_the_seed_is_refused():
     with pytest.raises(experiment.ScenarioError, match="same steps"):
         plan(lambda seed: [])
+
+
+def test_max_rate_has_one_spelling_by_which_the_report_knows_it():
+    assert plan("steady", rate="MAX")[0].parameters["rate"] == "max"
