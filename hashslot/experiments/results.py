@@ -26,6 +26,8 @@ _GENERATOR_IS_BUSIER = (
     "The load generator used more CPU time than the busiest node, so the usual latency says more about it than about the "
     "servers."
 )
+_MAX_OVERRUN = 1.25
+"""The CPU time of a short run is not exact enough to report less than this multiple of the share."""
 _MAX_LISTED_OUTAGES = 20
 _INTERVAL_S = 0.25
 _MAX_INTERVALS = 240
@@ -70,6 +72,7 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
     elif _ends_in_outage(phases) and parameters["after"]:
         notes.append(_STILL_FAILING)
     notes += [LIMIT_NOTES[limit] for limit in limits if limit in LIMIT_NOTES]
+    notes += _describe_overrun(whole, parameters["node_cpu"])
     if {"generator", "machine"} & set(limits) and _is_generator_busier(whole) and not parameters["node_cpu"]:
         notes.append(_GENERATOR_IS_BUSIER)
     verdicts = {
@@ -106,6 +109,17 @@ def _describe_outages(outages: list[TimeSpan], observed: RunObservations) -> lis
     if len(merged) > len(longest):
         notes.append(f"These are the longest of {len(merged)} outages.")
     return notes
+
+
+def _describe_overrun(metrics: SpanMetrics, node_cpu: float) -> list[str]:
+    """Return a note if `metrics` show that a node has used clearly more than its share `node_cpu` of a core."""
+    used_percent = metrics["node_cpu_percent"] or 0
+    if not node_cpu or used_percent <= _MAX_OVERRUN * 100 * node_cpu:
+        return []
+    return [
+        f"A node exceeded its share, and used {used_percent:.1f}% of a core, because longer stops would have looked like a "
+        "failure. Raise node-cpu or node-timeout, or lower depth."
+    ]
 
 
 def _is_generator_busier(metrics: SpanMetrics) -> bool:

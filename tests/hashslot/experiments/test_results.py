@@ -120,6 +120,12 @@ def test_record_of_a_pipeline_counts_for_all_its_requests():
     assert expected.items() <= summarize(records).figures.items()
 
 
+@pytest.mark.parametrize(("share", "has_note"), [(0.01, True), (0.045, False), (0, False)])
+def test_note_says_that_a_node_has_exceeded_its_share(share, has_note):
+    run = summarize(make_load(), parameters={"node_cpu": share}, cpu=use_cpu(0.1, 0.048))
+    assert ("exceeded its share, and used 4.8%" in run.figures["notes"]) == has_note
+
+
 def test_note_says_that_the_generator_was_busier_than_the_nodes():
     assert "more CPU time than the busiest node" in summarize(make_load(), cpu=use_cpu(0.9, 0.1)).figures["notes"]
 
