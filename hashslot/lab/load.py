@@ -38,6 +38,8 @@ _MAX_SKIPPED_FRACTION = 0.1
 _MAX_PENDING_REQUESTS = 20_000
 _MAX_PENDING_BYTES = 32_000_000
 _UNPACED_DEPTH = 16
+_MAX_UNPACED_BYTES = 8_000_000
+"""An unpaced load uses fewer connections if more values than this would be in flight to a node, where they would time out."""
 _BACKLOG_PIPELINES = 256
 """An unpaced load draws requests until this many pipelines wait for one node. The others stay busy while that one stalls."""
 _DRAW_INTERVAL_S = 0.002
@@ -202,6 +204,9 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         options.connections = self.load.connections
         options.depth = self.load.depth if self.load.is_paced else self.load.depth or _UNPACED_DEPTH
         options.min_depth = 1 if self.load.is_paced else options.depth
+        if not self.load.is_paced:
+            fitting_count = _MAX_UNPACED_BYTES // (options.depth * (self.load.size + 1))
+            options.connections = max(1, min(options.connections, fitting_count))
         for lane in self._list_lanes():
             due = [unit for unit in lane.queue if unit.began_s]
             self._pending_count -= len(lane.queue) - len(due)

@@ -278,6 +278,12 @@ def test_hanging_node_holds_back_an_unpaced_load_until_its_requests_are_abandone
     assert records[first_failure].ended_s - records[first_failure].due_s >= 0.3
 
 
+def test_unpaced_load_of_large_values_uses_fewer_connections() -> None:
+    nodes = FakeNodes(serve)
+    run_load(nodes, "uniform,rate=max,reads=1,size=1mb", lambda _, records: len(records) > 100)
+    assert nodes.connection_count == 2  # One for each node.
+
+
 def test_reads_from_replicas_follow_the_login_and_readonly() -> None:
     nodes = FakeNodes(serve, [[0, 16_383, [b"", 1], [b"", 2]]])
     access = ConnectOptions(password="secret")
