@@ -171,7 +171,7 @@ def _check_parameters(parameters: Mapping[str, Any], server: ServerProgram) -> N
             raise ScenarioError(f"{message} {UNIT_ADVICE}" if ", ms" in MEANINGS[name] else message)
     _check_node_cpu(parameters["node_cpu"])
     if isinstance(rate := parameters.get("rate"), str) and rate != MAX_RATE:
-        raise ScenarioError(f"rate must be a number of requests per second such as 10000, or {MAX_RATE}, not {rate}.")
+        raise ScenarioError(f"Invalid rate={rate}. Give the requests per second, such as 10000, or {MAX_RATE}.")
     if 0 < parameters["lasts"] < _MIN_MEASURED_MS:
         raise ScenarioError(f"lasts={parameters['lasts']} is too short to measure. {UNIT_ADVICE}")
     for name in ("sync", "lag", "latency"):
