@@ -346,6 +346,8 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
             for _ in range(_MAX_DRAWS_PER_TURN):
                 if len(self._retries) >= in_flight or any(len(lane.queue) >= backlog for lane in self._list_lanes()):
                     pause_s = _DRAW_INTERVAL_S
+                    if self._retries or any(map(self._is_hanging, self._list_lanes())):
+                        self._queue_unpaced(sampler.draw(1))  # Otherwise an outage would last until a retry or a timeout.
                     break
                 self._queue_unpaced(sampler.draw(min(_DRAW_SIZE, backlog)))
             self._flush_lanes(options.depth)
@@ -424,8 +426,12 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         now_s = time.monotonic()
         for lane in self._list_lanes():
             lane.flush(1 if now_s - lane.sent_s > _TICK_S else min_depth)
-            if lane.queue and now_s - lane.sent_s > self._retry_interval_s:
-                self._request_slot_map()  # The node hangs, and may be replaced before the next timeout.
+            if self._is_hanging(lane):
+                self._request_slot_map()  # The node may be replaced before the next timeout.
+
+    def _is_hanging(self, lane: PipelineLane) -> bool:
+        """Return whether requests wait in `lane`, which has not been able to send any for a retry interval."""
+        return bool(lane.queue) and time.monotonic() - lane.sent_s > self._retry_interval_s
 
     # Replies ----------------------------------------------------------------------------------------------------------
 

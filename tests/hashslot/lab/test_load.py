@@ -278,6 +278,16 @@ def test_hanging_node_holds_back_an_unpaced_load_until_its_requests_are_abandone
     assert records[first_failure].ended_s - records[first_failure].due_s >= 0.3
 
 
+def test_unpaced_load_finds_the_successor_of_a_hanging_node_before_its_requests_time_out() -> None:
+    def find_first_of_hanging_node(_: LoadGenerator | None, records: list[Any]) -> Any:
+        return next((record for record in records if record.slot < 8192), None)
+
+    nodes = FakeNodes(fail_first(HANG), [[0, 16_383, [b"", 2]]])
+    _, records = run_load(nodes, "uniform,rate=max,connections=2,depth=4", find_first_of_hanging_node, timeout_s=2)
+    first = find_first_of_hanging_node(None, records)
+    assert (first.node, first.has_failed) == (SECOND, False)
+
+
 def test_unpaced_load_of_large_values_uses_fewer_connections() -> None:
     nodes = FakeNodes(serve)
     run_load(nodes, "uniform,rate=max,reads=1,size=1mb", lambda _, records: len(records) > 100)
