@@ -341,7 +341,8 @@ class ExperimentReport(Report):
 
     def _draw_over_time(self, title: str, metric: str) -> str:
         """Return a chart with a line for each run, and a bar for each phase during an event."""
-        label, unit = shorten_large_rates(_LABELS[metric], collect_values(metric, self.runs))
+        values = [value for interval in self.intervals() if (value := interval[metric]) is not None]
+        label, unit = shorten_large_rates(_LABELS[metric], values)
         series = [
             TimedLine(
                 self._name_series([run.parameters[name] for name in self.swept]),

@@ -174,6 +174,11 @@ def test_axis_of_a_throughput_starts_at_zero_however_much_it_varies(figure):
     assert 'text-anchor="end">0<' in experiment.Report(load_experiment("capacity"), runs).svg(figure)
 
 
+def test_chart_over_time_chooses_its_unit_by_the_peak():
+    report = experiment.Report(load_experiment("steady"), [summarize([request(1, count=50_000)])])
+    assert "per second, thousands" in report.svg("throughput_over_time")
+
+
 def test_comparison_of_more_shards_than_cores_gets_a_warning():
     assert "more shards add no throughput here" in warn_of_shared_cores([3, 4], 4)
     assert warn_of_shared_cores([3, 4], 16) == warn_of_shared_cores([3, 3], 2) == ""
