@@ -39,7 +39,7 @@ _MAX_PENDING_REQUESTS = 20_000
 _MAX_PENDING_BYTES = 32_000_000
 _UNPACED_DEPTH = 16
 _MAX_UNPACED_BYTES = 8_000_000
-"""An unpaced load uses fewer connections if more values than this would be in flight to a node, where they would time out."""
+"""An unpaced load uses fewer connections rather than have more in flight to a node, where it would time out."""
 _BACKLOG_PIPELINES = 256
 """An unpaced load draws requests until this many pipelines wait for one node. The others stay busy while that one stalls."""
 _DRAW_INTERVAL_S = 0.002

@@ -137,7 +137,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
     def set_members(self, addresses: Collection[Address]) -> None:
         """Ask the nodes at `addresses` for the slot map from now on, in place of those that were given before."""
         if addresses:  # A connection that is in use stays, because its requests would otherwise be sent twice.
-            self._pool.set_addresses({*addresses, *(address for address, lane in self._lanes.items() if lane.senders)})
+            self._pool.set_addresses({*addresses, *(address for address, lane in self._lanes.items() if lane.is_draining)})
 
     def take_latencies(self) -> list[float]:
         """Return the latencies in ms, including retries, of the operations that have ended since the last call."""
