@@ -6,12 +6,16 @@ cdef class ReplyGate:
     cdef readonly dict acknowledged, on_disk
     cdef public object fsynced_offset
     cdef readonly object next_due_ms
+    cdef list _recent
     cdef dict _waiting, _by_deferred, _offsets
     cdef object _deadlines, _last_number, _io, _on_progress
 
     cdef _add(self, OffsetWaiter waiter)
     @cython.locals(waiter=OffsetWaiter)
     cdef list _take(self, list numbers)
+    @cython.locals(waiter=OffsetWaiter)
+    cdef _index_recent(self)
+    cdef bint _is_satisfied(self, OffsetWaiter waiter) except -1
     cdef _find_reached_offset(self, tuple condition)
     cdef list _take_satisfied(self)
     cdef _schedule_tick(self, time_ms)

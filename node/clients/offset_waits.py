@@ -62,8 +62,10 @@ class ReplyGate:
         self.next_due_ms = LLONG_MAX
         """When the timer for the timeouts fires."""
         self._io = io
+        self._recent: list[OffsetWaiter] = []
+        """The newest waiters, in order. Most end with the next acknowledgement, and so never need the tables below."""
         self._waiting: dict[int, OffsetWaiter] = {}
-        """The waiters by number. The queues hold these numbers."""
+        """The other waiters by number. The queues hold these numbers."""
         self._by_deferred: dict[Deferred, OffsetWaiter] = {}
         self._offsets: dict[Condition, PriorityQueue] = {}
         self._deadlines = PriorityQueue()
@@ -77,7 +79,7 @@ class ReplyGate:
     @property
     def has_waiters(self) -> bool:
         """Whether any WAIT or WAITAOF is pending."""
-        return bool(self._waiting)
+        return bool(self._recent or self._waiting)
 
     def count_replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
         """Return how many replicas have acknowledged `offset`, or with `on_disk`, have fsynced it."""
@@ -106,20 +108,26 @@ class ReplyGate:
 
     def _add(self, waiter: OffsetWaiter) -> Deferred:
         """Start the wait of `waiter` unless it is satisfied already, and return its reply."""
-        condition = waiter.replicas, waiter.fsynced, waiter.on_disk
-        if waiter.offset <= self._find_reached_offset(condition):
+        if self._is_satisfied(waiter):
             self.send_reply(waiter)
-            return waiter.deferred
-        self._last_number += 1
-        waiter.number = self._last_number
-        self._waiting[waiter.number] = self._by_deferred[waiter.deferred] = waiter
-        if condition not in self._offsets:
-            self._offsets[condition] = PriorityQueue()
-        self._offsets[condition].put(waiter.number, waiter.offset)
-        if waiter.deadline_ms is not None:
-            self._deadlines.put(waiter.number, waiter.deadline_ms)
+        else:
+            self._recent.append(waiter)
             self._schedule_tick(waiter.deadline_ms)
         return waiter.deferred
+
+    def _index_recent(self) -> None:
+        """Move the `_recent` waiters to the tables."""
+        for waiter in self._recent:
+            self._last_number += 1
+            waiter.number = self._last_number
+            self._waiting[waiter.number] = self._by_deferred[waiter.deferred] = waiter
+            condition = waiter.replicas, waiter.fsynced, waiter.on_disk
+            if condition not in self._offsets:
+                self._offsets[condition] = PriorityQueue()
+            self._offsets[condition].put(waiter.number, waiter.offset)
+            if waiter.deadline_ms is not None:
+                self._deadlines.put(waiter.number, waiter.deadline_ms)
+        self._recent.clear()
 
     def _take(self, numbers: list[int]) -> list[OffsetWaiter]:
         """Remove and return the waiters with these `numbers`."""
@@ -173,6 +181,7 @@ class ReplyGate:
 
     def fail_fsync_waits(self, error: Reply) -> None:
         """Reply `error` to each WAITAOF that asks for a local fsync, because the AOF has been turned off."""
+        self._index_recent()
         for waiter in self._take([number for number, waiter in self._waiting.items() if waiter.fsynced]):
             waiter.deferred.resolve(error)
 
@@ -181,6 +190,7 @@ class ReplyGate:
 
         Return False if `deferred` belongs to no pending WAIT or WAITAOF.
         """
+        self._index_recent()
         waiter = self._by_deferred.get(deferred)
         if waiter is not None:
             self._resolve([waiter.number])
@@ -188,6 +198,7 @@ class ReplyGate:
 
     def cancel(self, deferred: Deferred) -> bool:
         """Forget the pending WAIT or WAITAOF of `deferred` without replying. Return whether there was one."""
+        self._index_recent()
         waiter = self._by_deferred.get(deferred)
         if waiter is not None:
             self._take([waiter.number])
@@ -195,6 +206,7 @@ class ReplyGate:
 
     def tick(self, now_ms: int) -> None:
         """Resolve the pending WAIT and WAITAOF replies whose timeout has passed at the monotonic time `now_ms`."""
+        self._index_recent()
         self._resolve(self._deadlines.pop_up_to(now_ms))
 
     def _schedule_tick(self, time_ms: int | None) -> None:
@@ -210,7 +222,13 @@ class ReplyGate:
         if due_ms == self.next_due_ms:
             self.next_due_ms = LLONG_MAX
             self.tick(self._io.monotonic_ms())
+            self._index_recent()  # A client whose wait has ended may have begun another.
             self._schedule_tick(self._deadlines.find_lowest())
+
+    def _is_satisfied(self, waiter: OffsetWaiter) -> bool:
+        """Return whether enough replicas, and the local AOF if that is required, have reached the offset of `waiter`."""
+        on_disk = not waiter.fsynced or self.fsynced_offset >= waiter.offset
+        return on_disk and _count_at(self.on_disk if waiter.on_disk else self.acknowledged, waiter.offset) >= waiter.replicas
 
     def _find_reached_offset(self, condition: Condition) -> int:
         """Return the highest offset that meets `condition`, or `_NO_OFFSET` if there are too few replicas."""
@@ -227,7 +245,14 @@ class ReplyGate:
         for condition, offsets in self._offsets.items():
             numbers += offsets.pop_up_to(self._find_reached_offset(condition))
         numbers.sort()
-        return self._take(numbers)
+        satisfied = self._take(numbers)
+        if self._recent:
+            recent = self._recent
+            self._recent = []
+            for waiter in recent:
+                (satisfied if self._is_satisfied(waiter) else self._recent).append(waiter)
+            self._index_recent()
+        return satisfied
 
     def _resolve(self, numbers: list[int]) -> None:
         """End the waits with these `numbers`, and resolve each one's deferred reply."""
