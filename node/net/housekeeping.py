@@ -113,7 +113,8 @@ class Housekeeping:
         if self._has_work_in_progress() or self._is_expiry_near():
             self._busy_until_ms = self._next_round_ms
             self._rest_until_ms = 0
-        self.is_resting = now_ms < self._rest_until_ms and self._count_usage() == self._usage
+        has_client_input = not all(client.is_replica for client in self._node.census.changed)  # Replicas only acknowledge.
+        self.is_resting = now_ms < self._rest_until_ms and self._count_usage() == self._usage and not has_client_input
 
     def _should_join_fsync(self, now_ms: int) -> bool:
         """Return whether to do the periodic work early, to share a wake-up with the AOF's fsync under steady writes."""
@@ -124,9 +125,9 @@ class Housekeeping:
         return self._has_changes and self._ticked_ms - self._writing_since_ms >= ROUND_MS
 
     def _count_usage(self) -> int:
-        """Return a number that grows when a client connects, sends data or gets a reply, or the primary sends data."""
+        """Return a number that grows when a client connects or gets a reply, or the primary sends data."""
         stats = self._node.stats
-        return stats.connections_received + stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
+        return stats.connections_received + stats.net_output_bytes + stats.net_repl_input_bytes
 
     def _stay_busy_until(self, until_ms: int) -> None:
         """Treat the node as busy until at least `until_ms`, so that every tick runs all the periodic work."""
