@@ -259,6 +259,7 @@ def test_target_that_fills_up_after_the_plan_stops_the_move_with_no_slot_open(no
             )
         error = run(*command, "--method", "classic", status=1).stderr
         assert "will not fit" in error and "No slot is left open" in error
+        until(lambda: "cluster_write_error" not in target.info("cluster"), "measuring its memory again")
         run("check", source.address, "--wait", 10)
         assert source.client.dbsize() + target.client.dbsize() == 48
         assert target.client.set(KEYS[find_slots(target, 1)[0]], "still writable")
