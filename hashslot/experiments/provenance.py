@@ -1,4 +1,4 @@
-"""What a run's record must say for the run to be understood and repeated. Performs I/O: reads /proc and the clock."""
+"""Collect the metadata that is needed to understand and repeat a run. Performs I/O: reads /proc and the clock."""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ class _ThrottledNode:
         self._pid = pid
         self._port = port
         self._budget = budget
-        self._clock = ~pid << 3 | 2  # What clock_getcpuclockid returns on Linux: the CPU time of all threads.
+        self._clock = ~pid << 3 | 2  # The ID from clock_getcpuclockid on Linux: the CPU time of all threads.
         self._cpu_s = time.clock_gettime(self._clock)
         self._socket: socket.socket | None = None
         self._ping_s: float | None = None

@@ -24,7 +24,7 @@ _BUFFER_BYTES = 65_536
 
 
 class LaneKind(IntEnum):
-    """What a node must be sent besides the requests: nothing, READONLY once, or ASKING before each."""
+    """The commands that accompany a lane's requests: nothing, READONLY once, or ASKING before each."""
 
     PRIMARY = 0
     REPLICA = 1
@@ -32,7 +32,7 @@ class LaneKind(IntEnum):
 
 
 class LaneOptions(Struct):
-    """What all lanes of a generator share.
+    """The options that all lanes of a generator share.
 
     Attributes:
         spawn: Runs a coroutine as a task that does not outlive the generator.

@@ -96,7 +96,7 @@ class WorkloadTotals:
 
     @cached_property
     def _sized_keys(self) -> SeenKeys:
-        """The keys whose size a trace has given. The table of keys cannot tell, because it forgets most of a large trace."""
+        """The keys whose size a trace has given. The table of keys is not enough: it drops most of a large trace."""
         return SeenKeys()
 
     def add_source(self, source: WorkloadSource) -> None:

@@ -21,7 +21,7 @@ _TIMER_MAX_MS = 60_000
 
 
 Condition = tuple[int, bool, bool]
-"""What must have reached a waiter's offset: its `replicas`, `fsynced` and `on_disk`."""
+"""The requirements of a waiter: its `replicas`, `fsynced` and `on_disk`."""
 
 
 class OffsetWaiter:

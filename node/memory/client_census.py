@@ -16,7 +16,7 @@ from hashslot.node.state.context import Context
 
 
 class _Share(Struct, gc=False):
-    """What one client adds to the totals. `extra_bytes` is its memory beyond that of an idle client."""
+    """One client's part of the totals. `extra_bytes` is its memory beyond that of an idle client."""
 
     extra_bytes: int
     query_bytes: int

@@ -132,7 +132,7 @@ class KeyInspector:
         return _read_clock_ms() + self._highest_offset_ms
 
     def prepare(self, batch: KeyBatch, refused: KeyExamples) -> PreparedBatch:
-        """Return the keys of `batch` that can be restored. Add those that have not expired either to `refused`.
+        """Return the keys of `batch` that can be restored. Count expired ones, and add the rest to `refused`.
 
         Once a piece of a key is refused, its remaining pieces are left out.
 

@@ -194,7 +194,7 @@ def _send_table(pending: PendingTable) -> list[Any]:
 
 
 def _encode_natively(requests: Sequence[Sequence[bytes]]) -> bytes:
-    """Return `requests` as one pipeline, in a third of the time that hiredis needs."""
+    """Return `requests` as one pipeline, in about half the time that hiredis needs."""
     return b"".join(map(encode_request, requests))
 
 

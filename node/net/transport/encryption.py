@@ -58,7 +58,7 @@ class TlsSession:
         """The error that ended reading, if any."""
         self._detached = False
         self.pending_output = b""
-        """What `take_pending_output` would return."""
+        """The protocol output that has yet to be sent."""
 
     def decrypt(self, data: bytes) -> bytes:
         """Process bytes from the peer, including the handshake, and return the plaintext that they complete.
