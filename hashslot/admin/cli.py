@@ -22,14 +22,24 @@ from hashslot.admin.options import (
     combine_options,
     confirm_plan,
 )
+from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
 
+_COMMANDS_BY_TASK = {
+    "Inspect": ("info", "check"),
+    "Create and resize": ("create", "add-shard", "del-shard", "add-node", "del-node", "reshard", "rebalance"),
+    "Maintain": ("failover", "call", "set-timeout"),
+    "Repair": ("fix", "forget", "list-discarded", "restore-discarded", "dismiss-discarded"),
+    "Back up": ("backup", "restore"),
+}
+"""The sections of `hashslot cluster --help`."""
 
-@click.group("cluster")
+
+@click.group("cluster", cls=GroupByTask, tasks=_COMMANDS_BY_TASK)
 def cluster() -> None:
     """Create, check, repair and reshard a running cluster.
 
@@ -37,7 +47,7 @@ def cluster() -> None:
     Redis or Valkey. NODE is an address, a node ID, a unique prefix of one, or a human-readable node name.
 
     Commands that change the cluster print their plan and ask for confirmation: --yes skips the question, and --dry-run
-    only prints the plan. Ctrl-C stops after the current step. Run the same command again to resume.
+    only prints the plan. Ctrl-C stops a move of slots after the current step, and the command then says how to finish.
 
     \b
       hashslot cluster check 127.0.0.1:7000
@@ -159,13 +169,20 @@ _MOVE_OPTIONS = combine_options(
 
 
 def _plan_and_move(
-    connect_options: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **more_options: Any
+    connect_options: ConnectOptions,
+    entry: HostPort,
+    plan: Any,
+    *,
+    yes: bool,
+    dry_run: bool,
+    is_repeatable: bool = True,
+    **more_options: Any,
 ) -> None:
     """Plan slot moves for the cluster at `entry`, print them, and run them if the user confirms.
 
     The cluster must be healthy. `plan` is called with the observed cluster and returns the moves. `yes` skips the
-    question, and `dry_run` only prints. `more_options` holds the values of --method, --pipeline, --migrate-timeout and
-    --replace.
+    question, and `dry_run` only prints. `is_repeatable` is as for `resharding.run_moves`. `more_options` holds the values
+    of --method, --pipeline, --migrate-timeout and --replace.
     """
     from hashslot.admin import display, resharding
     from hashslot.admin.remote_cluster import RemoteCluster
@@ -178,7 +195,7 @@ def _plan_and_move(
         moves = plan(remote.observed)
         if not moves:
             display.print_line("No slots need to move.")
-        elif resharding.confirm_and_move(remote, moves, move_options, yes=yes, dry_run=dry_run):
+        elif resharding.confirm_and_move(remote, moves, move_options, yes=yes, dry_run=dry_run, is_repeatable=is_repeatable):
             display.print_line("Done: all nodes agree.")
 
 
@@ -202,6 +219,9 @@ def reshard(
     **more_options: Any,
 ) -> None:
     """Move slots from other primaries to one primary.
+
+    Each run with --slots moves that many more slots, also after an interruption. A run with --ranges skips the slots that
+    have moved already.
 
     \b
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7006 --slots 1000
@@ -231,7 +251,7 @@ def reshard(
         ]
         return moves.plan_reshard(observed.slots, source_ids, target_id, slots)
 
-    _plan_and_move(connect_options, entry, plan, **more_options)
+    _plan_and_move(connect_options, entry, plan, is_repeatable=slots is None, **more_options)
 
 
 _WATCH_ONLY_OPTIONS = {

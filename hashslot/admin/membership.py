@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -24,6 +24,25 @@ EMPTY_TIMEOUT_S = 5.0
 _FORGET_BAN_S = 60.0
 """How long the members ignore a forgotten node by default. A container keeps its ID even with a new volume."""
 _LOGIN_PLACEHOLDERS = {"requirepass": "PASSWORD", "masteruser": "USER", "masterauth": "PASSWORD"}
+
+
+def reject_swapped_addresses(cluster: RemoteCluster, new_nodes: Sequence[HostPort], order: str) -> None:
+    """Check that the user has not named a new node as the cluster, and a cluster's member as one of the `new_nodes`.
+
+    This must precede the check of the cluster's health, whose advice to run `fix` would give all slots to the empty node.
+    `order` says in which order the command takes its addresses.
+
+    Raises: AdminError if `cluster` is one node without slots, and one of `new_nodes` knows an owner of slots.
+    """
+    if len(cluster.observed.members) > 1 or cluster.observed.seed.entry.slots:
+        return
+    for address in new_nodes:
+        try:
+            view = query_node(cluster.connection_to_address(address)).view
+        except NodeUnreachable:
+            continue
+        if view is not None and any(entry.slots for entry in view.nodes.values()):
+            raise AdminError(f"{address} belongs to a cluster and {cluster.seed} does not: {order}")
 
 
 def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:

@@ -34,6 +34,7 @@ def run_add_node(
         synchronous cluster and `allow_weaker` is not set.
     """
     with RemoteCluster(seed, connect_options) as cluster:
+        membership.reject_swapped_addresses(cluster, [new], "name the new node first, then a node of the cluster")
         resharding.require_healthy(cluster)
         primary = None
         if replica_of:

@@ -198,9 +198,7 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
     except Interrupted as error:
         exit_with_error(name, str(error), INTERRUPTED_STATUS)
     except KeyboardInterrupt:
-        exit_with_error(
-            name, "interrupted; run the command again to resume, or `fix` to repair unfinished steps", INTERRUPTED_STATUS
-        )
+        exit_with_error(name, "interrupted; run `check` to see whether a step is unfinished", INTERRUPTED_STATUS)
 
 
 def exit_with_error(name: str, text: str, status: int) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError
-from hashslot.admin.interrupt import InterruptHandler
+from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import confirm_plan
@@ -15,7 +15,8 @@ from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import report_evictions, require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover, choose_protocol
 from hashslot.admin.synchronous import require_synchronous_targets
-from hashslot.cluster.slots import SlotError, parse_slot
+from hashslot.cluster.slots import SlotError, format_range, parse_slot, slots_to_ranges
+from hashslot.formats.sentences import end_sentence
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import KeyCounts, find_blocking_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
@@ -68,12 +69,18 @@ def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
 
 
 def confirm_and_move(
-    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, yes: bool, dry_run: bool
+    cluster: RemoteCluster,
+    moves: Sequence[Move],
+    options: MoveOptions,
+    *,
+    yes: bool,
+    dry_run: bool,
+    is_repeatable: bool = True,
 ) -> bool:
     """Print the slot `moves`, ask the user to confirm, run them and check the result.
 
     `yes` skips the question; if the user declines, the process exits with status 1. Returns True if the moves were run,
-    or False if `dry_run` only printed them.
+    or False if `dry_run` only printed them. `is_repeatable` is as for `run_moves`.
 
     Raises: AdminError if a target lacks a database of the keys or the settings of a synchronous source, if the keys will
         not fit on a `noeviction` target, or if a move fails; Interrupted on Ctrl-C.
@@ -82,7 +89,7 @@ def confirm_and_move(
     slot_count, key_count = _count_moved(moves, keys)
     if not confirm_plan(yes, dry_run, f"Move {slot_count:,} slots with {key_count:,} keys?"):
         return False
-    run_moves(cluster, moves, options, keys)
+    run_moves(cluster, moves, options, keys, is_repeatable=is_repeatable)
     return True
 
 
@@ -107,15 +114,37 @@ def print_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOpti
     return keys
 
 
-def run_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, keys: KeyCounts) -> None:
+def run_moves(
+    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, keys: KeyCounts, *, is_repeatable: bool = True
+) -> None:
     """Run the slot `moves` with progress bars, and check the result. `keys` is the result of `print_moves`.
+
+    `is_repeatable` is false for `reshard --slots`, which would plan the whole number of slots again. Its errors then
+    say how to move only the rest.
 
     Raises: AdminError if a move fails; Interrupted on Ctrl-C.
     """
-    with report_evictions(cluster, {move.target for move in moves}, display.print_line):
-        with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(*_count_moved(moves, keys)) as bars:
-            SlotMover(cluster, options, bars, interrupt, keys).run(moves)
-        require_moved(cluster, moves)
+    advice = "run the same command again" if is_repeatable else _advise_exact_slots(moves)
+    try:
+        with report_evictions(cluster, {move.target for move in moves}, display.print_line):
+            with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(*_count_moved(moves, keys)) as bars:
+                SlotMover(cluster, options, bars, interrupt, keys).run(moves)
+            require_moved(cluster, moves)
+    except AdminError as error:
+        if is_repeatable:
+            raise
+        raise AdminError(f"{end_sentence(str(error))} To finish afterwards, {advice}") from None
+    except Interrupted as error:
+        raise Interrupted(f"{error}. To finish, {advice}") from None
+    except KeyboardInterrupt:
+        raise Interrupted(f"interrupted. To finish, run `fix` if `check` reports an open slot, and then {advice}") from None
+
+
+def _advise_exact_slots(moves: Sequence[Move]) -> str:
+    """Return the advice to repeat `reshard` with the slots of `moves`, of which it skips those that have moved."""
+    ranges = slots_to_ranges(slot for move in moves for slot in move.slots)
+    text = ",".join(map(format_range, ranges))
+    return f"run `reshard` with `--ranges {text}` in place of --slots and --from"
 
 
 def _count_moved(moves: Sequence[Move], keys: KeyCounts) -> tuple[int, int]:

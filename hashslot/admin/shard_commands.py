@@ -16,6 +16,8 @@ from hashslot.formats.quantities import format_count
 from hashslot.health.observed import NodeLookupError, ObservedNode
 from hashslot.placement.moves import plan_evacuation
 
+_ADDRESS_ORDER = "name a node of the cluster first, then the new nodes"
+
 
 def run_add_shard(
     seed: HostPort,
@@ -32,6 +34,7 @@ def run_add_shard(
     Raises: AdminError if a node is in use or lacks a needed setting, the cluster is not healthy, or a step fails.
     """
     with RemoteCluster(seed, connect_options) as cluster:
+        membership.reject_swapped_addresses(cluster, addresses, _ADDRESS_ORDER)
         resizing.wait_for_migrations(cluster)
         resharding.require_healthy(cluster)
         nodes, notes = _check_new_nodes(cluster, addresses)
@@ -69,7 +72,7 @@ def _check_new_nodes(cluster: RemoteCluster, addresses: Sequence[HostPort]) -> t
         is_second_owner = node.entry.slots and node.id not in (nodes[0].id, nodes[0].entry.primary)
         has_other_replicas = any(replica.id not in ids for replica in cluster.observed.replicas_of(node.id))
         if follows_another or is_second_owner or has_other_replicas:
-            raise AdminError(f"{node.name} already belongs to a shard: name a node of the cluster first, then the new nodes")
+            raise AdminError(f"{node.name} already belongs to a shard: {_ADDRESS_ORDER}")
     return nodes, list(dict.fromkeys(notes))
 
 

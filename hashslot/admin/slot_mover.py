@@ -168,7 +168,7 @@ class SlotMover:
     def _stop_if_requested(self) -> None:
         """Raise Interrupted if the user has pressed Ctrl-C."""
         if self._interrupt.stop_requested:
-            raise Interrupted("stopped between two steps with no slot open; run the same command again to resume")
+            raise Interrupted("stopped between two steps with no slot open")
 
     def _move_key_by_key(self, move: Move) -> None:
         """Migrate the slots of `move` from its source to its target key by key, with CLUSTER SETSLOT and MIGRATE.
@@ -299,9 +299,7 @@ class SlotMover:
                     self._cluster.execute(node, "CLUSTER", *cancel)
                 except AdminError as error:
                     raise AdminError(f"interrupted, and the move could not be cancelled: {error}") from None
-                raise Interrupted(
-                    "cancelled: the slots of this step were not moved; run the command again to resume"
-                ) from None
+                raise Interrupted("cancelled: the slots of this step were not moved") from None
 
     def _wait_for_new_owner(self, move: Move) -> None:
         """Wait until both the source and the target of `move` report the target as the owner of its slots.

@@ -1,1 +1,1 @@
-"""The `hashslot` command line, and the launcher behind `hashslot up`."""
+"""The `hashslot` command line. The launcher behind `hashslot up` is in `hashslot.local`."""

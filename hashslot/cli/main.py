@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 
 import click
 
+from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import SETTING
 from hashslot.local.launching.cluster_options import with_cluster_options
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
@@ -42,7 +43,8 @@ _COMMANDS_BY_TASK = {
 """The sections of `hashslot --help`."""
 _FIXTURES_HELP = (
     "In pytest, use the fixtures redis_node, redis_cluster and redis_sentinel, which start their own servers. "
-    "`pytest --help` lists their --hashslot-* options."
+    "`pytest --hashslot-gate` audits a test suite by repeating its tests with faults. "
+    "`pytest --help` lists all --hashslot-* options."
 )
 _COMMAND_HINTS = {
     "start": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
@@ -60,7 +62,7 @@ _COMMAND_HINTS = {
 """Subcommands that users often guess, each with a hint about what to use instead."""
 
 
-class _LazyGroup(click.Group):
+class _LazyGroup(GroupByTask):
     """A command group that imports each subcommand on first use, so that starting a node does not pay for them."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -75,14 +77,8 @@ class _LazyGroup(click.Group):
         return super().get_command(ctx, cmd_name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the subcommands to the help, grouped by task."""
-        width = max(map(len, self.list_commands(ctx)))
-        for task, names in _COMMANDS_BY_TASK.items():
-            commands = {name.ljust(width): self.get_command(ctx, name) for name in names}
-            with formatter.section(task):
-                formatter.write_dl(
-                    [(name, each.get_short_help_str(formatter.width)) for name, each in commands.items() if each]
-                )
+        """Write the subcommands to the help, followed by what the pytest plugin offers."""
+        super().format_commands(ctx, formatter)
         with formatter.section("Test your application"):
             formatter.write_text(_FIXTURES_HELP)
 
@@ -110,7 +106,7 @@ def _print_version(ctx: click.Context, _option: click.Parameter, is_set: bool) -
         ctx.exit()
 
 
-@click.group(cls=_LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=_LazyGroup, tasks=_COMMANDS_BY_TASK, context_settings={"help_option_names": ["-h", "--help"]})
 @click.option(
     "--version",
     is_flag=True,

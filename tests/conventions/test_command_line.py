@@ -72,7 +72,13 @@ def test_help_lists_each_command_once_and_mentions_the_fixtures() -> None:
     text = CliRunner().invoke(main, ["--help"]).output
     listed = re.findall(r"^  (\w+)  ", text, re.M)
     assert sorted(listed) == sorted(name for name, command in COMMANDS.items() if " " not in name and not command.hidden)
-    assert listed[0] == "up" and "redis_cluster" in text
+    assert listed[0] == "up" and "redis_cluster" in text and "--hashslot-gate" in text
+
+
+def test_cluster_help_lists_each_subcommand_once_under_a_task() -> None:
+    text = CliRunner().invoke(main, ["cluster", "--help"]).output
+    listed = re.findall(r"^  (\w[\w-]*)  ", text.partition("\nInspect:\n")[2], re.M)
+    assert sorted(f"cluster {name}" for name in listed) == sorted(name for name in COMMANDS if name.startswith("cluster "))
 
 
 def test_help_command_shows_the_help_of_every_command() -> None:

@@ -47,6 +47,19 @@ def test_nodes_of_existing_shards_are_refused_as_a_new_shard(start_nodes):
     assert count_nodes(new) == 1
 
 
+def test_swapped_addresses_are_explained_and_change_nothing(start_nodes):
+    member, new, other = start_nodes(3)
+    run("create", member, "--allow-few", "--yes")
+    explanation = f"127.0.0.1:{member} belongs to a cluster and 127.0.0.1:{new} does not: name"
+    assert f"{explanation} the new node first" in run("add-node", member, new, "--yes", status=1).stderr
+    assert f"{explanation} a node of the cluster first" in run("add-shard", new, other, member, "--yes", status=1).stderr
+    assert "belongs to a cluster" not in run("add-node", other, new, "--yes", status=1).stderr
+    assert [count_nodes(port) for port in (member, new, other)] == [1, 1, 1]
+    run("add-node", new, member, "--yes")
+    run("add-node", other, new, "--yes")  # A member without slots stands for its cluster too.
+    assert count_nodes(member) == 3
+
+
 def test_shard_that_has_received_slots_again_keeps_its_replica(start_nodes, monkeypatch):
     def receive_slots_and_remove(*arguments):
         run("reshard", first, "--to", f"127.0.0.1:{primary}", "--slots", 10, "--yes")
