@@ -20,7 +20,8 @@ lacks are marked as such. The commands of JSON, search, time series and the prob
 although Redis Stack had most of them earlier.
 
 Below a group's table are the deliberate differences from Redis in that group's commands. [Compatibility with Redis and
-Valkey](../compatibility.md) lists what is not supported, and the differences that concern no single command.
+Valkey](../compatibility.md) lists what is not supported. The [full list of
+differences](../internals/compatibility.md#deliberate-differences) also has those that concern no single command.
 """
 _GROUPS = {
     "string": "Strings", "hash": "Hashes", "list": "Lists", "set": "Sets", "sorted-set": "Sorted sets", "stream": "Streams",

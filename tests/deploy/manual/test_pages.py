@@ -14,6 +14,15 @@ def test_page_is_up_to_date(path):
     assert path.read_text(encoding="utf-8") == GENERATED_PAGES[path](), "run: python -m deploy.manual"
 
 
+def test_connection_options_are_listed_once_and_linked_from_the_commands_that_take_them():
+    page = (DOCS / "reference/command-line.md").read_text(encoding="utf-8")
+    sections = dict(section.split("\n", 1) for section in page.split("## ")[1:])
+    assert [name for name, text in sections.items() if "| `--askpass` |" in text] == ["Connection options"]
+    assert "(#connection-options)" in sections["hashslot cluster check"]
+    assert "(#connection-options)" not in sections["hashslot status"]
+    assert "--password" in sections["hashslot status"]
+
+
 def test_differences_name_existing_commands():
     named = {name for names, _ in read_differences() for name in names}
     assert "MIGRATE" in named
