@@ -24,7 +24,10 @@ markdown_extensions:
 # Earlier releases name these pages, which only point to their new places.
 not_in_nav: |
   /access.md
+  /admin.md
+  /explanation/durability.md
   /simulation-scenarios.md
+  /tutorials/log-to-cluster.md
 
 nav:
   - Home:
@@ -35,7 +38,6 @@ nav:
   - Tutorials:
       - tutorials/first-cluster.md
       - tutorials/find-a-bug.md
-      - tutorials/log-to-cluster.md
       - tutorials/measure-resharding.md
   - Guides:
       - Test your application:
@@ -58,7 +60,6 @@ nav:
           - verify.md
       - Operate:
           - changing.md
-          - admin.md
           - balancing.md
           - monitoring.md
           - memory.md
@@ -77,7 +78,6 @@ nav:
       - concepts.md
       - explanation/failover.md
       - explanation/ownership.md
-      - explanation/durability.md
       - explanation/glossary.md
   - Reference:
       - Interfaces:

@@ -1,4 +1,4 @@
-"""The pages of the manual that a release names in a message, a help text or a shipped file can still be found."""
+"""The pages of the manual that a release names in a message, a help text, a shipped file or its index can still be found."""
 
 import pytest
 
@@ -6,10 +6,12 @@ from tests.support.manual import MOVED_PAGES, PAGES, read_page
 
 NAMED_PAGES = [
     "docs/access.md",
+    "docs/admin.md",
     "docs/api.md",
     "docs/compatibility.md",
     "docs/containers.md",
     "docs/durability.md",
+    "docs/explanation/durability.md",
     "docs/internals/node.md",
     "docs/internals/ownership.md",
     "docs/internals/tests.md",
@@ -26,6 +28,7 @@ NAMED_PAGES = [
     "docs/simulation.md",
     "docs/targets.md",
     "docs/testing.md",
+    "docs/tutorials/log-to-cluster.md",
 ]
 
 
