@@ -27,6 +27,7 @@ not_in_nav: |
   /admin.md
   /explanation/durability.md
   /simulation-scenarios.md
+  /tutorials/find-a-bug.md
   /tutorials/log-to-cluster.md
 
 nav:
@@ -37,7 +38,6 @@ nav:
       - changelog.md
   - Tutorials:
       - tutorials/first-cluster.md
-      - tutorials/find-a-bug.md
       - tutorials/measure-resharding.md
   - Guides:
       - Test your application:

@@ -27,6 +27,7 @@ MOVED_PAGES = [
     "docs/admin.md",
     "docs/explanation/durability.md",
     "docs/simulation-scenarios.md",
+    "docs/tutorials/find-a-bug.md",
     "docs/tutorials/log-to-cluster.md",
 ]
 """Pages that an earlier release names, and that only point to their new places."""

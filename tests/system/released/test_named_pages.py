@@ -28,6 +28,7 @@ NAMED_PAGES = [
     "docs/simulation.md",
     "docs/targets.md",
     "docs/testing.md",
+    "docs/tutorials/find-a-bug.md",
     "docs/tutorials/log-to-cluster.md",
 ]
 
