@@ -89,8 +89,9 @@ def has_left_shard(core: ClusterCore, shard: str | None) -> bool:
     """Return whether this node is no longer in `shard`, the shard that a connecting replica expects. False for None.
 
     Such a replica must be refused. It would take the new shard's data for its own, and could be elected with that data.
+    The node's own shard ID cannot decide this, because it does not change if the new primary has none (Redis before 7.2).
     """
-    return shard is not None and shard != core.myself.shard_id
+    return shard is not None and shard != core.shard_name
 
 
 def on_primary_changed_shard(core: ClusterCore, primary: Member, shard_id: ShardId) -> None:

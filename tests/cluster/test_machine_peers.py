@@ -7,6 +7,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from hashslot.cluster import roles
 from hashslot.cluster.events import (
     DeliverPublish,
     LinkClosed,
@@ -381,3 +382,16 @@ def test_unclaimed_slots_go_to_any_claimant() -> None:
         for effect in effects_of_type(effects, SendMessage)
         if isinstance(effect, SendMessage) and isinstance(effect.message, Update)
     ]
+
+
+@pytest.mark.parametrize("new_shard", [ShardId(B), None], ids=["with a shard ID", "Redis 7.0"])
+def test_demoted_primary_refuses_the_replicas_of_its_former_shard(new_shard) -> None:
+    """They would replace their keys with the new shard's, without saving them as a discarded set."""
+    cluster = three_shard_machine()
+    former_shard = cluster.myself.shard_id
+    cluster.members[B].shard_id = new_shard
+    assert not roles.has_left_shard(cluster, former_shard)
+    cluster.operations.flush_slots(False, NOW)
+    cluster.operations.replicate(B, False, NOW)
+    assert roles.has_left_shard(cluster, former_shard)
+    assert not roles.has_left_shard(cluster, new_shard)
