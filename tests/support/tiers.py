@@ -79,6 +79,7 @@ SAMPLE = {
     "system/oracle/test_generic.py": (),
     "system/released/test_json_output.py": (),
     "system/released/test_stored_by_0_5_0.py": (),
+    "system/released/test_stored_by_0_6_0.py::test_scaled_cluster_keeps_its_size_its_changed_setting_and_its_data": (),
 }
 """The tests of the second tier that every change must pass, each with the commands of `hashslot` that it stands for."""
 

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 
 BUS_PORT_OFFSET = 10_000
 _RANGE_SIZE = 400
-_FIXED_PORTS = (16379, 17000, 19306, 19400)
+_FIXED_PORTS = (16379, 17000, 19306, 19416)
 """Default bus ports, and the ends of the ports in the stored files of released versions."""
 _RANGES = [
     ports

@@ -10,7 +10,7 @@ COMMITS = {
     "0.3.0": "a8091a72",
     "0.4.0": "12f997a7",
     "0.5.0": "e76d159a",
-    "0.6.0": "v0.6.0",
+    "0.6.0": "d3a90f9b",
 }
 """The commit or tag of each version, oldest first. The two development versions report themselves as 0.1.0."""
 
