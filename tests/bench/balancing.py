@@ -6,8 +6,9 @@ Each load runs for a minute, and the last one then goes on unchanged. The busies
 load's true distribution and the slots' owners, not from the balancer's samples. With `--by cpu`, it is the nodes'
 own time in commands instead (the median of the last 20 seconds), compared with their mean.
 
-Exits with status 1 if a load is not
-within 10% of the best placement after its minute, a client sees an error, or a slot moves under the steady load.
+Exits with status 1 if a load is not within 10% of the best placement after its minute, a client sees an error, or a slot
+moves under the steady load. Each slot holds one key. With more data, or with nodes that are starved of CPU, corrections
+can continue past the first minute.
 """
 
 from __future__ import annotations

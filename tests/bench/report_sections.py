@@ -79,8 +79,7 @@ def _measure_pauses(name: str, plan: BenchPlan) -> list[ResultTable]:
     part = pauses.PARTS[name]
     kinds = _select_servers(plan, *part.servers.split(","))
     rows = list(part.measure(PausePlan(kinds, list(part.cases), plan.share, False, plan.show_status)))
-    misses = " ".join(f"Target missed for {row.case}: {row.failure}." for row in rows if row.failure)
-    return _add_note([pauses.build_table(part.title, rows)], misses)
+    return [pauses.build_table(part.title, rows)]
 
 
 def _measure_simple_commands(plan: BenchPlan) -> list[ResultTable]:

@@ -5,6 +5,9 @@ by 100, and count until the index has them. Queries are random, are sent singly,
 
 The embeddings are 20,000 synthetic vectors (see `generate_embeddings`) in an HNSW index with COSINE and default parameters.
 Their queries return the ten nearest keys with their distances. A range has the median distance of the tenth nearest.
+
+Both servers must report the same totals. Redis Stack deletes text in a forked collector, which is not counted.
+Slop, GEO, fuzzy words, TFIDF and most aggregation steps examine each match in Python, and are not measured.
 """
 
 from __future__ import annotations

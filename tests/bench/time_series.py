@@ -1,6 +1,7 @@
 """The CPU time, memory and pauses of time series, beside Redis Stack 7.4.
 
 Samples are a second apart, with up to 9 ms of jitter. Writes are pipelined by 100, and queries are sent singly.
+The servers' replies must agree. The pauses are measured on random doubles, which do not compress.
 """
 
 from __future__ import annotations
