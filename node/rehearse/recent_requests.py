@@ -5,6 +5,7 @@ Both engines record only the beginning of each request and reply, and nothing is
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -23,6 +24,8 @@ _PIPELINE_MAX = 20
 """The number of requests that are kept from the end of a pipeline on the slow path."""
 _ERROR_BYTES_MAX = 200
 _ELEMENTS_MAX = 8
+_PLAIN_TOKEN = re.compile(rb'[^\x00-\x20"\\\x7f-\xff]+')
+"""Text without a space, in which `quote_bytes` would escape nothing."""
 _SETUP_COMMANDS = (b"auth", b"hello", b"command", b"readonly", b"cluster slots", b"cluster shards")
 """Client libraries send these by themselves. They are listed only if they fail."""
 _OPTIONAL_COMMANDS = (b"client setinfo", b"client maint_notifications")
@@ -133,8 +136,7 @@ def format_request(args: Args) -> bytes:
 def _format_text(text: bytes) -> bytes:
     """Return the beginning of `text`, in quotes unless it is one printable token."""
     start = text[:_ARGUMENT_BYTES_MAX]
-    quoted = quote_bytes(start)
-    shown = start if start and b" " not in start and quoted[1:-1] == start else quoted
+    shown = start if _PLAIN_TOKEN.fullmatch(start) else quote_bytes(start)
     return shown + b"..." if len(text) > _ARGUMENT_BYTES_MAX else shown
 
 

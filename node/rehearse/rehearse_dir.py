@@ -22,6 +22,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from functools import cached_property
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
@@ -130,7 +131,7 @@ class RehearseDirectory:
         """Delete the file in which the nodes count the requests that have matched the injected fault `name`."""
         self._get_fault_path(name).unlink(missing_ok=True)
 
-    @property
+    @cached_property
     def trace_path(self) -> Path:
         """The path of the file to which nodes append traced requests. The program that runs the nodes creates it."""
         return self._path / "trace"

@@ -78,6 +78,7 @@ _ERRORS_OF_6_2 = {
 }
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, NOTICE, logging.WARNING)
+_WRITE = int(Flag.WRITE)
 _MIGRATING = int(SlowPathFlags.MIGRATING_KEYS | SlowPathFlags.EXPORTING)
 
 
@@ -282,7 +283,7 @@ class ScriptCalls:
             if self._target is not None:
                 close_if_replica_write(core.config, self.client, error)
             raise
-        if command.flags & Flag.WRITE:
+        if int(command.flags) & _WRITE:
             self._busy.has_written = True
         return command, args
 

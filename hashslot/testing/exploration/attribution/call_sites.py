@@ -6,6 +6,7 @@ they see the stack on which the coroutine is created, even if another task runs 
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import sys
@@ -36,6 +37,8 @@ _RUNNER_PACKAGES = frozenset(("_pytest", "pluggy", "pytest_asyncio"))
 _TEST_FILE = re.compile(r"(tests?(_.*)?|.*_tests?|conftest)\.py")
 _TEST_DIRECTORIES = frozenset(("test", "tests"))
 _pinned_directories: list[str] = []
+_StackDescription = tuple[str, int, tuple[str, ...], tuple[CodeLine, ...]]
+"""The attributes `site`, `stack_id`, `test_lines` and `application_lines` of a `Call`."""
 
 
 @dataclass(slots=True)
@@ -95,6 +98,8 @@ class CallLog:
         """Create an empty log of the application's calls to Redis clients. `on_call` gets each before it sends anything."""
         self._on_call = on_call
         self._calls: dict[tuple[bytes, ...], list[Call]] = {}
+        self._stacks: dict[int, _StackDescription] = {}
+        """By their IDs. Describing a stack takes longer than a request, and a loop repeats it thousands of times."""
 
     def find(self, request: Arrived | CommandRan) -> Call | None:
         """Return the client call that sent `request`: the latest earlier one with the same arguments, or None."""
@@ -147,9 +152,21 @@ class CallLog:
         if calls and owner.__name__ == "ClusterNode":
             return  # It passes on the call of a cluster client, which has the settings.
         settings = read_timeout_s(client, owner.__module__), read_retries(client, owner.__module__, options)
-        calls.append(Call(ticks_ns(), *_describe_stack(sys._getframe()), *settings, bypasses_pipeline=_is_strategy(owner)))
+        calls.append(Call(ticks_ns(), *self._describe_current_stack(), *settings, bypasses_pipeline=_is_strategy(owner)))
         if self._on_call is not None:
             self._on_call(key, calls[-1])
+
+    def _describe_current_stack(self) -> _StackDescription:
+        """Return the description of the calling thread's stack, up to the runner of its test or task."""
+        frames = []
+        frame: FrameType | None = sys._getframe(2)  # This frame would refer to itself through the list.
+        while frame is not None and not _is_runner(frame):
+            frames.append(frame)
+            frame = frame.f_back
+        stack_id = hash(tuple([(each.f_code.co_filename, each.f_lineno, each.f_lasti) for each in frames]))
+        if stack_id not in self._stacks:
+            self._stacks[stack_id] = _describe_stack(frames, stack_id)
+        return self._stacks[stack_id]
 
 
 def _is_strategy(owner: type) -> bool:
@@ -165,19 +182,17 @@ def _encode_argument(arg: object) -> bytes:
     return text[: RecentRequests.argument_bytes_kept].encode(errors="replace")
 
 
-def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...], tuple[CodeLine, ...]]:
-    """Return `site`, `stack_id`, `test_lines` and `application_lines` for a `Call`.
+def _describe_stack(frames: Sequence[FrameType], stack_id: int) -> _StackDescription:
+    """Describe the stack `frames`, which starts with the innermost frame.
 
-    `frame` is the innermost frame. A subclass's `execute_command` is the same line for all requests, so it is used as the
-    location only if the stack has no other application or library code.
+    A subclass's `execute_command` is the same line for all requests, so it is used as the location only if the stack has
+    no other application or library code.
     """
-    positions = []
     own = library = override = ""
     test_lines = []
     application_lines = []
-    while frame is not None and not _is_runner(frame):
+    for frame in frames:
         path = frame.f_code.co_filename
-        positions.append((path, frame.f_lineno, frame.f_lasti))
         if own and is_test_code(path):
             test_lines.append(_format_frame(frame))
         if not own and _get_package(frame) not in _TRANSPARENT_PACKAGES:
@@ -189,11 +204,10 @@ def _describe_stack(frame: FrameType | None) -> tuple[str, int, tuple[str, ...],
                 library = _format_frame(frame)
         if own and is_application_file(path) and not is_test_code(path) and _get_package(frame) not in _TRANSPARENT_PACKAGES:
             application_lines.append(CodeLine(path, frame.f_lineno, frame.f_code))
-        frame = frame.f_back
     if not test_lines and is_test_code(own.rpartition(":")[0]):
         test_lines.append(own)
     site = LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override
-    return site, hash(tuple(positions)), tuple(test_lines), tuple(application_lines)
+    return site, stack_id, tuple(test_lines), tuple(application_lines)
 
 
 def is_called_by_application() -> bool:
@@ -228,11 +242,13 @@ def _is_installed(path: str) -> bool:
     return f"site-packages{os.sep}" in path or f"dist-packages{os.sep}" in path
 
 
+@functools.cache
 def is_application_file(path: str) -> bool:
     """Return whether the file at `path` belongs neither to an installed package nor to Python."""
     return not _is_installed(path) and not path.startswith((os.path.dirname(os.__file__), "<frozen"))
 
 
+@functools.cache
 def is_test_file(path: str) -> bool:
     """Return whether the file at `path` has the usual name of a file with tests or fixtures."""
     return _TEST_FILE.fullmatch(os.path.basename(path)) is not None

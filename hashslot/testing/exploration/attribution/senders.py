@@ -24,7 +24,7 @@ def list_setup_requests(requests: Iterable[Request]) -> set[Request]:
 
     A request whose line is unknown is never among them.
     """
-    senders = {request: _find_sender(request) for request in requests}
+    senders = {request: _find_sender(request) for request in set(requests)}
     subject = min(senders.values(), default=_Sender.TEST)
     return {request for request, sender in senders.items() if sender > subject and request.call and request.call.site}
 

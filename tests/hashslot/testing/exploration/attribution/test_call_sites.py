@@ -147,3 +147,17 @@ def test_site_is_the_caller_of_a_subclass_that_overrides_execute_command(log):
 
     Quiet(redis.ConnectionPool(), {}, False, None).get("a")
     assert find(log, "GET", "a").site.endswith(f"test_call_sites.py:{sys._getframe().f_lineno - 1}")
+
+
+def test_loop_describes_its_stack_once_and_another_caller_gets_its_own(log):
+    pipeline = redis.Redis.from_url(URL).pipeline()
+
+    def read(key):
+        pipeline.get(key)
+
+    for key in "ab":
+        read(key)
+    read("c")
+    first, repeat, other = (find(log, "GET", key) for key in "abc")
+    assert repeat.test_lines is first.test_lines and repeat.stack_id == first.stack_id
+    assert other.site == first.site and other.test_lines != first.test_lines and other.stack_id != first.stack_id
