@@ -86,7 +86,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             _add_ini(parser, dest, name, help_text)
     group = parser.getgroup(*_GROUP)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
-    help_text = f"Explore as recommended for CI: with retry, strict, and a budget of {_GATE_BUDGET} unless another is set."
+    help_text = (
+        f"Audit the whole suite: explore it with retry, strict, and a budget of {_GATE_BUDGET} unless another is set."
+    )
     group.addoption("--hashslot-gate", action="store_true", help=help_text)
     group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Inject only the faults of this run.")
     for name, help_text in _EXPLORE_OPTIONS.items():

@@ -82,6 +82,8 @@ class Findings:
         raised: The number of runs in which the injected error has reached the test.
         unretried: The number of those runs that did not have the option `retry`.
         requests: The number of requests at which faults were tried.
+        tried: The number of runs with faults that have been performed and judged, without their repeats.
+        over_limit: The number of runs that `max_runs` has prevented.
         failures: The failed runs, grouped by request and error.
         warnings: The damage that comparing runs has shown, grouped by its kind and the application's line.
         is_strict: Whether one of the warnings fails the test.
@@ -99,6 +101,8 @@ class Findings:
     raised: int = 0
     unretried: int = 0
     requests: int = 0
+    tried: int = 0
+    over_limit: int = 0
     failures: dict[Hashable, list[RunResult]] = field(default_factory=dict)
     warnings: dict[str, list[SideEffect]] = field(default_factory=dict)
     is_strict: bool = False
@@ -144,9 +148,14 @@ class Explorer:
         """
         self.findings = Findings()
         self._known = known or KnownFindings()
+        self._blocks: list[BlockExplorer] = []
         self._runs = self._explore() if replayed is None else self._replay(replayed)
         self.plan: RunPlan | None = next(self._runs)
         """The plan of the next run, or None at the end."""
+
+    def count_runs_left(self) -> int:
+        """Return the number of planned runs with faults that have not been performed."""
+        return self.findings.over_limit + sum(len(block.pending) for block in self._blocks)
 
     def add_result(self, result: RunResult) -> None:
         """Record `result`, the outcome of the run `self.plan`, and set `self.plan` to the next run, or None at the end."""
@@ -180,7 +189,8 @@ class Explorer:
         second = yield from run_without_faults(findings)
         if second.error is not None:
             return
-        for block in list_blocks(findings, self._known, first, second):
+        self._blocks = list(list_blocks(findings, self._known, first, second))
+        for block in self._blocks:
             yield from block.explore()
         has_runs = findings.passed or findings.raised or findings.accepted or findings.failures or findings.unstable
         if not (has_runs or findings.gaps):
@@ -344,7 +354,8 @@ class BlockExplorer:
                 self.add_note(f"The remaining faults were not tried, because {_HANGS_MAX} runs did not end.")
                 self._findings.is_cut_short = True
                 return
-            yield from self.try_fault(self.pending.popleft())
+            yield from self.try_fault(self.pending[0])
+            self.pending.popleft()  # Until now, an interrupt must count the run as left out.
 
     def _get_remainder(self, recording: Recording) -> RequestSequence:
         """Return the requests of `recording` that follow its last fault."""
@@ -394,6 +405,7 @@ class BlockExplorer:
         cost = 0 if is_free else 1
         if self._runs_left < cost:
             self._runs_left -= cost  # Below zero, it counts the runs that were left out.
+            self._findings.over_limit += 1
             self._report_limit()
             return
         result, is_poll = yield from self._run_fault(trial.sequence, trial.earlier, request, fault)
@@ -409,6 +421,7 @@ class BlockExplorer:
             )
             return
         yield from self._judge_run(trial, result, is_poll)
+        self._findings.tried += 1
 
     def _judge_run(self, trial: Trial, result: RunResult, is_poll: bool) -> Runs:
         """Add the `result` of `trial` to the findings, and plan second faults if it has passed. Yields confirming runs."""

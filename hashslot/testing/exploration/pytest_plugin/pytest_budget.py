@@ -26,6 +26,7 @@ from hashslot.testing.exploration.findings.identities import classify_fault
 from hashslot.testing.exploration.pytest_plugin.pytest_options import format_replay
 from hashslot.testing.exploration.pytest_plugin.pytest_phases import RepeatedTest, tear_down_fixtures
 from hashslot.testing.exploration.pytest_plugin.pytest_progress import UpdateProgress
+from hashslot.testing.exploration.pytest_plugin.pytest_shortfall import FaultCosts, RunTally
 from hashslot.testing.exploration.pytest_plugin.pytest_summary import ExplorationOutcome, build_outcome
 from hashslot.testing.exploration.recording import Request, RunResult
 from hashslot.testing.exploration.runs import ExplorationError, show_progress
@@ -37,26 +38,37 @@ _WAIT_SHARE_MAX = 1 / 3
 """A run may wait for this share of the remaining time, because a finding takes three runs."""
 _FIXTURES_S = 0.01
 """The estimated time of a test's fixtures, until it has run again. Its first setup may have started the servers."""
+_PROGRESS_INTERVAL_S = 1.0
 
 
 class BudgetResult(TypedDict):
-    """What one process has done with the budget, in values that a worker of pytest-xdist can pass on."""
+    """What one process has done with the budget, in values that a worker of pytest-xdist can pass on.
+
+    `test_count` includes the tests that have run in the process and need no budget.
+    """
 
     outcomes: dict[str, ExplorationOutcome]
     combinations: list[str]
     tried: list[str]
     runs_left: int
+    tally: RunTally
+    test_count: int
     is_finished: bool
 
 
 @dataclass(slots=True)
 class _Member:
-    """A test with the runs that it has left. Until it `is_prepared`, they are derived from its first run alone."""
+    """A test with the runs that it has left. Until it `is_prepared`, they are derived from its first run alone.
+
+    `over_limit` has the combination of each run that `max_runs` has prevented.
+    """
 
     test: RepeatedTest
     findings: Findings = field(default_factory=Findings)
     remaining: dict[Candidate, tuple[BlockExplorer, Trial]] = field(default_factory=dict)
     is_prepared: bool = False
+    over_limit: list[LineFault] = field(default_factory=list)
+    statements: list[list[str]] = field(default_factory=list)
 
 
 class BudgetedSuite:
@@ -77,6 +89,8 @@ class BudgetedSuite:
         self._tried: set[LineFault] = set()
         self._run_count = 0
         self._remaining_s = budget_s
+        self._spent_s = 0.0
+        self._costs = FaultCosts()
         self._candidate: Candidate | None = None
         self.current: RepeatedTest | None = None
         """The test that is running again."""
@@ -89,29 +103,45 @@ class BudgetedSuite:
             test.usual_s += _FIXTURES_S
             self._plan_runs(member, test.first_run.result, Findings())
 
-    def spend(self, session: pytest.Session, on_finding: Callable[[], None]) -> None:
+    def spend(self, session: pytest.Session, on_progress: Callable[[], None]) -> None:
         """Rerun tests with injected faults until the time budget is spent or no run is left.
 
-        `on_finding` is called after each run that confirms a new problem.
+        `on_progress` is called after each run that confirms a new problem, and otherwise about once a second.
         """
         if session.config.getoption("hashslot_gate"):
             self._omit_tests_without_application()
         began_ns = ticks_ns()
+        reported_s = 0.0
         with contain_runs():
             while not (session.shouldfail or session.shouldstop):
                 self._remaining_s = self._budget_s - (ticks_ns() - began_ns) / 1e9
                 self._candidate = self._schedule.choose(self._remaining_s)
                 if self._candidate is None:
                     break
-                self.current, count = self._members[self._candidate.test].test, len(self._known.confirmed)
-                item = self.current.item
-                _announce_to_worker(item)
-                # Other plugins wrap this hook, for example to filter warnings. It ends in `perform_chosen`.
-                item.ihook.pytest_runtest_protocol(item=item, nextitem=copy.copy(item))
-                self.current = None
-                if len(self._known.confirmed) > count:
-                    on_finding()
+                has_new_finding = self._run_protocol(self._candidate)
+                if has_new_finding or self._spent_s >= reported_s + _PROGRESS_INTERVAL_S:
+                    reported_s = self._spent_s
+                    on_progress()
         show_progress(sys.stdout, None)
+
+    def _run_protocol(self, candidate: Candidate) -> bool:
+        """Let pytest run the test of `candidate`, and record its time. Return whether it has confirmed a new problem."""
+        member = self._members[candidate.test]
+        item = member.test.item
+        confirmed_before = len(self._known.confirmed)
+        tried_before = member.findings.tried
+        began_ns = ticks_ns()
+        self.current = member.test
+        _announce_to_worker(item)
+        # Other plugins wrap this hook, for example to filter warnings. It ends in `perform_chosen`.
+        item.ihook.pytest_runtest_protocol(item=item, nextitem=copy.copy(item))
+        self.current = None
+        duration_s = (ticks_ns() - began_ns) / 1e9
+        self._spent_s += duration_s
+        has_new_finding = len(self._known.confirmed) > confirmed_before
+        if member.findings.tried > tried_before and not has_new_finding:  # Only a new finding needs repeats.
+            self._costs.record(candidate.combination, duration_s - member.test.usual_s)
+        return has_new_finding
 
     def _omit_tests_without_application(self) -> None:
         """Leave out the tests that send all their requests themselves, if other tests show that there is an application."""
@@ -150,13 +180,14 @@ class BudgetedSuite:
         """The number of planned runs with faults that have not been performed."""
         return sum(len(member.remaining) for member in self._members.values())
 
-    def build_result(self, *, is_finished: bool) -> BudgetResult:
+    def build_result(self, *, is_finished: bool, test_count: int) -> BudgetResult:
         """Return each explored test's outcome so far, the faults that have been tried, and the number of runs left."""
         outcomes = {}
         for name, member in self._members.items():
             replay = partial(format_replay, member.test.item)
             outcomes[name] = outcome = build_outcome(member.findings, replay, is_whole_body=True)
-            outcome["statements"] = member.test.list_statements(self._known.sources)
+            member.statements = member.statements or member.test.list_statements(self._known.sources)
+            outcome["statements"] = member.statements
             outcome["is_exhaustive"] &= not member.remaining
             if member.remaining:
                 outcome["summary"] += f" Runs not tried: {len(member.remaining)}."
@@ -169,8 +200,24 @@ class BudgetedSuite:
             combinations=list(map(str, self._attempted.union(left))),
             tried=list(map(str, self._tried)),
             runs_left=len(left),
+            tally=self._estimate_tally(),
+            test_count=test_count,
             is_finished=is_finished,
         )
+
+    def _estimate_tally(self) -> RunTally:
+        """Count the runs that have been performed and left out, and estimate the budget that all of them need."""
+        left: list[LineFault] = []
+        usual_s = 0.0
+        for member in self._members.values():
+            its_left = [*(candidate.combination for candidate in member.remaining), *member.over_limit]
+            left += its_left
+            usual_s += len(its_left) * member.test.usual_s
+            if its_left and not member.is_prepared:
+                usual_s += member.test.usual_s
+        tried = sum(member.findings.tried for member in self._members.values())
+        total_s = self._spent_s + usual_s + self._costs.estimate_s(left)
+        return RunTally(tried=tried, planned=tried + len(left), total_s=total_s)
 
     def _prepare(self, member: _Member) -> None:
         """Run the test of `member` a second time without faults, and reschedule its runs with faults.
@@ -234,6 +281,7 @@ class BudgetedSuite:
                 result = self._run(member, plan, has_short_limit=is_short and bool(plan.injections))
                 if is_first and result.recording.waited_s and candidate.wait_s > wait_s_max:
                     self._schedule.record(candidate, member.test.elapsed_s, has_reached=False)
+                    self._costs.record(candidate.combination, candidate.wait_s)
                     block.add_note(_LONG_WAIT)
                     return
                 if is_first:
@@ -249,6 +297,8 @@ class BudgetedSuite:
                 results.append(result)
                 plan = runs.send(result)
         del member.remaining[candidate]
+        if member.findings.over_limit > len(member.over_limit):
+            member.over_limit.append(candidate.combination)
         self._attempted.add(candidate.combination)
         if any(result.has_verdict for result in results):
             self._tried.add(candidate.combination)

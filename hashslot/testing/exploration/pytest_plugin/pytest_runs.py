@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.exploration.containment.leftovers import contain_runs
 from hashslot.testing.exploration.containment.termination import interrupt_on_sigterm
 from hashslot.testing.exploration.explorer import Explorer, KnownFindings, run_without_faults
@@ -21,6 +22,7 @@ from hashslot.testing.exploration.faults import RunPlan
 from hashslot.testing.exploration.findings.report import format_report, list_entries
 from hashslot.testing.exploration.pytest_plugin.pytest_options import format_replay
 from hashslot.testing.exploration.pytest_plugin.pytest_phases import INTERRUPTS, RepeatedTest, is_failed_by_plugin
+from hashslot.testing.exploration.pytest_plugin.pytest_shortfall import RunTally
 from hashslot.testing.exploration.pytest_plugin.pytest_suite import ExploredSuite
 from hashslot.testing.exploration.pytest_plugin.pytest_summary import (
     ExplorationOutcome,
@@ -47,6 +49,7 @@ class ExploredTest(RepeatedTest):
         self._explorer = Explorer(RunPlan.parse(self._replay) if self._replay else None, self._known)
         super().__init__(item, self._explorer.plan or RunPlan(), timeout)
         self._run_count = 1
+        self._tally: RunTally | None = None
         until_exit = ExitStack()  # The findings of this test are printed at the end of the session.
         until_exit.enter_context(interrupt_on_sigterm())
         item.config.add_cleanup(until_exit.close)
@@ -89,11 +92,14 @@ class ExploredTest(RepeatedTest):
         call.stop = ending.stop
         call.duration += ending.duration
         if ending.excinfo is not None and ending.excinfo.errisinstance(ExplorationError):
-            return build_unexplored_outcome(str(ending.excinfo.value).partition("\n")[0])
+            outcome = build_unexplored_outcome(str(ending.excinfo.value).partition("\n")[0])
+            outcome["tally"] = self._tally
+            return outcome
         if ending.excinfo is not None and not ending.excinfo.errisinstance((pytest.fail.Exception, pytest.skip.Exception)):
             return None
         outcome = build_outcome(self._explorer.findings, self._format_replay, is_whole_body=is_whole_body)
         outcome["statements"] = self.list_statements(self._known.sources)
+        outcome["tally"] = self._tally
         return outcome
 
     def describe_stop(self, reason: str) -> str:
@@ -112,6 +118,7 @@ class ExploredTest(RepeatedTest):
                 f"The fault {self._replay} did not fire, so nothing was replayed. "
                 "Repeat the options of the exploration, or explore again if the test has changed."
             )
+        began_ns = ticks_ns()
         try:
             with contain_runs(), self.repeat():
                 self._perform_runs()
@@ -119,14 +126,23 @@ class ExploredTest(RepeatedTest):
             raise ExplorationError(self.describe_stop(str(error))) from error
         finally:
             show_progress(sys.stdout, None)
+            self._tally = self._estimate_tally((ticks_ns() - began_ns) / 1e9)
             if self._suite is not None:
                 self._suite.found |= self._explorer.findings.identities
+                self._suite.tallies[self.item.nodeid] = self._tally
         findings = self._explorer.findings
         if findings.has_failed:
             self._raise_expected_type()
             pytest.fail(format_report(findings, self._format_replay), pytrace=False)
         if findings.gaps:
             raise pytest.skip.Exception(format_report(findings, self._format_replay), _use_item_location=True)
+
+    def _estimate_tally(self, spent_s: float) -> RunTally:
+        """Return the test's runs with faults, after `spent_s` seconds. Those left out take as long as the others."""
+        tried = self._explorer.findings.tried
+        left = self._explorer.count_runs_left()
+        run_s = spent_s / max(self._run_count - 1, 1)
+        return RunTally(tried=tried, planned=tried + left, total_s=spent_s + left * run_s)
 
     def _raise_expected_type(self) -> None:
         """If every failed run raised a type listed in the test's `xfail(raises=...)`, re-raise the first such exception.

@@ -26,6 +26,7 @@ from hashslot.testing.exploration.pytest_plugin.pytest_budget import BudgetedSui
 from hashslot.testing.exploration.pytest_plugin.pytest_options import read_options, read_suite_options
 from hashslot.testing.exploration.pytest_plugin.pytest_phases import INTERRUPTS, tear_down_fixtures
 from hashslot.testing.exploration.pytest_plugin.pytest_progress import UpdateProgress
+from hashslot.testing.exploration.pytest_plugin.pytest_shortfall import RunTally, describe_shortfall
 from hashslot.testing.exploration.pytest_plugin.pytest_summary import ExplorationOutcome
 from hashslot.testing.exploration.pytest_plugin.pytest_workers import WorkerDirectory
 
@@ -63,6 +64,12 @@ class ExploredSuite:
             self.budget = BudgetedSuite(options.budget_s, self.known, claim, self.progress)
         self.found: set[FindingId] = set()
         """The findings of the tests explored without the budget. An interrupted test has no outcome to hold them."""
+        self.tallies: dict[str, RunTally] = {}
+        """The runs of the same tests."""
+        self._budget_results: list[BudgetResult] = []
+        self._ended_tests: set[str] = set()
+        self._worker_count = 0
+        self._last_line = ""
         self._runs_left = 0
         self.outcomes: dict[str, ExplorationOutcome] = {}
         self.lines: list[str] = []
@@ -81,6 +88,7 @@ class ExploredSuite:
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node: Any) -> None:
         """Give the pytest-xdist worker `node` the directory in which workers coordinate a time-budgeted exploration."""
+        self._worker_count += 1
         if self.budget is not None:
             if self._workers is None:
                 self._workers = WorkerDirectory(tempfile.mkdtemp(prefix="hashslot-budget-"))
@@ -95,8 +103,12 @@ class ExploredSuite:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Store the results of a test's runs with injected faults, if `report` has any, for the session's summary."""
         self._locations[report.nodeid] = report.location
+        if report.when == "teardown":
+            self._ended_tests.add(report.nodeid)
         if hasattr(report, "hashslot_exploration"):
             self.outcomes[report.nodeid] = report.hashslot_exploration
+            if tally := report.hashslot_exploration["tally"]:
+                self.tallies[report.nodeid] = tally
         elif report.failed:
             self._lacks_tests = True
 
@@ -130,7 +142,7 @@ class ExploredSuite:
                 self.lines.append(f"{test.item.nodeid}: {test.describe_stop('interrupted')}")
         self._share_result()
         if self._workers is None:
-            self._report_budget([self.budget.build_result(is_finished=self._is_spent)])
+            self._report_budget([self.budget.build_result(is_finished=self._is_spent, test_count=len(self._ended_tests))])
         elif not self._is_worker:
             self._report_budget(self._workers.read_results())
 
@@ -152,10 +164,13 @@ class ExploredSuite:
     def _share_result(self) -> None:
         """On a pytest-xdist worker, write the exploration's results so far to the directory that the controller reads."""
         if self._is_worker and self._workers is not None and self.budget is not None:
-            self._workers.write_result(self.budget.build_result(is_finished=self._is_spent))
+            self._workers.write_result(
+                self.budget.build_result(is_finished=self._is_spent, test_count=len(self._ended_tests))
+            )
 
     def _report_budget(self, results: list[BudgetResult]) -> None:
         """Report the `results` of a time-budgeted exploration: the tests that failed, and how many faults were tried."""
+        self._budget_results = results
         for result in results:
             self.outcomes |= result["outcomes"]
             for test, outcome in result["outcomes"].items():
@@ -169,7 +184,10 @@ class ExploredSuite:
             self.lines += [f"Not tried: {each}" for each in sorted(untried)]
         if combinations:
             share = f"{tried} of {len(combinations)} combinations of line, command and fault"
-            self.lines.append(f"Tried {share} ({100 * tried // len(combinations)} %).")
+            # Beside runs that were left out, this percentage would overstate what has been checked.
+            is_complete = all(result["tally"]["tried"] == result["tally"]["planned"] for result in results)
+            percentage = f" ({100 * tried // len(combinations)} %)" if is_complete else ", each in at least one test"
+            self.lines.append(f"Tried {share}{percentage}.")
         if self._runs_left:
             purpose = "" if untried else ", which would try the same combinations in other tests or at other requests"
             self.lines.append(f"Left out {format_count(self._runs_left, 'run')}{purpose}.")
@@ -191,6 +209,31 @@ class ExploredSuite:
         self._config.hook.pytest_runtest_logreport(report=build_report("failed", text, "call", hashslot_exploration=outcome))
         self._config.hook.pytest_runtest_logreport(report=build_report("passed", None, "teardown"))
 
+    # The last line ----------------------------------------------------------------------------------------------------
+
+    def _describe_omitted_runs(self, session: pytest.Session) -> str:
+        """Return the line which says that the exploration of the suite was cut short, or "" if it was not."""
+        if not self._config.getoption("hashslot_explore") or self._config.getoption("collectonly"):
+            return ""
+        if self.budget is None:
+            tests_counted = len(self._ended_tests | self.tallies.keys())
+        else:  # An interrupted worker may not have reported the runs of its tests.
+            tests_counted = sum(result["test_count"] for result in self._budget_results)
+        # A test may be collected twice. The controller of pytest-xdist has only the number of tests.
+        tests_collected = len({item.nodeid for item in getattr(session, "items", ())}) or session.testscollected
+        return describe_shortfall(
+            [*self.tallies.values(), *(result["tally"] for result in self._budget_results)],
+            tests_counted=tests_counted,
+            tests_collected=tests_collected,
+            processes=self._worker_count or 1,
+        )
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_unconfigure(self) -> None:
+        """If the exploration was cut short, say so below pytest's count of passed tests, which would suggest more."""
+        if self._last_line and (reporter := self._config.pluginmanager.get_plugin("terminalreporter")):
+            reporter.write_line(self._last_line, yellow=True)
+
     # Accepted findings ------------------------------------------------------------------------------------------------
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
@@ -202,6 +245,7 @@ class ExploredSuite:
         if self._is_worker:
             config.workeroutput[__name__] = self._errors
             return
+        self._last_line = self._describe_omitted_runs(session)
         if self._options.accepted is not None and (self.outcomes or self._options.updates):
             has_ended = session.exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED) and not session.shouldfail
             self._report_accepted(

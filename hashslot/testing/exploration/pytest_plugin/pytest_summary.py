@@ -10,6 +10,7 @@ from hashslot.formats.quantities import format_count
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import RunPlan
 from hashslot.testing.exploration.findings.report import list_entries, list_omissions, summarize
+from hashslot.testing.exploration.pytest_plugin.pytest_shortfall import RunTally
 
 _GAPS_MAX = 2
 _TESTS_MAX = 3
@@ -25,6 +26,7 @@ class ExplorationOutcome(TypedDict):
         identities: The lines that would accept its findings.
         statements: The `identities.Statement` of each of its requests.
         is_exhaustive: Whether all its runs have been performed, with stable results.
+        tally: Its runs, or None if it has none outside the budget.
     """
 
     summary: str
@@ -38,6 +40,7 @@ class ExplorationOutcome(TypedDict):
     identities: list[str]
     statements: list[list[str]]
     is_exhaustive: bool
+    tally: RunTally | None
 
 
 def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *, is_whole_body: bool) -> ExplorationOutcome:
@@ -61,6 +64,7 @@ def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *
         identities=sorted(map(str, findings.identities)),
         statements=[],
         is_exhaustive=not (findings.gaps or findings.is_cut_short or findings.unstable or None in findings.failures),
+        tally=None,
     )
 
 
@@ -78,6 +82,7 @@ def build_unexplored_outcome(reason: str) -> ExplorationOutcome:
         identities=[],
         statements=[],
         is_exhaustive=False,
+        tally=None,
     )
 
 

@@ -1,4 +1,4 @@
-"""Exploration as a gate: unstable findings, accepted findings, the budget, time limits and interrupts."""
+"""The exploration of a suite: unstable findings, accepted findings, the budget, time limits and interrupts."""
 
 import os
 
@@ -26,6 +26,22 @@ def test_looked_up(redis_node):
     {1: "first"}[order(redis_node)]
 """
 ENTRY = "shop.py::order | double write | INCRBY | return client.incr(uuid.uuid4().hex)"
+CUT_SHORT = "The exploration was cut short"
+SLOW_CLOCK = """
+import pytest
+from importlib import import_module
+pytest_budget = import_module("hashslot.testing.exploration.pytest_plugin.pytest_budget")
+calls = []
+
+def pytest_configure(config):
+    patch = pytest.MonkeyPatch()
+    patch.setattr(pytest_budget, "ticks_ns", lambda: len(calls) * 300 * 10**9)
+    config.add_cleanup(patch.undo)
+
+def pytest_runtest_call(item):
+    calls.append(item)
+"""
+"""A conftest.py with which each run takes five minutes of the budget."""
 with_and_without_budget = pytest.mark.parametrize("options", [EXPLORE, (*EXPLORE, BUDGET)], ids=["whole", "budget"])
 
 
@@ -137,35 +153,85 @@ def test_different_transactions_and_scripts_from_one_line_are_different_combinat
 
 
 def test_budget_that_ends_lists_the_rest_and_calls_no_untried_entry_gone(run):
-    run.makeconftest(
-        """
-        import pytest
-        from importlib import import_module
-        pytest_budget = import_module("hashslot.testing.exploration.pytest_plugin.pytest_budget")
-        calls = []
-
-        def pytest_configure(config):
-            patch = pytest.MonkeyPatch()
-            patch.setattr(pytest_budget, "ticks_ns", lambda: len(calls) * 300 * 10**9)
-            config.add_cleanup(patch.undo)
-
-        def pytest_runtest_call(item):
-            calls.append(item)
-        """
-    )
+    run.makeconftest(SLOW_CLOCK)
     run.makepyfile(shop=SHOP, test_shop=TESTS.partition("def test_looked_up")[0])
     file = run.makefile(".txt", known=ENTRY)
     result = run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, "--hashslot-explore-untried")
     assert result.ret == 0
     result.stdout.fnmatch_lines(
-        ["Not tried: shop.py:5 INCRBY lost-reply", "Tried 1 of 2 * (50 %)*", "*0 occurred, 0 gone, and 1 not fully checked."]
+        ["Not tried: shop.py:5 INCRBY lost-reply", "Tried 1 of 2 *", "*0 occurred, 0 gone, and 1 not fully checked."]
     )
+    assert result.outlines[-1] == f"{CUT_SHORT}: it tried 1 of 2 runs (50 %). All would take about 15min."
     update = run.runpytest_inprocess(*EXPLORE, "--hashslot-gate", BUDGET, ACCEPT, UPDATE)
     assert update.ret == 0 and file.read_text().splitlines() == [ENTRY]
     update.stdout.fnmatch_lines(
         ["Updating known.txt: run 1, and at least 2 to go.*", "Tried 1 of 2 *", "The file may lack *left out 1 run. Update*"]
     )
-    run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE).stdout.fnmatch_lines(["Tried 2 of 2 * (100 %)."])
+    complete = run.runpytest_inprocess(*EXPLORE, BUDGET, ACCEPT, UPDATE)
+    complete.stdout.fnmatch_lines(["Tried 2 of 2 * (100 %)."])
+    assert CUT_SHORT not in complete.stdout.str()
+
+
+def test_share_counts_the_runs_of_each_test_that_reaches_a_line(run):
+    run.makeconftest(SLOW_CLOCK)
+    test = (
+        "import pytest, shop\n@pytest.mark.parametrize('n', range(4))\ndef test_save(redis_node, n): shop.save(redis_node)"
+    )
+    run.makepyfile(shop="def save(client): client.set('a', 1)", test_shop=test)
+    result = run.runpytest_inprocess(*EXPLORE, "--hashslot-explore-budget=25m")
+    assert result.ret == 0 and "100 %" not in result.stdout.str()
+    result.stdout.fnmatch_lines(["Tried 1 of 1 combinations *, each in at least one test."])
+    assert result.outlines[-1].startswith(
+        (f"{CUT_SHORT}: it tried 1 of 4 runs (25 %)", f"{CUT_SHORT}: it tried 2 of 4 runs")
+    )
+
+
+@with_and_without_budget
+@pytest.mark.parametrize("workers", [0, 2])
+def test_last_line_counts_the_runs_that_max_runs_has_left_out(run, options, workers):
+    run.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.parametrize("key", "ab")
+        def test_writes(redis_node, key):
+            redis_node.set(key, 1)
+            redis_node.set(key, 2)
+            redis_node.set(key, 3)
+        """
+    )
+    result = run.runpytest_subprocess(*options, "--hashslot-explore-max-runs=1", f"-n{workers}")
+    assert result.ret == 0
+    assert result.outlines[-1].startswith(f"{CUT_SHORT}: it tried 2 of 6 runs (33 %). All would take about ")
+
+
+@pytest.mark.parametrize(
+    ("options", "share"),
+    [(EXPLORE, "1 of 4 runs (25 %), judging by 1 of 2 tests"), ((*EXPLORE, BUDGET), "1 of 2 runs (50 %)")],
+    ids=["whole", "budget"],
+)
+def test_last_line_of_an_interrupted_session_allows_for_the_tests_that_have_not_run(run, options, share):
+    run.makepyfile(
+        """
+        def test_lock(redis_node):
+            redis_node.set("a", 1)
+            if not redis_node.setnx("lock", 1):
+                raise KeyboardInterrupt
+
+        def test_other():
+            pass
+        """
+    )
+    result = run.runpytest_inprocess(*options, no_reraise_ctrlc=True)
+    assert result.ret == pytest.ExitCode.INTERRUPTED
+    assert result.outlines[-1].startswith(f"{CUT_SHORT}: it tried {share}. All would take about ")
+
+
+@with_and_without_budget
+def test_last_line_gives_no_share_if_the_first_test_is_interrupted(run, options):
+    run.makepyfile("def test_stop(redis_node): raise KeyboardInterrupt")
+    result = run.runpytest_inprocess(*options, no_reraise_ctrlc=True)
+    assert result.outlines[-1].startswith(f"{CUT_SHORT}, too early to estimate")
 
 
 @with_and_without_budget
@@ -333,6 +399,7 @@ def test_swallowed_signal_or_lost_launcher_ends_with_the_findings_so_far(run, op
     result = run.runpytest_subprocess(*options, f"-n{workers}")
     assert result.ret == pytest.ExitCode.INTERRUPTED
     result.stdout.fnmatch_lines(["Warning: A write took effect twice*"])
+    assert result.outlines[-1].startswith(CUT_SHORT)
     output = result.stdout.str() + result.stderr.str()
     assert "Traceback" not in output and "INTERNALERROR" not in output
 
