@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.support.manual import blocks, read_page
+from tests.support.manual import SavedFile, blocks, list_steps, read_page
 from tests.support.processes.environments import ensure_python_environment, is_installed
 
 pytestmark = pytest.mark.real
@@ -70,6 +70,13 @@ from visits import count_visit
 
 def test_visit():
     assert count_visit() == 1
+"""
+WALLET_TEST = """
+from wallet import pay
+
+def test_pay(redis_node):
+    pay(redis_node, "order-1", 30)
+    assert redis_node.get("balance") == b"-30"
 """
 
 
@@ -138,9 +145,7 @@ def test_gate_finds_the_double_write_of_a_cluster_client(tmp_path):
 
 
 def test_gate_passes_with_the_fix_of_the_double_write(tmp_path):
-    ini, application, test = list_examples("Point your application at the test server")
-    (fix,) = list_examples("Fix a double write")
-    (tmp_path / "pytest.ini").write_text(ini)
-    (tmp_path / "visits.py").write_text(application + fix)
-    (tmp_path / "test_visits.py").write_text(test)
+    files = {step.name: step.text for step in list_steps("docs/exploring.md") if isinstance(step, SavedFile)}
+    (tmp_path / "wallet.py").write_text(files["wallet.py"])
+    (tmp_path / "test_wallet.py").write_text(WALLET_TEST)
     assert "(100 %)" in run_python(tmp_path, "-m", "pytest", "--hashslot-gate")
