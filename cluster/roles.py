@@ -85,6 +85,12 @@ def _is_from_other_shard(replica: Member, primary: Member) -> bool:
     return replica.shard_id != primary.shard_id
 
 
+def find_expected_shard(core: ClusterCore) -> str | None:
+    """Return the shard in which this replica expects its primary, or None if that has no shard ID."""
+    primary = core.myself.primary
+    return None if primary is None or primary.shard_id is None else core.get_shard_name(primary)
+
+
 def has_left_shard(core: ClusterCore, shard: str | None) -> bool:
     """Return whether this node is no longer in `shard`, the shard that a connecting replica expects. False for None.
 

@@ -361,7 +361,7 @@ class SimNode:
 
     def is_refused_by(self, primary: SimNode) -> bool:
         """Return whether `primary` refuses to let this replica sync."""
-        expected = None if self.behaves_like_redis else self.cluster.shard_primary(self.cluster.myself).shard_id
+        expected = None if self.behaves_like_redis else roles.find_expected_shard(self.cluster)
         may_lack_data = restarts.refuses_replica(primary.cluster) and not self.is_connected_to(primary)
         is_unlinked_replica = primary.following[0] is not None and not primary._host_state.is_connected
         return may_lack_data or is_unlinked_replica or roles.has_left_shard(primary.cluster, expected)

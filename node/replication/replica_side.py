@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.roles import find_expected_shard
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REPLICA_VERSION
@@ -194,7 +195,7 @@ class ReplicaSide(ReplicaSideFields):
             relaxed=config.rdb_version_check == "relaxed",
             primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
             node_id=None if cluster is None else cluster.myself.id,
-            shard_id=None if primary is None else primary.shard_id,
+            shard_id=None if cluster is None else find_expected_shard(cluster),
             open_slots=0 if cluster is None else slots_to_bits(cluster.slotmap.list_open_slots()),
             database_count=len(self._core.databases) if self._lacks_database else 0,
             has_data=any(map(len, self._core.databases)),

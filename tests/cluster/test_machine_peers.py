@@ -395,3 +395,19 @@ def test_demoted_primary_refuses_the_replicas_of_its_former_shard(new_shard) -> 
     cluster.operations.replicate(B, False, NOW)
     assert roles.has_left_shard(cluster, former_shard)
     assert not roles.has_left_shard(cluster, new_shard)
+
+
+def test_primary_that_has_joined_a_redis_7_0_without_slots_serves_a_replica_that_knows_of_that() -> None:
+    """The replica follows such a Redis only once that has slots."""
+
+    def start(*nodes):
+        redis = replace(primary(STRANGER, 0), shard_id=None)
+        return ClusterMachine.from_saved(make_saved_state(*nodes, redis), SETTINGS, Random(1), now_ms=NOW)
+
+    joining = start(primary(D, 0, NodeFlag.MYSELF), replica(ME, D))
+    follower = start(replica(ME, D, NodeFlag.MYSELF), primary(D, 0))
+    joining.operations.replicate(STRANGER, False, NOW)
+    assert roles.has_left_shard(joining, roles.find_expected_shard(follower))
+    roles.update_role(follower, follower.members[D], header(D, 0, flags=NodeFlag.REPLICA, primary=STRANGER))
+    assert follower.myself.primary.id == D
+    assert not roles.has_left_shard(joining, roles.find_expected_shard(follower))
