@@ -29,7 +29,6 @@ _LOGIN_PLACEHOLDERS = {"requirepass": "PASSWORD", "masteruser": "USER", "mastera
 def reject_swapped_addresses(cluster: RemoteCluster, new_nodes: Sequence[HostPort], order: str) -> None:
     """Check that the user has not named a new node as the cluster, and a cluster's member as one of the `new_nodes`.
 
-    This must precede the check of the cluster's health, whose advice to run `fix` would give all slots to the empty node.
     `order` says in which order the command takes its addresses.
 
     Raises: AdminError if `cluster` is one node without slots, and one of `new_nodes` knows an owner of slots.

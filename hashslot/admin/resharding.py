@@ -39,6 +39,8 @@ def require_healthy(cluster: RemoteCluster) -> None:
     """
     cluster.let_gossip_settle()
     problems = find_blocking_problems(cluster.observed)
+    if problems and not any(cluster.observed.slots.values()):  # Here `fix` would turn a new node into a cluster of its own.
+        raise AdminError(f"{cluster.seed} knows no owner of slots: name a node of the cluster, or form one with `create`")
     if problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         next_step = f"Run `hashslot cluster check {cluster.seed}` for details, or `fix` to repair it"

@@ -155,6 +155,8 @@ class SlotMover:
             try:
                 (self._move_with_migrateslots if protocol == BY_SOURCE else self._move_with_migration_import)(move)
             except _AtomicMoveFailed as error:
+                if self._interrupt.stop_requested:
+                    raise Interrupted("cancelled: the slots of this step were not moved") from None
                 if "OOM" in str(error):
                     raise AdminError(f"{error}; no slots were moved by it. {MAKE_ROOM}") from None
                 if not _may_fall_back(self._cluster, move, self._options.method):
@@ -193,7 +195,7 @@ class SlotMover:
         except ErrorReply as error:
             raise _AtomicMoveFailed(str(error)) from None
         stall_detector = _StallDetector()
-        for _ in self._poll_until_interrupted(move.source, "CANCELSLOTMIGRATIONS"):
+        for _ in self._poll_migration(move.source, "CANCELSLOTMIGRATIONS"):
             new_jobs = [
                 job
                 for job in self._list_migrations(move.source)
@@ -257,7 +259,7 @@ class SlotMover:
         except ErrorReply as error:
             raise _AtomicMoveFailed(str(error)) from None
         stall_detector = _StallDetector()
-        for _ in self._poll_until_interrupted(move.target, "MIGRATION", "CANCEL", "ID", task):
+        for _ in self._poll_migration(move.target, "MIGRATION", "CANCEL", "ID", task):
             found = self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "STATUS", "ID", task)
             status = reply_to_dict(found[0]) if found else {}
             state = status.get("state", "")
@@ -281,25 +283,18 @@ class SlotMover:
         detail = f": {message}" if message else ""
         return f"the atomic move from {name(move.source)} to {name(move.target)} {state}{detail}"
 
-    def _poll_until_interrupted(self, node: NodeId, *cancel: CommandArg) -> Iterator[None]:
+    def _poll_migration(self, node: NodeId, *cancel: CommandArg) -> Iterator[None]:
         """Yield every 50 ms, forever, so that the caller can poll a running slot migration.
 
-        On Ctrl-C, cancel the migration by running `CLUSTER <cancel>` on `node`.
-
-        Raises: Interrupted after cancelling, or AdminError if cancelling fails.
+        After Ctrl-C, ask `node` to cancel it with `CLUSTER <cancel>`, and go on. The migration may have ended, or be too
+        advanced to be cancelled, so only its final state says whether the slots have moved.
         """
         while True:
-            try:
-                yield None
-                time.sleep(_POLL_S)
-                if self._interrupt.stop_requested:
-                    raise KeyboardInterrupt
-            except KeyboardInterrupt:
-                try:
+            yield None
+            time.sleep(_POLL_S)
+            if self._interrupt.stop_requested:
+                with suppress(ErrorReply):
                     self._cluster.execute(node, "CLUSTER", *cancel)
-                except AdminError as error:
-                    raise AdminError(f"interrupted, and the move could not be cancelled: {error}") from None
-                raise Interrupted("cancelled: the slots of this step were not moved") from None
 
     def _wait_for_new_owner(self, move: Move) -> None:
         """Wait until both the source and the target of `move` report the target as the owner of its slots.

@@ -53,7 +53,8 @@ def test_swapped_addresses_are_explained_and_change_nothing(start_nodes):
     explanation = f"127.0.0.1:{member} belongs to a cluster and 127.0.0.1:{new} does not: name"
     assert f"{explanation} the new node first" in run("add-node", member, new, "--yes", status=1).stderr
     assert f"{explanation} a node of the cluster first" in run("add-shard", new, other, member, "--yes", status=1).stderr
-    assert "belongs to a cluster" not in run("add-node", other, new, "--yes", status=1).stderr
+    for command in ("add-node", "add-shard"):
+        assert "knows no owner of slots" in run(command, other, new, "--yes", status=1).stderr
     assert [count_nodes(port) for port in (member, new, other)] == [1, 1, 1]
     run("add-node", new, member, "--yes")
     run("add-node", other, new, "--yes")  # A member without slots stands for its cluster too.
