@@ -46,15 +46,15 @@ def check_scaled_cluster(expected):
 
 def test_scaled_cluster_keeps_its_size_its_changed_setting_and_its_data(tmp_path):
     directory = shutil.copytree(STORED / "cluster", tmp_path / "cluster")
-    first_line = "--dir", str(directory), "--appendonly", "yes", "--cluster-node-timeout", "3000"
-    with UpProcess(*first_line, nodes=6, port=SCALED_PORTS[0]):
+    outdated_line = "--dir", str(directory), "--appendonly", "yes", "--maxmemory", "2gb"
+    with UpProcess(*outdated_line, nodes=6, port=SCALED_PORTS[0]):
         check_scaled_cluster(CONTENTS)
         with RedisCluster("127.0.0.1", SCALED_PORTS[0]) as client:
             client.set("{b}new", "upgraded")
         check_scaled_cluster(WITH_NEW_KEY)
 
     # The second start reads what this version has made of the files.
-    with UpProcess(*first_line, nodes=6, port=SCALED_PORTS[0]):
+    with UpProcess(*outdated_line, nodes=6, port=SCALED_PORTS[0]):
         check_scaled_cluster(WITH_NEW_KEY)
 
 
