@@ -40,11 +40,16 @@ _HOOKS = (
     _ResponseHook("werkzeug.test", "TestResponse", "__init__", "status_code"),
     _ResponseHook("django.test.client", "ClientMixin", "check_exception", "status_code", position=1),
     _ResponseHook("click.testing", "Result", "__init__", "exit_code", first_error=1),
+    _ResponseHook("typer.testing", "Result", "__init__", "exit_code", first_error=1),
+    _ResponseHook("asyncio.subprocess", "Process", "wait", "returncode", first_error=1),
     _ResponseHook("aiohttp", "ClientWebSocketResponse", "receive", "close_code", first_error=1001),
     _ResponseHook("websockets.http11", "Response", "__init__", "status_code"),
     _ResponseHook("websocket", "WebSocketBadStatusException", "__init__", "status_code"),
 )
-"""requests and urllib use `http.client`, Starlette's test client uses httpx, and Flask's uses Werkzeug."""
+"""requests and urllib use `http.client`, Starlette's test client uses httpx, and Flask's uses Werkzeug.
+
+uvloop collects its children without `os.waitpid`, but they have asyncio's `Process` class.
+"""
 
 ResponseHandler = Callable[[int], None]
 """Receives the status of a response that reports an error, and 0 for any other response."""
@@ -61,7 +66,8 @@ def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
             if isinstance(owner := getattr(find_imported_module(hook.module), hook.owner, None), type):
                 patches.enter_context(wrap_methods([owner], hook.method, partial(_wrap_response, hook, on_response)))
         patches.enter_context(wrap_methods([subprocess.Popen], "poll", partial(_wrap_poll, on_response)))
-        patches.enter_context(_observe_waitpid(on_response))
+        patches.enter_context(_wrap_os_function("waitpid", partial(_wrap_waitpid, on_response)))
+        patches.enter_context(_wrap_os_function("system", partial(_wrap_system, on_response)))
         if multiprocessing := find_imported_module("multiprocessing"):
             patches.callback(multiprocessing.active_children)  # Collects the children that a failed test has not joined.
         yield
@@ -105,10 +111,8 @@ def _wrap_poll(on_response: ResponseHandler, owner: type, original: Method) -> M
     return poll
 
 
-@contextmanager
-def _observe_waitpid(on_response: ResponseHandler) -> Iterator[None]:
-    """Report each child that `os.waitpid` collects inside the context, as subprocess and multiprocessing do."""
-    original = os.waitpid
+def _wrap_waitpid(on_response: ResponseHandler, original: Method) -> Method:
+    """Wrap `os.waitpid`, which subprocess and multiprocessing call, so that it reports each child that it collects."""
 
     def waitpid(pid: int, options: int, /) -> tuple[int, int]:
         """Call the original function, and then `on_response` if a child has exited."""
@@ -118,9 +122,30 @@ def _observe_waitpid(on_response: ResponseHandler) -> Iterator[None]:
                 on_response(max(os.waitstatus_to_exitcode(status), 0))
         return child, status
 
-    os.waitpid = waitpid
+    return waitpid
+
+
+def _wrap_system(on_response: ResponseHandler, original: Method) -> Method:
+    """Wrap `os.system`, so that it reports the exit status of its command."""
+
+    def system(command: str | bytes) -> Any:
+        """Call the original function, and then `on_response`."""
+        status = original(command)
+        with suppress(ValueError):  # The shell has not started.
+            on_response(max(status if os.name == "nt" else os.waitstatus_to_exitcode(status), 0))
+        return status
+
+    return system
+
+
+@contextmanager
+def _wrap_os_function(name: str, wrap: Callable[[Method], Method]) -> Iterator[None]:
+    """Replace the function `name` of `os` with the result of `wrap`, inside the context. A mock is left alone."""
+    original = getattr(os, name)
+    wrapper = wrap(original) if inspect.isroutine(original) else original
+    setattr(os, name, wrapper)
     try:
         yield
     finally:
-        if os.waitpid is waitpid:
-            os.waitpid = original
+        if getattr(os, name) is wrapper:
+            setattr(os, name, original)

@@ -252,3 +252,59 @@ def test_forked_child_that_outlives_its_run_does_not_continue_the_loop(run):
     result = run.runpython(run.makepyfile(script=script))
     assert result.outlines == ["status 0", "status 0", "status 1"]
     result.stderr.fnmatch_lines(["hashslot has ended a forked child*", "1 run with faults at 1 request passed."])
+
+
+NOW = "local time = redis.call('TIME'); local now = time[1] + time[2] / 1e6; "
+STAMP = "redis.call('ZADD', KEYS[1], now, 'ann'); "
+SCRIPTS = {
+    "score": (STAMP, False),
+    "microseconds in a field": ("redis.call('HSET', KEYS[1], 'seen', string.format('%d', now * 1e6))", False),
+    "new member": ("redis.call('ZADD', KEYS[1], now, string.format('%f', now))", True),
+    "score and counter": (STAMP + "redis.call('INCR', KEYS[2])", True),
+    "score and list": (STAMP + "redis.call('RPUSH', KEYS[2], 1)", True),
+    "score and another score": (STAMP + "redis.call('ZINCRBY', KEYS[1], 1, 'bob')", True),
+    "score and doubling": (STAMP + "redis.call('SET', KEYS[2], 2 * (redis.call('GET', KEYS[2]) or 5))", True),
+    "counter as large as a time": ("redis.call('INCR', KEYS[3])", True),
+}
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_repeat_that_only_refreshes_a_timestamp_is_no_double_write(run, name):
+    script, is_double = SCRIPTS[name]
+    body = f"r.set('large', 1_800_000_000); r.eval({NOW + script!r}, 3, 'a', 'b', 'large')"
+    result = explore(run, body, "lost-reply")
+    assert ("took effect twice" in result.stdout.str()) == is_double
+    assert result.ret == (pytest.ExitCode.TESTS_FAILED if is_double else pytest.ExitCode.OK)
+
+
+JOB = """
+import socket, sys
+
+with socket.create_connection(("127.0.0.1", int(sys.argv[1]))) as connection:
+    connection.sendall(b"SET a 1\\r\\n")
+    if not connection.recv(100):
+        sys.exit(int(sys.argv[2]))
+"""
+LAUNCHES = {"system": "os.system(command)", "uvloop": "uvloop.run(launch(command))"}
+
+
+@pytest.mark.parametrize("name", LAUNCHES)
+@pytest.mark.parametrize("error_status", [1, 0])
+def test_job_passes_the_error_on_only_with_an_exit_status_above_0(run, name, error_status):
+    pytest.importorskip("uvloop")
+    test = f"""
+        import asyncio, os, sys, uvloop
+
+        async def launch(command):
+            process = await asyncio.create_subprocess_shell(command)
+            await process.communicate()
+            return process.returncode
+
+        def test_job(redis_node, redis_node_proc):
+            command = f"{{sys.executable}} job.py {{redis_node_proc.port}} {error_status}"
+            assert {LAUNCHES[name]} == 0
+            assert redis_node.get("a")
+        """
+    run.makepyfile(job=JOB, test_job=test)
+    result = run.runpytest_inprocess(*GATE, "--hashslot-explore-faults=closed")
+    result.stdout.fnmatch_lines([f"* {1 - error_status} failed, and {error_status} ended when the injected error*"])
