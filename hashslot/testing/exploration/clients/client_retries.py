@@ -8,6 +8,7 @@ Only redis-py 3 has no such loop for connection errors, so its calls are repeate
 from __future__ import annotations
 
 import copy
+import inspect
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -31,7 +32,7 @@ def force_retries() -> Iterator[None]:
     policies, clusters = list_classes("retry", "asyncio.retry"), list_classes("cluster", "asyncio.cluster")
     with ExitStack() as patches:
         for name in ("call_with_retry", "get_retries"):
-            patches.enter_context(wrap_methods(policies, name, _wrap_policy_method))
+            patches.enter_context(wrap_methods(policies, name, partial(_wrap_policy_method, _allow_retry)))
         for name in _ERROR_HANDLERS:
             patches.enter_context(wrap_methods(list_classes("client", "asyncio.client"), name, _wrap_error_handler))
         for name in ("execute_command", "execute"):
@@ -47,19 +48,15 @@ def force_retries() -> Iterator[None]:
 def limit_retries(is_futile: Callable[[], bool]) -> Iterator[None]:
     """Make clients give up after one retry while `is_futile()`, inside the context. One without a limit keeps trying."""
 
-    def wrap(owner: type, original: Method) -> Method:
-        """Wrap `original`, a method of a client's `Retry` class."""
-
-        def call(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
-            """Call the original method on `policy`, or on a copy with fewer retries."""
-            if is_futile():
-                policy = copy.copy(policy)
-                policy._retries = min(policy._retries, 1)
-            return original(policy, *args, **kwargs)
-
-        return call
+    def limit(owner: type, policy: Any) -> Any:
+        """Return `policy`, or a copy with fewer retries."""
+        if is_futile():
+            policy = copy.copy(policy)
+            policy._retries = min(policy._retries, 1)
+        return policy
 
     policies = list_classes("retry", "asyncio.retry")
+    wrap = partial(_wrap_policy_method, limit)
     with wrap_methods(policies, "call_with_retry", wrap), wrap_methods(policies, "get_retries", wrap):
         yield
 
@@ -70,18 +67,26 @@ def _list_retried_errors(owner: type) -> tuple[type[Exception], ...]:
     return library.ConnectionError, library.TimeoutError
 
 
-def _wrap_policy_method(owner: type, original: Method) -> Method:
-    """Wrap `original`, a method of a client's `Retry` class, so that connection errors and timeouts are retried."""
-    errors = _list_retried_errors(owner)
+def _allow_retry(owner: type, policy: Any) -> Any:
+    """Return a copy of `policy`, an instance of `owner`, that retries connection errors and timeouts at least once."""
+    retrying = copy.copy(policy)
+    retrying._retries = policy._retries or 1
+    retrying._supported_errors = (*policy._supported_errors, *_list_retried_errors(owner))
+    return retrying
+
+
+def _wrap_policy_method(adjust: Callable[[type, Any], Any], owner: type, original: Method) -> Method:
+    """Wrap `original`, a method of a client's `Retry` class, so that it runs on the policy that `adjust` returns."""
 
     def call(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Call the original `Retry` method on a copy of `policy` that allows at least one retry."""
-        retrying = copy.copy(policy)
-        retrying._retries = policy._retries or 1
-        retrying._supported_errors = (*policy._supported_errors, *errors)
-        return original(retrying, *args, **kwargs)
+        """Call the original method."""
+        return original(adjust(owner, policy), *args, **kwargs)
 
-    return call
+    async def call_async(policy: Any, /, *args: Any, **kwargs: Any) -> Any:
+        """Await the original method. redis-py 8.2 warns about an asyncio policy whose method is a plain function."""
+        return await original(adjust(owner, policy), *args, **kwargs)
+
+    return call_async if inspect.iscoroutinefunction(original) else call
 
 
 def _wrap_error_handler(owner: type, original: Method) -> Method:
