@@ -14,6 +14,7 @@ from math import inf
 from typing import NamedTuple
 
 from hashslot.formats.quantities import format_count
+from hashslot.testing.exploration.attribution.handlers import may_handle_differently
 from hashslot.testing.exploration.attribution.senders import list_setup_requests
 from hashslot.testing.exploration.containment.time_limit import has_hung
 from hashslot.testing.exploration.faults import (
@@ -27,7 +28,13 @@ from hashslot.testing.exploration.faults import (
     Injection,
     RunPlan,
 )
-from hashslot.testing.exploration.findings.identities import FindingId, SourceIndex, has_wrong_result, name_problem
+from hashslot.testing.exploration.findings.identities import (
+    FindingId,
+    SourceIndex,
+    has_handler_crashed,
+    has_wrong_result,
+    name_problem,
+)
 from hashslot.testing.exploration.judging.effects import Baseline, SideEffect, has_asserted_repeated_delete
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
@@ -230,7 +237,9 @@ def _count_outcome(findings: Findings, result: RunResult, place: Hashable, *, is
         findings.raised += 1
         findings.unretried += not result.recording.options.retry
     elif result.error is not None:
-        if result.recording.options.counts_errors:  # Each entry for the file of accepted findings needs its own replay.
+        if has_handler_crashed(result):
+            place = "any request"
+        elif result.recording.options.counts_errors:  # Each entry for the file of accepted findings needs its own replay.
             place = place, name_problem(result), result.recording.handler
         kind = place if result.recording.fired else None, result.error.kind, result.error.location
         findings.failures.setdefault(kind, []).append(result)
@@ -408,7 +417,18 @@ class BlockExplorer:
                 f"{result.recording.waited_s:g} s. If it has a timeout, pass that as {self._options.name_option('timeout')}."
             )
             return
+        if fault is Fault.FAILED_REQUEST and self._needs_timeout_run(request, result):
+            self.pending.append(trial._replace(fault=Fault.TIMED_OUT_REQUEST))
         yield from self._judge_run(trial, result, is_poll)
+
+    def _needs_timeout_run(self, request: Request, result: RunResult) -> bool:
+        """Return whether a timeout of `request` may end otherwise than its connection error has in the run `result`."""
+        is_planned = Fault.TIMED_OUT_REQUEST in self._options.named
+        if is_planned or Fault.TIMED_OUT_REQUEST not in self._options.faults or not _may_time_out(request):
+            return False
+        return any(
+            may_handle_differently(each.path, each.kind, each.timeout_kind) for each in result.recording.client_errors
+        )
 
     def _judge_run(self, trial: Trial, result: RunResult, is_poll: bool) -> Runs:
         """Add the `result` of `trial` to the findings, and plan second faults if it has passed. Yields confirming runs."""
@@ -580,6 +600,8 @@ class BlockExplorer:
                 "late-reply was not tried for a client without a timeout. "
                 f"If the code has its own, pass that as {self._options.name_option('timeout')}."
             )
+        if fault is Fault.TIMED_OUT_REQUEST and not _may_time_out(request):
+            return "timed-out-request was tried only for redis-py and valkey-py clients with a socket_timeout."
         if fault in FAILED_CALL_FAULTS and request.call is not None and request.call.is_in_destructor:
             return "Requests from __del__ were not made to fail for good, because a destructor cannot pass an error on."
         if fault is not Fault.DOWNTIME or fault in self._options.named:
@@ -608,6 +630,11 @@ class BlockExplorer:
         """Add the note `text` to the exploration's findings, unless they already have it."""
         if text not in self._findings.notes:
             self._findings.notes.append(text)
+
+
+def _may_time_out(request: Request) -> bool:
+    """Return whether the client of `request` is in this process, and has a timeout of its own."""
+    return request.call is not None and request.call.timeout_s not in (None, inf)
 
 
 def _describe_difference(first: Counter[str], second: Counter[str]) -> str:

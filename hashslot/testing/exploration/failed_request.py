@@ -1,4 +1,4 @@
-"""The faults `failed-request` and `failed-reply`: each retry of one request fails. Performs I/O: a file.
+"""The faults in which each retry of one request fails, such as `failed-request`. Performs I/O: a file.
 
 The nodes close the connection on each arrival of the same request, and count those arrivals in a shared file. The fault
 must be over when the test sends that request itself, to check the result. So the test's thread ends it, by using up the

@@ -30,6 +30,7 @@ class Fault(Enum):
     DOWNTIME = "downtime"
     FAILED_REQUEST = "failed-request"
     FAILED_REPLY = "failed-reply"
+    TIMED_OUT_REQUEST = "timed-out-request"
     LOST_WRITE = "lost-write"
     STALE_REPLICA = "stale-replica"
     OOM = "oom"
@@ -38,10 +39,12 @@ class Fault(Enum):
 
 DEFAULT_FAULTS = (
     Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.SLOT_MOVE, Fault.DOWNTIME,
-    Fault.FAILED_REQUEST, Fault.FAILED_REPLY,
+    Fault.FAILED_REQUEST, Fault.FAILED_REPLY, Fault.TIMED_OUT_REQUEST,
 )  # fmt: skip
-"""These lose no acknowledged write. All but the last three are over when the client notices them."""
-FAILED_CALL_FAULTS = frozenset((Fault.FAILED_REQUEST, Fault.FAILED_REPLY))
+"""These lose no acknowledged write. All but the last four are over when the client notices them."""
+FAILED_REQUEST_FAULTS = frozenset((Fault.FAILED_REQUEST, Fault.TIMED_OUT_REQUEST))
+"""These keep one request from ever running. They differ only in the client's error."""
+FAILED_CALL_FAULTS = FAILED_REQUEST_FAULTS | {Fault.FAILED_REPLY}
 """These fail each retry of one request, while all other requests work."""
 UNAVOIDABLE_FAULTS = FAILED_CALL_FAULTS | {Fault.DOWNTIME}
 """These outlast a client's retries, so that the application gets an error."""
@@ -114,8 +117,11 @@ class ExploreOptions:
 
     @property
     def unavoidable_faults(self) -> frozenset[Fault]:
-        """The default `UNAVOIDABLE_FAULTS`. Downtime ends with its block, and would break a whole test's checks."""
-        return FAILED_CALL_FAULTS if self.counts_errors else frozenset((Fault.DOWNTIME,))
+        """The default `UNAVOIDABLE_FAULTS`. Downtime ends with its block, and would break a whole test's checks.
+
+        A timed-out request is planned later, if a failed request has shown that the kind of error matters.
+        """
+        return frozenset((Fault.FAILED_REQUEST, Fault.FAILED_REPLY) if self.counts_errors else (Fault.DOWNTIME,))
 
     def name_option(self, name: str) -> str:
         """Return the option `name` as the user writes it: as a flag of pytest for a whole test, or else as an argument."""

@@ -20,7 +20,7 @@ from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
 from hashslot.testing.exploration.attribution.call_sites import CallLog, is_called_by_application
 from hashslot.testing.exploration.attribution.handlers import locate_handler, locate_missed_handler
-from hashslot.testing.exploration.clients.client_errors import ClientErrorLog
+from hashslot.testing.exploration.clients.client_errors import ClientError, ClientErrorLog
 from hashslot.testing.exploration.clients.client_retries import force_retries, limit_retries
 from hashslot.testing.exploration.clients.client_waits import (
     EarlyTimeout,
@@ -142,6 +142,7 @@ class TracedBlock:
                 cleanup.enter_context(skip_backoff())  # From the start, so that a forked child inherits it.
                 cleanup.enter_context(skip_cluster_pauses())
                 cleanup.enter_context(limit_retries(self._failed_request.is_failing_again))
+            if self._injections:
                 cleanup.enter_context(ClientErrorLog(self.recording.client_errors, self._failed_request.on_error).observe())
             cleanup.enter_context(calls.observe())  # Its wrappers must be the outermost, to see the caller's stack.
             cleanup.enter_context(log_plain_tracebacks())
@@ -151,7 +152,7 @@ class TracedBlock:
                 cleanup.enter_context(record_ended_tasks(self.recording))
             if self.recording.options.retry and any(each.fault not in UNRETRIED_FAULTS for each in self._injections):
                 cleanup.enter_context(force_retries())
-            if any(injection.fault is Fault.LATE_REPLY for injection in self._injections):
+            if any(injection.fault in (Fault.LATE_REPLY, Fault.TIMED_OUT_REQUEST) for injection in self._injections):
                 cleanup.enter_context(self._early_timeout.observe())
             cleanup.callback(self._end_trace)
             first = [self._build_break(injection.breakpoint) for injection in self._injections[:1]]
@@ -175,11 +176,26 @@ class TracedBlock:
         self.recording.has_crossed_second = ended_ms // 1000 != self._began_ms // 1000
         with self._repairs, self._cleanup:
             self.poll()
-        for error in self.recording.client_errors[-1:]:
+        if error := self._find_injected_error():
             self.recording.handler = locate_handler(error.path, error.kind)
-            self.recording.missed_handler = locate_missed_handler(error.path, error.kind)
+            if error.kind is not error.timeout_kind:
+                self.recording.missed_handler = locate_missed_handler(error.path, error.kind)
         if not self._injections:
             self.recording.has_own_faults = self._has_lost_trace or self._count_faults() != self._earlier_faults
+
+    def _find_injected_error(self) -> ClientError | None:
+        """Return the error with which a client has given up on the request of the last fault, or None."""
+        errors = self.recording.client_errors
+        if not (errors and self.recording.fired):
+            return None
+        fired = self.recording.fired[-1]
+        if fired.fault in FAILED_CALL_FAULTS:
+            return errors[-1]  # The earlier ones were followed by the application's retries.
+        if (call := fired.request.call) is None:
+            return None
+        # Other faults also hit other threads and later requests.
+        later = (error for error in errors if error.time_ns > call.time_ns)
+        return next((error for error in later if error.origin.thread_id == call.origin.thread_id), None)
 
     def _on_response(self, error_status: int) -> None:
         """Record an HTTP response or an exit status. A client is no longer retrying a failed request by then."""
@@ -318,7 +334,9 @@ class TracedBlock:
                 self._repairs.enter_context(skip_backoff())
                 self._repairs.callback(self._send, node, "REHEARSE", "TRACE", "REFUSE", 0)
                 self._target.execute([node], ["REHEARSE", "TRACE", "REFUSE", _REFUSALS_MAX], *_CLOSE_CLIENTS)
-            case Fault.FAILED_REQUEST | Fault.FAILED_REPLY:
+            case Fault.FAILED_REQUEST | Fault.FAILED_REPLY | Fault.TIMED_OUT_REQUEST:
+                if fault is Fault.TIMED_OUT_REQUEST:
+                    self._early_timeout.arm_all()
                 self._repairs.callback(self._failed_request.end)
                 self._target.execute(self._target.list_nodes(), self._failed_request.begin(stop.request))
                 self._send(node, "CLIENT", "KILL", "ID", stop.client_id)

@@ -22,10 +22,11 @@ from hashslot.testing.exploration.containment.time_limit import RunTimeout, choo
 from hashslot.testing.exploration.current import RUN_GETTERS
 from hashslot.testing.exploration.explorer import Explorer, Findings
 from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
+from hashslot.testing.exploration.findings.identities import HandlerError
 from hashslot.testing.exploration.findings.report import format_report, list_entries
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, ExplorationTarget, TracedBlock
 from hashslot.testing.exploration.judging.caught_errors import list_caught_errors
-from hashslot.testing.exploration.judging.errors import is_explained, list_causes, list_chains
+from hashslot.testing.exploration.judging.errors import is_explained, is_handler_crash, list_causes, list_chains
 from hashslot.testing.exploration.recording import RunError, RunResult
 
 AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
@@ -191,7 +192,8 @@ def describe_error(error: BaseException) -> RunError:
     location = find_error_location(shown) or find_error_location(error)
     caught = list_caught_errors(shown) if type(shown).__name__ in _FAILED_CHECKS else ()
     caught_types = tuple(tuple(map(type, list_causes(chain))) for each in caught for chain in list_chains(each))
-    return RunError(type(shown).__name__, "\n".join(lines), location, chains, caught=caught_types)
+    error_class = HandlerError if is_handler_crash(shown) else RunError
+    return error_class(type(shown).__name__, "\n".join(lines), location, chains, caught=caught_types)
 
 
 def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from hashslot.testing.exploration.faults import Fault
+from hashslot.testing.exploration.faults import FAILED_REQUEST_FAULTS, Fault
 
 _UNPROMISING_WEIGHT = 4
 """A run counts as this much more expensive for each reason to expect no new finding from it."""
@@ -181,6 +181,6 @@ class Schedule:
         elif group_runs:
             reasons.append(self._test_runs[test, candidate.group] > 0)
         else:  # The simplest fault is the most likely to let the test reach its assertions.
-            reasons.append(candidate.combination.fault not in (candidate.similar, Fault.FAILED_REQUEST))
+            reasons.append(candidate.combination.fault not in (candidate.similar, *FAILED_REQUEST_FAULTS))
         may_wait = group_runs > 0 or (self._is_slow(test) and candidate.combination.place in self._quick_places)
         return may_wait or candidate.is_hidden, cost * _UNPROMISING_WEIGHT ** sum(reasons)

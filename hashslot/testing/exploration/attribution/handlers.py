@@ -64,6 +64,27 @@ def locate_missed_handler(path: Sequence[TracebackLine], kind: type[BaseExceptio
     return ""
 
 
+def may_handle_differently(path: Sequence[TracebackLine], kind: type[BaseException], other: type[BaseException]) -> bool:
+    """Return whether the application may catch only one of the errors `kind` and `other` somewhere on `path`."""
+    for entry in filter(_is_in_application, path):
+        for node in _list_caught_types(entry.line):
+            types = _resolve_types(node, entry)
+            known = tuple(each for each in types if isinstance(each, type))
+            if len(known) < len(types) or issubclass(kind, known) != issubclass(other, known):
+                return True
+    return False
+
+
+def _list_caught_types(line: CodeLine) -> Iterator[ast.expr]:
+    """Yield the expression that names the exception types of each `except` clause and `suppress` block around `line`."""
+    for statement in _list_try_statements(line):
+        yield from (clause.type for clause in statement.handlers if clause.type is not None)
+    for block in list_enclosing_statements(line):
+        for item in block.items if isinstance(block, ast.With) else ():
+            if isinstance(call := item.context_expr, ast.Call) and get_called_name(call) == "suppress":
+                yield ast.Tuple(call.args)
+
+
 def _is_in_application(entry: TracebackLine) -> bool:
     """Return whether `entry` is a line of the project, outside its tests."""
     is_wrapper = str(entry.variables.get("__name__")).startswith("hashslot.")

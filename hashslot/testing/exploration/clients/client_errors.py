@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from importlib import import_module
 from typing import Any
 
 from hashslot.node.net.clock import ticks_ns
@@ -33,11 +34,13 @@ class ClientError:
     """An error with which a client has given up.
 
     Attributes:
+        timeout_kind: The class of the error that the same client raises after a timeout.
         pause_s: How long its thread has then taken to call a client again, or None if it has not.
         path: Its traceback, innermost first.
     """
 
     kind: type[BaseException]
+    timeout_kind: type[BaseException]
     time_ns: int
     origin: CallOrigin
     pause_s: float | None = None
@@ -78,21 +81,22 @@ class ClientErrorLog:
 
     def _wrap(self, owner: type, original: Method) -> Method:
         """Wrap `original`, with which a client sends a command or a pipeline, so that its errors are recorded."""
+        timeout_kind = import_module(owner.__module__.partition(".")[0]).TimeoutError
 
         def call(*args: Any, **kwargs: Any) -> Any:
             """Call the original method."""
-            with self._track_call():
+            with self._track_call(timeout_kind):
                 return original(*args, **kwargs)
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
             """Await the original method."""
-            with self._track_call():
+            with self._track_call(timeout_kind):
                 return await original(*args, **kwargs)
 
         return call_async if inspect.iscoroutinefunction(original) else call
 
     @contextmanager
-    def _track_call(self) -> Iterator[None]:
+    def _track_call(self, timeout_kind: type[BaseException]) -> Iterator[None]:
         """Record a connection error that leaves the context, unless the client has called itself and may still retry."""
         if _is_in_client.get():
             yield
@@ -105,7 +109,7 @@ class ClientErrorLog:
             yield
         except Exception as exception:
             if not isinstance(exception, OSError) and is_explained((type(exception),), [Fault.CLOSED]):
-                error = ClientError(type(exception), ticks_ns(), find_origin())
+                error = ClientError(type(exception), timeout_kind, ticks_ns(), find_origin())
                 self._errors.append(error)
                 self._alive[id(exception)] = weakref.ref(exception), error
                 self._on_error(error)

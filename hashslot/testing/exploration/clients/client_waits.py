@@ -86,7 +86,7 @@ class _Read:
 
 
 class EarlyTimeout:
-    """Lets one read of the thread that has created this object time out early."""
+    """Lets reads time out early: one of the thread that has created this object, or all whose connection closes."""
 
     def __init__(self, remaining_s: float) -> None:
         """Prepare to make the current thread's Redis clients time out at once, instead of after their real timeout.
@@ -97,6 +97,7 @@ class EarlyTimeout:
         self._reads: list[_Read] = []
         self._is_armed = False
         self._has_expired = False
+        self._is_lasting = False
 
     @contextmanager
     def observe(self) -> Iterator[None]:
@@ -113,6 +114,10 @@ class EarlyTimeout:
         reads = list(self._reads)
         self._is_armed = bool(reads) and all(map(self._may_end_early, reads))
         return self._is_armed
+
+    def arm_all(self) -> None:
+        """Make every connection error of a read look like a timeout from now on, in any thread."""
+        self._is_lasting = True
 
     def _may_end_early(self, read: _Read) -> bool:
         """Return whether `read` can time out at once without changing what the test does.
@@ -182,23 +187,23 @@ class EarlyTimeout:
     def _track_read(self, package: str, timeout_s: float | None) -> Iterator[None]:
         """Record that a client is waiting for a reply while the context lasts.
 
-        If `arm` has been called, a ConnectionError from that wait is raised as the client library's TimeoutError.
+        After `arm` or `arm_all`, a ConnectionError from that wait is raised as the client library's TimeoutError.
         """
-        if threading.get_ident() != self._thread_id:
-            yield
-            return
+        is_own_thread = threading.get_ident() == self._thread_id
         errors = import_module(f"{package}.exceptions")
         read = _Read(timeout_s)
-        self._reads.append(read)
+        if is_own_thread:
+            self._reads.append(read)
         try:
             yield
         except errors.ConnectionError:
-            if not self._is_armed:
+            if not (self._is_lasting or (self._is_armed and is_own_thread)):
                 raise
             self._is_armed = False
             raise errors.TimeoutError("Timeout reading from socket") from None
         finally:
-            self._reads.remove(read)
+            if is_own_thread:
+                self._reads.remove(read)
 
 
 def _get_timeout_s(connection: object, options: Mapping[str, object]) -> float | None:

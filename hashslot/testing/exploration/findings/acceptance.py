@@ -47,8 +47,8 @@ class AcceptedFile:
         self.entries = frozenset(entry for _, entry in self._lines if entry is not None)
 
     def __contains__(self, finding: object) -> bool:
-        """Return whether an entry accepts `finding`: its own, or one of version 0.5 for the prefix of its key."""
-        return isinstance(finding, FindingId) and (finding in self.entries or finding.widen() in self.entries)
+        """Return whether an entry accepts `finding`: its own, or a wider one that a released version wrote."""
+        return isinstance(finding, FindingId) and not self.entries.isdisjoint({finding, *finding.list_wider_entries()})
 
     def update(self, added: Set[FindingId], removed: Set[FindingId]) -> None:
         """Rewrite the file of accepted findings, appending `added` and dropping `removed`. Comments and order are kept.

@@ -3,6 +3,9 @@
 A line number changes with each edit above it, and a key may be random. So a finding is identified by the function and the
 text of the statement that has sent its request. Another statement of the same function is another finding.
 If the statement is unknown, as for a request of another process, the masked key takes its place.
+
+A failure also depends on the handler that has caught the client's error, so it includes a digest of that. If the handler
+itself crashes, the request does not matter, and the crashing statement takes its place.
 """
 
 from __future__ import annotations
@@ -19,13 +22,14 @@ from typing import NamedTuple, get_args
 from hashslot.testing.exploration.attribution.call_sites import LIBRARY_SEPARATOR, is_test_file
 from hashslot.testing.exploration.attribution.syntax import parse_source
 from hashslot.testing.exploration.containment.time_limit import has_hung
-from hashslot.testing.exploration.faults import REPLY_FAULTS, ExploreOptions, Fault
+from hashslot.testing.exploration.faults import DEFAULT_FAULTS, FAILED_REQUEST_FAULTS, REPLY_FAULTS, ExploreOptions, Fault
+from hashslot.testing.exploration.findings.handler_digests import digest_handler
 from hashslot.testing.exploration.findings.key_masks import mask_key
 from hashslot.testing.exploration.judging.effects import SideEffect
 from hashslot.testing.exploration.judging.paired_writes import Damage
 from hashslot.testing.exploration.judging.recoveries import Mistake
 from hashslot.testing.exploration.points import KeyGeneralizer
-from hashslot.testing.exploration.recording import Request, RunResult
+from hashslot.testing.exploration.recording import Request, RunError, RunResult
 
 SEPARATOR = " | "
 _UNKNOWN_FUNCTION = "unknown"
@@ -37,8 +41,16 @@ _FAULTS_OF_WARNINGS = {
 _KEY_TEXT = re.compile(r"key (?P<prefix>[A-Za-z_.-]+:)?\S*")
 """The text of an unknown statement. No Python statement has this form, and neither has an entry of version 0.5."""
 _SETTER_SEPARATOR = " from "
-_CALLERS = re.compile(r"( # (for|caught in) [^#']+::[\w.<>]+)+$")
-"""After a statement, the functions that have called its helper, and that have caught its error."""
+_QUALIFIERS = re.compile(
+    r"(?P<caller> # for [^#']+::[\w.<>]+)?(?P<catcher> # caught in [^#']+::[\w.<>]+)?( # handler \w+)?$"
+)
+"""After a statement, the functions that have called its helper and caught its error, and the digest of that handler."""
+_CRASH_SUFFIX = " in an error handler"
+_ANY_COMMAND = "*"
+
+
+class HandlerError(RunError):
+    """An exception that a mistake has caused while a client's error was being handled."""
 
 
 class Statement(NamedTuple):
@@ -66,16 +78,31 @@ class FindingId(NamedTuple):
 
     @property
     def statement(self) -> Statement:
-        """The statement that sends the request."""
-        return Statement(self.function, _CALLERS.sub("", self.text))
+        """The statement that sends the request, or that crashes."""
+        return Statement(self.function, _QUALIFIERS.sub("", self.text))
 
-    def widen(self) -> FindingId:
-        """Return the entry that version 0.5 wrote for this finding, which has no callers, and only the prefixes of keys."""
+    @property
+    def is_handler_crash(self) -> bool:
+        """Whether the statement has crashed while an error was being handled, whichever request has caused that error."""
+        return self.command == _ANY_COMMAND
+
+    def list_wider_entries(self) -> set[FindingId]:
+        """Return the entries that released versions wrote for this finding.
+
+        Version 0.6 wrote no digest, and named the catching function only for some faults. Version 0.5 wrote no callers
+        either, and only the prefixes of keys.
+        """
         kind, separator, setter = self.problem.partition(_SETTER_SEPARATOR)
-        return self._replace(problem=kind + separator + _widen_text(setter), text=self.statement.widen().text)
+        return {
+            self._replace(text=_QUALIFIERS.sub(r"\g<caller>\g<catcher>", self.text)),
+            self._replace(text=_QUALIFIERS.sub(r"\g<caller>", self.text)),
+            self._replace(problem=kind + separator + _widen_text(setter), text=self.statement.widen().text),
+        }
 
     def is_tested_by(self, options: ExploreOptions) -> bool:
         """Return whether an exploration with `options` injects the faults that show this problem."""
+        if self.is_handler_crash:
+            return set(DEFAULT_FAULTS) <= set(options.faults)
         for kind, fault in _FAULTS_OF_WARNINGS.items():
             if self.problem.startswith(kind):
                 return fault in options.faults
@@ -109,7 +136,7 @@ def classify_fault(fault: Fault, request: Request) -> Fault:
 
     For example, a late reply to a write counts as a lost reply.
     """
-    if fault is Fault.FAILED_REQUEST:
+    if fault in FAILED_REQUEST_FAULTS:
         return Fault.DOWNTIME
     if fault in REPLY_FAULTS and request.has_effect:
         return Fault.LOST_REPLY
@@ -127,6 +154,11 @@ def has_wrong_result(run: RunResult) -> bool:
     return run.error.kind == "AssertionError" or not name or is_test_file(name)
 
 
+def has_handler_crashed(run: RunResult) -> bool:
+    """Return whether `run` has failed by a mistake that the application has made while it handled the injected error."""
+    return isinstance(run.error, HandlerError) and not has_wrong_result(run)
+
+
 def name_problem(run: RunResult) -> str:
     """Return the problem of the failed `run` as an accepted finding names it, such as "KeyError after downtime"."""
     assert run.error is not None
@@ -142,13 +174,14 @@ class SourceIndex:
     def __init__(self, root: Path | None = None, kept: Container[FindingId] = frozenset()) -> None:
         """Create an empty cache of the statements in source files, for finding the one that sent a request.
 
-        Files are named relative to `root`, by default the current directory. A finding that is in `kept` with its
-        `find_released_statement` keeps that identity.
+        Files are named relative to `root`, by default the current directory. A finding that is in `kept` with the
+        identity that a released version gave it keeps that identity.
         """
         self._kept = kept
         self._directory = Path.cwd()
         self._root = root or self._directory
         self._files: dict[str, dict[int, Statement]] = {}
+        self._sources: dict[str, str] = {}
 
     def identify_effect(self, effect: SideEffect) -> FindingId:
         """Return an ID, stable across tests, for the warning about `effect`.
@@ -172,7 +205,15 @@ class SourceIndex:
         if run.error is None or run.has_raised_injected_error or not fired:
             return None
         pattern = run.plan.injections[len(fired) - 1].breakpoint.pattern
-        return self._identify(name_problem(run), fired[-1].request, pattern, run.recording.handler)
+        identity = self._identify(name_problem(run), fired[-1].request, pattern, run.recording.handler)
+        if has_handler_crashed(run) and (statement := self._look_up(run.error.location)):
+            crash = FindingId(statement.function, run.error.kind + _CRASH_SUFFIX, _ANY_COMMAND, statement.text)
+            return identity if identity in self._kept and crash not in self._kept else crash
+        if self._look_up(run.recording.handler):
+            path, _, line = run.recording.handler.rpartition(":")
+            if digest := digest_handler(self._sources[path], int(line)):
+                return identity._replace(text=f"{identity.text} # handler {digest}")
+        return identity
 
     def _identify(self, problem: str, request: Request, pattern: bytes, handler: str = "") -> FindingId:
         """Build the `FindingId` for `problem` from the command of `request` and the source statement that sent it.
@@ -224,6 +265,7 @@ class SourceIndex:
             name = own.relative_to(self._root) if own.is_file() and own.is_relative_to(self._root) else Path(path)
             # linecache finds an installed file on the import path.
             source = "".join(linecache.updatecache(str(own) if own.is_file() else path))
+            self._sources[path] = source
             with suppress(SyntaxError, ValueError):
                 self._files[path] = index_statements(name.as_posix(), source)
         return self._files[path]

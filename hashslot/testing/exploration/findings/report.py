@@ -10,7 +10,12 @@ from hashslot.node.rehearse.recent_requests import format_request
 from hashslot.testing.exploration.containment.time_limit import has_hung
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import LASTING_FAULTS, Fault, RunPlan
-from hashslot.testing.exploration.findings.identities import classify_fault, has_wrong_result, name_problem
+from hashslot.testing.exploration.findings.identities import (
+    classify_fault,
+    has_handler_crashed,
+    has_wrong_result,
+    name_problem,
+)
 from hashslot.testing.exploration.judging.effects import SideEffect
 from hashslot.testing.exploration.judging.recoveries import BUSY_RETRIES_MIN
 from hashslot.testing.exploration.recording import Request, RunError, RunResult
@@ -29,6 +34,7 @@ _SENTENCES = {
     Fault.DOWNTIME: "The server closed all connections from this request on, for longer than the client retries.",
     Fault.FAILED_REQUEST: "The connection closed before the request ran, and again at each retry.",
     Fault.FAILED_REPLY: "The request ran, and the connection closed before its reply and at each retry of the client.",
+    Fault.TIMED_OUT_REQUEST: "The request did not run, and the client timed out, also at each retry.",
     Fault.LOST_WRITE: "The write was acknowledged, and then lost in a crash of the primary.",
     Fault.STALE_REPLICA: "The replicas received neither this write nor later ones.",
     Fault.OOM: "The server was out of memory from this request on.",
@@ -48,6 +54,9 @@ _MISTAKES = {
 _FALLBACK_REMEDY = "If this fallback is intended, accept it: --hashslot-explore-accept=FILE --hashslot-explore-update."
 _REPEAT_REMEDY = "Make the request safe to repeat, for example with an ID that a script records together with the write."
 _ERROR_REMEDY = "Let the error reach the caller, instead of going on as if the request had succeeded or found nothing."
+_CRASH_REMEDY = (
+    "The error handler itself crashed. Fix the line under Error or, if it raises on purpose, use `raise ... from`."
+)
 _REMEDIES = {
     "double write": _REPEAT_REMEDY,
     "missing TTL": "Set the TTL in the same command, transaction or script as the write.",
@@ -150,7 +159,7 @@ def _build_failure_entry(runs: list[RunResult], format_replay: Callable[[RunPlan
     run = runs[0]
     assert run.error is not None
     text = _format_block(_describe_failure(runs, format_replay))
-    if not run.recording.fired:
+    if not run.recording.fired or has_handler_crashed(run):
         return Entry("failure", f"{run.error.kind} {run.error.location}", text, "", "")
     fired = run.recording.fired[-1]
     request = f"{fired.request.arrived.command.upper()} from {fired.request.source}"
@@ -199,7 +208,7 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
         yield from _describe_request("Written", effect.request)
         yield "Cause", _SENTENCES[fired.fault]
         yield "Request", _format_request(fired.request)
-        yield from _describe_request("Missing", effect.other)
+        yield from _describe_request("Missing", effect.other, effect.rename)
     if handler := effect.handler or effect.run.recording.handler:
         yield "Handler", handler
     if effect.run.error is not None and _has_failed_check(effect.run):
@@ -215,9 +224,9 @@ def _describe_ended_tasks(run: RunResult) -> Iterator[tuple[str, str]]:
         yield "Task", sentence
 
 
-def _describe_request(label: str, request: Request) -> Iterator[tuple[str, str]]:
-    """Yield (label, text) report rows: `request` under `label`, then the source line that sent it, if known."""
-    yield label, _format_request(request)
+def _describe_request(label: str, request: Request, rename: Callable[[str], str] = str) -> Iterator[tuple[str, str]]:
+    """Yield (label, text) report rows: `request` under `label` and after `rename`, then the line that sent it, if known."""
+    yield label, rename(_format_request(request))
     if request.call is not None and request.call.site:
         yield "From", request.source
 
@@ -251,6 +260,8 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
 def _choose_remedy(run: RunResult) -> str:
     """Return the usual remedy for the failure of `run`, in which a fault has fired."""
     fired = run.recording.fired[-1]
+    if has_handler_crashed(run):
+        return _CRASH_REMEDY
     if run.recording.ended_tasks:
         return "Let the task or thread handle the error and try again, or pass the error to the code that waits for it."
     if fired.fault is Fault.LOST_WRITE:

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Literal, get_args
 
 from hashslot.testing.exploration.attribution.call_sites import format_location
-from hashslot.testing.exploration.faults import REPLY_FAULTS, Fault
+from hashslot.testing.exploration.faults import FAILED_REQUEST_FAULTS, REPLY_FAULTS
 from hashslot.testing.exploration.judging.double_writes import find_repeat
 from hashslot.testing.exploration.judging.missing_ttls import UsualTtls
 from hashslot.testing.exploration.judging.paired_writes import Damage
 from hashslot.testing.exploration.judging.recoveries import Mistake, find_mistakes
-from hashslot.testing.exploration.judging.unfinished_operations import find_unfinished
+from hashslot.testing.exploration.judging.unfinished_operations import find_unfinished, is_same_statement
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
+
+_NAME_PART = re.compile(r"[\w-]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +27,7 @@ class SideEffect:
         request: The write that has taken effect twice, or that lacks a later request. See also `find_mistakes`.
         other: Its repeat, or that later request in the run without faults.
         key: The key without a TTL.
+        renames: For parts of names in the run without faults, such as a random ID, what takes their place in `run`.
     """
 
     kind: Literal["double write", "missing TTL"] | Damage | Mistake
@@ -31,6 +35,11 @@ class SideEffect:
     request: Request
     other: Request
     key: bytes = b""
+    renames: Mapping[str, str] = field(default_factory=dict)
+
+    def rename(self, text: str) -> str:
+        """Return `text`, which is from the run without faults, with the names that `run` has used."""
+        return _NAME_PART.sub(lambda part: self.renames.get(part[0], part[0]), text)
 
     @property
     def causes(self) -> tuple[Request, ...]:
@@ -74,12 +83,33 @@ class Baseline:
         if fired.fault in REPLY_FAULTS and (repeat := find_repeat(fired.request, at, recording.requests, usual.requests)):
             yield SideEffect("double write", run, fired.request, repeat)
         for write, setter, key in self._ttls.find_missing(recording):
-            yield SideEffect("missing TTL", run, write, setter, key)
-        if fired.fault is Fault.FAILED_REQUEST:
+            yield SideEffect("missing TTL", run, write, setter, key, self._pair_names(write, setter, fired.request))
+        if fired.fault in FAILED_REQUEST_FAULTS:
             for damage, write, missing in find_unfinished(usual, at, recording):
-                yield SideEffect(damage, run, write, missing)
+                yield SideEffect(damage, run, write, missing, renames=self._pair_names(write, missing, fired.request))
             for mistake, request, other in find_mistakes(usual, recording):
                 yield SideEffect(mistake, run, request, other)
+
+    def _pair_names(self, write: Request, missing: Request, faulty: Request) -> dict[str, str]:
+        """Return the `renames` for `missing`, a request of the run without faults that should have followed `write`.
+
+        `faulty` is the request that has had the fault, in the run of `write`.
+        """
+
+        def rank(peer: Request) -> tuple[bool, bool, int]:
+            """Return a value that is highest for the request that corresponds to `write` in the run without faults."""
+            return peer.place == write.place, peer.arrived.key == missing.arrived.key, peer.index
+
+        renames = _pair_parts(missing.arrived.text, faulty.arrived.text) if is_same_statement(missing, faulty) else {}
+        earlier = self._recording.requests[: missing.index + 1]
+        if usual := max((each for each in earlier if each.arrived.command == write.arrived.command), key=rank, default=None):
+            renames |= _pair_parts(usual.reply, write.reply) | _pair_parts(usual.arrived.text, write.arrived.text)
+        return renames
+
+
+def _pair_parts(text: str, other: str) -> dict[str, str]:
+    """Map the parts of the names in `text` to those at the same positions in `other`."""
+    return dict(zip(_NAME_PART.findall(text), _NAME_PART.findall(other), strict=False))
 
 
 def has_asserted_repeated_delete(run: RunResult) -> bool:

@@ -55,9 +55,20 @@ def list_causes(chain: tuple[BaseException, ...]) -> list[BaseException]:
     for error in chain:
         if not isinstance(error, BaseExceptionGroup):
             causes.append(error)
-        if isinstance(error, _MISTAKES) and type(error).__module__ == "builtins" and error.__cause__ is None:
+        if _is_mistake(error):
             break
     return causes or [chain[0]]
+
+
+def _is_mistake(error: BaseException) -> bool:
+    """Return whether `error` is one that Python raises for a mistake in the code, and not a wrapper for another error."""
+    return isinstance(error, _MISTAKES) and type(error).__module__ == "builtins" and error.__cause__ is None
+
+
+def is_handler_crash(error: BaseException) -> bool:
+    """Return whether `error` is a mistake that has happened while a connection error or a timeout was being handled."""
+    handled = tuple(type(each) for chain in list_chains(error) for each in chain[1:])
+    return _is_mistake(error) and is_explained(handled, [Fault.CLOSED])
 
 
 def is_explained(causes: ErrorTypes, faults: Collection[Fault], allow: ErrorTypes = ()) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
+from hashslot.testing.exploration.faults import Fault
 from hashslot.testing.exploration.judging.double_writes import has_changed_again
 from hashslot.testing.exploration.judging.paired_writes import DELETIONS, get_command, takes_lock
 from hashslot.testing.exploration.judging.unfinished_operations import is_same_statement
@@ -32,7 +33,8 @@ def find_mistakes(usual: Recording, actual: Recording) -> Iterator[tuple[Mistake
     # A loop that sends the same request many times without faults is no retry.
     retries = sum(not error.has_pause() for error in actual.client_errors) - len(_list_peers(usual_requests, failed))
     has_outlasted_fault = any(later.index > failed.index for later in _list_peers(requests, failed))
-    if retries >= BUSY_RETRIES_MIN and has_outlasted_fault:
+    has_skipped_waits = actual.fired[0].fault is Fault.TIMED_OUT_REQUEST
+    if retries >= BUSY_RETRIES_MIN and has_outlasted_fault and not has_skipped_waits:
         yield "busy retry", failed, failed
 
 

@@ -217,7 +217,7 @@ class ExploredSuite:
         If the user has asked for an update, the file is rewritten. It loses no entry unless the session `has_finished`.
         """
         seen = self.found | {parse_entry(line) for outcome in self.outcomes.values() for line in outcome["identities"]}
-        wide = (file.entries & {finding.widen() for finding in seen}) - seen
+        wide = (file.entries & {entry for finding in seen for entry in finding.list_wider_entries()}) - seen
         checked = {entry for entry in file.entries - seen if has_finished and self._is_obsolete(entry)}
         gone = checked - wide
         self.lines += [f"No longer occurs: {entry}" for entry in sorted(gone)]
@@ -232,7 +232,7 @@ class ExploredSuite:
             f"and {len(file.entries - occurred - gone)} not fully checked."
         )
         for entry in sorted(wide):
-            scope = "all callers" if "::" in entry.function else "a whole prefix"
+            scope = "all callers and handlers" if "::" in entry.function else "a whole prefix"
             self.lines.append(f"Covers {scope}, until --hashslot-explore-update: {entry}")
         self.lines += [f"Not accepted: {finding}" for finding in sorted(seen) if finding not in file]
 
@@ -276,7 +276,8 @@ class ExploredSuite:
         options = read_options(self._config, None).body
         if _selects_tests(self._config) or (options is not None and not entry.is_tested_by(options)):
             return False
-        reaching = [outcome for outcome in self.outcomes.values() if list(entry.statement.widen()) in outcome["statements"]]
+        statement = list(entry.statement.widen())
+        reaching = [each for each in self.outcomes.values() if entry.is_handler_crash or statement in each["statements"]]
         return bool(reaching) and not self._lacks_tests and all(outcome["is_exhaustive"] for outcome in reaching)
 
 

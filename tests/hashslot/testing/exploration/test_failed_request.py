@@ -1,5 +1,7 @@
 """A request that fails for good, in an ordinary test that prepares and checks data through the same client."""
 
+import re
+import shlex
 import time
 
 import pytest
@@ -243,3 +245,94 @@ def test_entry_for_a_half_finished_update_names_both_statements(run):
     entry = "shop.py::pay | half-finished update from r.incrby('b', 5) | DECRBY | r.decrby('a', 5)"
     assert (run.path / "known.txt").read_text().splitlines()[1:] == [entry]
     run.runpytest_inprocess(*options).assert_outcomes(passed=1)
+
+
+@pytest.mark.parametrize(
+    ("statements", "missing"),
+    [
+        ("r.hset(f'job:{id}', 'a', 1); r.get('b'); r.expire(f'job:{id}', 9)", "EXPIRE job:{} 9"),
+        ("r.set(f'lock:{id}', 1, nx=True); r.get('b'); r.delete(f'lock:{id}')", "DEL lock:{}"),
+        ("r.sadd('jobs', id); r.get('b'); r.hset(f'job:{id}', 'a', 1)", "HSET job:{} a 1"),
+    ],
+)
+def test_missing_request_is_shown_with_the_random_keys_of_its_own_run(run, statements, missing):
+    shop = f"import uuid\ndef work(r):\n    id = str(uuid.uuid4())\n    {statements}"
+    run.makepyfile(shop=shop, test_shop="import shop\ndef test_work(redis_node):\n    shop.work(redis_node)")
+    output = run.runpytest_inprocess(*ONLY_FAILED_REQUEST).stdout.str()
+    written_id = re.search(r"Written: .*?([\w-]{36})", output)[1]
+    assert f"Missing: {missing.format(written_id)} -> " in output
+
+
+TIMEOUT_SHOP = """
+import redis
+
+{async_}def save(r):
+    try:
+        {await_}r.set("a", 1)
+    except {handled}:
+        {reaction}
+"""
+TIMEOUT_TEST = """
+import asyncio, redis, shop
+
+{async_}def check(port):
+    {async_}with redis.{client}(host="127.0.0.1", port=port, socket_timeout={timeout}) as r:
+        {await_}shop.save(r)
+        assert {await_}r.get("a")
+
+def test_save({servers}):
+    {run}(check({servers}.port))
+"""
+TIMEOUT_FAULTS = "--hashslot-explore-faults=timed-out-request"
+
+
+def write_timeout_project(run, handled, reaction, client="Redis", timeout=60):
+    is_async = client.startswith("asyncio.")
+    fields = {
+        "async_": "async " if is_async else "",
+        "await_": "await " if is_async else "",
+        "run": "asyncio.run" if is_async else "",
+        "servers": "redis_cluster_proc" if client.endswith("Cluster") else "redis_node_proc",
+    }
+    run.makepyfile(
+        shop=TIMEOUT_SHOP.format(handled=handled, reaction=reaction, **fields),
+        test_shop=TIMEOUT_TEST.format(client=client, timeout=timeout, **fields),
+    )
+
+
+@pytest.mark.parametrize("client", ["Redis", "RedisCluster", "asyncio.Redis", "asyncio.RedisCluster"])
+def test_swallowed_timeout_fails_the_gate_and_one_that_is_passed_on_does_not(run, client):
+    options = ("--hashslot-gate", "--hashslot-cluster-replicas=0")
+    write_timeout_project(run, "redis.TimeoutError", "pass", client)
+    result = run.runpytest_inprocess(*options)
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    result.stdout.fnmatch_lines(
+        ["Fault: *the client timed out*", "Handler: shop.py:6", "Replay: *=timed-out-request/set/a/1@*"]
+    )
+    replay = next(line for line in result.outlines if line.startswith("Replay:"))
+    run.runpytest_inprocess(*shlex.split(replay)[2:]).stdout.fnmatch_lines(["E *assert None"])
+
+    write_timeout_project(run, "redis.TimeoutError", "raise RuntimeError('Try again.')", client)
+    assert run.runpytest_inprocess(*options).ret == pytest.ExitCode.OK
+
+
+@pytest.mark.parametrize(
+    ("handled", "timeout", "is_tried"),
+    [
+        ("redis.TimeoutError", 60, True),
+        ("redis.ConnectionError", 60, True),
+        ("redis.TimeoutError", None, False),
+        ("redis.RedisError", 60, False),
+        ("(redis.ConnectionError, redis.TimeoutError)", 60, False),
+        ("KeyError", 60, False),
+    ],
+)
+def test_timeout_gets_a_run_only_if_it_can_occur_and_a_handler_tells_it_apart(run, handled, timeout, is_tried):
+    write_timeout_project(run, handled, "raise", timeout=timeout)
+    result = run.runpytest_inprocess("--hashslot-gate")
+    result.stdout.fnmatch_lines([f"* 0 failed, and {3 if is_tried else 2} ended when the injected error*"])
+
+
+def test_retries_after_timeouts_are_not_busy_because_each_would_wait(run):
+    write_timeout_project(run, "redis.TimeoutError", "save(r)")
+    run.runpytest_inprocess(*GATE, TIMEOUT_FAULTS).stdout.fnmatch_lines(["*: 1 passed, 0 failed*", "*= 1 passed*"])

@@ -6,6 +6,7 @@ import gc
 import pytest
 
 from hashslot.testing.exploration.findings.acceptance import AcceptedFile, parse_entry
+from hashslot.testing.exploration.findings.handler_digests import digest_handler
 from hashslot.testing.exploration.findings.identities import FindingId, index_statements
 from hashslot.testing.exploration.findings.key_masks import mask_key
 from hashslot.testing.exploration.points import KeyGeneralizer
@@ -77,3 +78,31 @@ def test_masked_key_keeps_its_fixed_parts(key, other, masked):
 def test_only_a_released_entry_covers_a_prefix(tmp_path, entry, finding, is_accepted):
     (tmp_path / "known").write_text(f"unknown | {entry}")
     assert (parse_entry(f"unknown | {finding}") in AcceptedFile(tmp_path / "known", may_be_missing=False)) == is_accepted
+
+
+HANDLER = """def read(r, names):
+    try:
+        return r.get("a")
+    except (OSError, KeyError) as error:
+        def log(): print(f"{names['a']!r:>{len(names)}} é {error=}", [x for x, _ in names], lambda: 1.0)
+        return None
+"""
+
+
+def test_digest_of_a_handler_is_the_same_in_each_version_of_python():
+    assert digest_handler(HANDLER, 4) == "6aaf80c9"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_same"),
+    [
+        ("return None", "return (  # Why.\n None)", True),
+        ("def log(): ", "def log():\n            'Log it.'\n            ", True),
+        (" é ", ' " "é" f" ', True),
+        ('"a"', '"b"', True),
+        ("return None", "return 0", False),
+        ("OSError, ", "", False),
+    ],
+)
+def test_digest_of_a_handler_that_returns_changes_only_with_its_own_code(old, new, is_same):
+    assert (digest_handler(HANDLER.replace(old, new), 4) == digest_handler(HANDLER, 4)) == is_same

@@ -130,7 +130,7 @@ def test_each_handler_is_one_finding_with_a_replay_for_each_entry(run):
     assert count_lines(result, "Failure in") == 2
     assert count_lines(result, "Replay:") == len(list_entries(result)) == 6
 
-    run.makefile(".txt", known="\n".join(entry for entry in list_entries(result) if entry.endswith("::cache")))
+    run.makefile(".txt", known="\n".join(entry for entry in list_entries(result) if "::cache # handler " in entry))
     run.runpytest_inprocess(*GATE, FAULTS, ACCEPT).assert_outcomes(passed=1, failed=1)
 
 
@@ -151,3 +151,107 @@ def test_late_reply_is_left_out_only_if_its_real_wait_exceeds_the_budget(run):
     )
     result = run.runpytest_inprocess("--hashslot-gate", "--hashslot-explore-faults=late-reply")
     result.stdout.fnmatch_lines(["*timeout is too long for the rest of the budget.", "Tried 1 of 2 *", "Left out 1 run."])
+
+
+BAN_CHECK = """
+import contextlib, redis
+
+def may_enter(r, name):
+    {}
+"""
+BAN_TESTS = """
+import shop
+
+def test_guest(redis_node):
+    assert shop.may_enter(redis_node, "ann")
+
+def test_banned(redis_node):
+    redis_node.set("bob", 1)
+    assert not shop.may_enter(redis_node, "bob")
+"""
+FALLBACKS = {
+    "in the handler": "try: return not r.exists(name)\n    except redis.RedisError: return False",
+    "after the handler": "with contextlib.suppress(redis.RedisError):\n        return not r.exists(name)\n    return False",
+    "before the handler": "ok = False\n    try: ok = not r.exists(name)\n    except redis.RedisError: pass\n    return ok",
+}
+
+
+@pytest.mark.parametrize("name", FALLBACKS)
+@pytest.mark.parametrize("fault", ["failed-request", "closed"])
+def test_accepted_fallback_does_not_accept_its_opposite(run, name, fault):
+    shop = BAN_CHECK.format(FALLBACKS[name])
+    run.makeconftest("from hashslot import factories\nredis_node = factories.redis_node(retry=None)")
+    run.makepyfile(shop=shop, test_shop=BAN_TESTS)
+    options = ("--hashslot-explore", f"--hashslot-explore-faults={fault}", ACCEPT)
+    run.runpytest_inprocess(*options, "--hashslot-explore-update")
+
+    run.makepyfile(shop="# Moved.\n" + shop.replace("False", "(  # Safe.\n        False)"))
+    run.runpytest_inprocess(*options).stdout.fnmatch_lines(["Accepted findings *: 1 occurred, 0 gone*", "*2 passed*"])
+
+    run.makepyfile(shop=shop.replace("False", "True"))
+    result = run.runpytest_inprocess(*options)
+    result.assert_outcomes(passed=1, failed=1)
+    result.stdout.fnmatch_lines(["Accepted findings *: 0 occurred*", "Not accepted: * # handler *"])
+
+
+CRASHING_SHOP = """
+import redis
+
+def describe(error):
+    return error.message
+
+def guard(action, r):
+    try:
+        return action(r)
+    except redis.ConnectionError as error:
+        return describe(error)
+
+def save(r):
+    r.set("a", 1)
+
+def load(r):
+    return r.get("a")
+"""
+GUARDED_TESTS = """
+import shop
+
+def test_save(redis_node):
+    assert shop.guard(shop.save, redis_node) is None
+    assert shop.guard(shop.load, redis_node)
+"""
+CRASH_ENTRY = "shop.py::describe | AttributeError in an error handler | * | return error.message"
+
+
+def test_crash_of_a_handler_is_one_finding_for_all_requests_and_faults(run):
+    run.makepyfile(shop=CRASHING_SHOP, test_shop=GUARDED_TESTS, test_more=GUARDED_TESTS)
+    file = run.makefile(".txt", known="")
+    result = run.runpytest_inprocess("--hashslot-gate", ACCEPT)
+    assert list_entries(result) == [CRASH_ENTRY]
+    assert count_lines(result, "Failure in") == 1
+    assert count_lines(result, "Also:") == 0
+    result.stdout.fnmatch_lines(["Error:   shop.py:4: AttributeError*", "Remedy:  The error handler itself crashed.*"])
+
+    file.write_text(CRASH_ENTRY)
+    assert run.runpytest_inprocess("--hashslot-gate", ACCEPT).ret == pytest.ExitCode.OK
+
+    run.makepyfile(shop=CRASHING_SHOP.replace("return describe(error)", "raise"))
+    run.runpytest_inprocess("--hashslot-gate", ACCEPT).stdout.fnmatch_lines([f"No longer occurs: {CRASH_ENTRY}"])
+
+
+@pytest.mark.parametrize(("problem", "result"), [("AttributeError", "error.message"), ("failure", "False")])
+def test_entries_of_version_0_6_accept_a_handler_until_an_update_replaces_them(run, problem, result):
+    run.makepyfile(shop=CRASHING_SHOP.replace("error.message", result), test_shop=GUARDED_TESTS)
+    released = [
+        f"shop.py::load | {problem} after downtime | GET | return r.get('a') # caught in shop.py::guard",
+        f"shop.py::save | {problem} after downtime | SET | r.set('a', 1) # caught in shop.py::guard",
+        f"shop.py::save | {problem} after lost-reply | SET | r.set('a', 1)",
+        f"shop.py::save | {problem} after lost-reply | SET | r.set('a', 1) # caught in shop.py::guard",
+    ]
+    file = run.makefile(".txt", known="\n".join(released))
+    accepted = run.runpytest_inprocess("--hashslot-gate", ACCEPT)
+    assert accepted.ret == pytest.ExitCode.OK
+    accepted.stdout.fnmatch_lines(["Accepted findings *: 4 occurred, 0 gone*"])
+
+    run.runpytest_inprocess("--hashslot-gate", ACCEPT, "--hashslot-explore-update")
+    assert set(released).isdisjoint(file.read_text().splitlines())
+    assert run.runpytest_inprocess("--hashslot-gate", ACCEPT).ret == pytest.ExitCode.OK

@@ -1,0 +1,46 @@
+"""Summarizes what an error handler does, so that accepting one fallback does not accept its opposite. No I/O.
+
+The digest comes from the syntax tree, which has no layout and no comments. `ast.dump` and `ast.unparse` would not do,
+because their results depend on Python's version.
+"""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+
+from hashslot.testing.exploration.attribution.syntax import Function, parse_source
+
+
+def digest_handler(source: str, line: int) -> str:
+    """Return a digest of the `except` clause or `with` block that begins at `line` of `source`, or "" if there is none.
+
+    If the handler does not return, the rest of its function decides the result, so the digest covers that too.
+    """
+    function: Function | None = None
+    for node in ast.walk(parse_source(source)):  # It yields outer nodes first.
+        if isinstance(node, Function) and node.lineno <= line <= (node.end_lineno or node.lineno):
+            function = node
+        elif isinstance(node, ast.ExceptHandler | ast.With) and node.lineno == line:
+            parts: list[ast.AST] = [node]
+            if function is not None and (isinstance(node, ast.With) or not isinstance(node.body[-1], ast.Return)):
+                parts += function.body
+            return hashlib.blake2b(_serialize(parts).encode(), digest_size=4).hexdigest()
+    return ""
+
+
+def _serialize(value: object) -> str:
+    """Return a text for `value`, a part of a syntax tree, without docstrings, and without what Python's versions add."""
+    match value:
+        case ast.Expr(value=ast.Constant()):
+            return ""
+        case ast.Constant():
+            return ascii(value.value)
+        case ast.JoinedStr():  # Some versions add empty strings.
+            return _serialize([part for part in value.values if not isinstance(part, ast.Constant) or part.value])
+        case ast.AST():
+            fields = (f"{name}={_serialize(field)}" for name, field in ast.iter_fields(value) if field not in (None, []))
+            return f"{type(value).__name__}({','.join(sorted(fields))})"
+        case list():
+            return f"[{','.join(filter(None, map(_serialize, value)))}]"
+    return ascii(value)
