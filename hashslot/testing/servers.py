@@ -531,7 +531,8 @@ class ManagedServers(ABC):
                 Any other fails the run, except the client's error during "downtime", which only ends it.
             faults: The faults to try instead of the default ones, which are "closed", "lost-reply", "late-reply",
                 "crash-before", "crash-after", "slot-move" and "downtime".
-            also: Further faults: "failed-request", "failed-reply", "lost-write", "stale-replica", "oom" or "outage".
+            also: Further faults: "failed-request", "failed-reply", "timed-out-request", "lost-write", "stale-replica",
+                "oom" or "outage".
             pairs: Whether each run that passes is extended by a second fault at each later request.
             timeout: The client's timeout, for "late-reply". The `socket_timeout` of redis-py is found anyway,
                 and its wait is then skipped if nothing else is due meanwhile.
