@@ -153,6 +153,7 @@ def test_late_reply_is_left_out_only_if_its_real_wait_exceeds_the_budget(run):
     result.stdout.fnmatch_lines(["*timeout is too long for the rest of the budget.", "Tried 1 of 2 *", "Left out 1 run."])
 
 
+NO_RETRIES = "from hashslot import factories\nredis_node = factories.redis_node(retry=None)"
 BAN_CHECK = """
 import contextlib, redis
 
@@ -180,7 +181,7 @@ FALLBACKS = {
 @pytest.mark.parametrize("fault", ["failed-request", "closed"])
 def test_accepted_fallback_does_not_accept_its_opposite(run, name, fault):
     shop = BAN_CHECK.format(FALLBACKS[name])
-    run.makeconftest("from hashslot import factories\nredis_node = factories.redis_node(retry=None)")
+    run.makeconftest(NO_RETRIES)
     run.makepyfile(shop=shop, test_shop=BAN_TESTS)
     options = ("--hashslot-explore", f"--hashslot-explore-faults={fault}", ACCEPT)
     run.runpytest_inprocess(*options, "--hashslot-explore-update")
@@ -223,6 +224,7 @@ CRASH_ENTRY = "shop.py::describe | AttributeError in an error handler | * | retu
 
 
 def test_crash_of_a_handler_is_one_finding_for_all_requests_and_faults(run):
+    run.makeconftest(NO_RETRIES)
     run.makepyfile(shop=CRASHING_SHOP, test_shop=GUARDED_TESTS, test_more=GUARDED_TESTS)
     file = run.makefile(".txt", known="")
     result = run.runpytest_inprocess("--hashslot-gate", ACCEPT)
@@ -240,6 +242,7 @@ def test_crash_of_a_handler_is_one_finding_for_all_requests_and_faults(run):
 
 @pytest.mark.parametrize(("problem", "result"), [("AttributeError", "error.message"), ("failure", "False")])
 def test_entries_of_version_0_6_accept_a_handler_until_an_update_replaces_them(run, problem, result):
+    run.makeconftest(NO_RETRIES)
     run.makepyfile(shop=CRASHING_SHOP.replace("error.message", result), test_shop=GUARDED_TESTS)
     released = [
         f"shop.py::load | {problem} after downtime | GET | return r.get('a') # caught in shop.py::guard",
