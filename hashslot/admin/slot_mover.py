@@ -263,6 +263,10 @@ class SlotMover:
             found = self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "STATUS", "ID", task)
             status = reply_to_dict(found[0]) if found else {}
             state = status.get("state", "")
+            if state == "canceled":
+                # The target will not take the slots, but the source may have paused its writes until a timeout.
+                with suppress(AdminError):
+                    self._cluster.execute(move.source, "CLUSTER", "MIGRATION", "CANCEL", "ID", task)
             if state in _FAILED_STATES:
                 # Redis retries a failed task until it is cancelled, and blocks any other migration of its slots
                 # meanwhile.
@@ -291,10 +295,12 @@ class SlotMover:
         """
         while True:
             yield None
-            time.sleep(_POLL_S)
-            if self._interrupt.stop_requested:
-                with suppress(ErrorReply):
-                    self._cluster.execute(node, "CLUSTER", *cancel)
+            try:
+                time.sleep(_POLL_S)
+            finally:  # A second Ctrl-C ends the polling, but must cancel too.
+                if self._interrupt.stop_requested:
+                    with suppress(ErrorReply):
+                        self._cluster.execute(node, "CLUSTER", *cancel)
 
     def _wait_for_new_owner(self, move: Move) -> None:
         """Wait until both the source and the target of `move` report the target as the owner of its slots.
