@@ -18,7 +18,9 @@ from hashslot.node.types.zset import ZSet
 Parts = Sequence[tuple[Command, Args]]
 """The commands of a transaction, or the only one of another request."""
 ValueDigester = Callable[[Value], bytes]
+_Content = bytes | bytearray | float
 
+_DAY_MS = 86_400_000
 _KEYS_MAX = 100
 _NUMBER_BYTES_MAX = 40
 _ELEMENTS_MAX = 200
@@ -36,8 +38,8 @@ class RequestKeys:
         self._database, self._parts, self._digest_value = database, parts, digest_value
         self._keys = list(dict.fromkeys(key for part, args in parts if part.key_index for key in part.get_keys(args)))
         del self._keys[_KEYS_MAX:]
-        has_script = any(part.name.startswith(("eval", "fcall")) for part, _ in parts)
-        self._watches_all = has_script and len(database) <= _KEYS_MAX
+        self._has_script = any(part.name.startswith(("eval", "fcall")) for part, _ in parts)
+        self._watches_all = self._has_script and len(database) <= _KEYS_MAX
         self._undeclared_before = {key: self._describe_key(key, now_ms) for key in self._list_undeclared()}
         self._before = b"" if digest_value is None else self._digest_values(digest_value, now_ms)
         self._quantities_before = self._measure(now_ms)
@@ -100,13 +102,21 @@ class RequestKeys:
         return None if self._database.is_expired(key, now_ms) else self._database.get_mapping(key).get(key)
 
     def _digest_values(self, digest_value: ValueDigester, now_ms: int) -> bytes:
-        """Return one digest of the current values of the traced request's keys. A large collection adds only its length."""
+        """Return one digest of the current values of the traced request's keys.
+
+        A large collection adds only its length. A script can read the clock, and so store another time when it is repeated
+        with the same arguments. Its digest therefore leaves out the numbers that are close to the present time.
+        """
         digests = []
         for value in (self._find(key, now_ms) for key in self._keys):
             if isinstance(value, Sized) and not isinstance(value, bytes | bytearray) and len(value) > _ELEMENTS_MAX:
                 digests.append(b"%d" % len(value))
+            elif value is None:
+                digests.append(b"")
+            elif self._has_script and (without_times := _digest_without_times(value, now_ms)):
+                digests.append(without_times)
             else:
-                digests.append(b"" if value is None else digest_value(value))
+                digests.append(digest_value(value))
         return _digest(digests)
 
 
@@ -116,20 +126,47 @@ def _measure_value(key: bytes, value: Value, *, is_appended: bool) -> Iterator[t
     The length of a string counts only if `is_appended`, because SET changes the length too.
     """
     yield Quantity(key, "existence"), 1
-    fields: Iterable[tuple[bytes, bytes | bytearray | float]] = ()
     if isinstance(value, bytes | bytearray | int):
-        fields = [(b"", value)]
         if is_appended:
             yield Quantity(key, "size"), len(str(value) if isinstance(value, int) else value)
     elif isinstance(value, Sized):
         yield Quantity(key, "size"), value.entries_added if isinstance(value, Stream) else len(value)
-        if isinstance(value, Hash | ZSet) and len(value) <= _ELEMENTS_MAX:
-            fields = value.as_mapping().items()
-    for field, content in fields:
-        if isinstance(content, int | float) or len(content) <= _NUMBER_BYTES_MAX:
-            with suppress(ValueError):
-                if isfinite(number := float(content)):
-                    yield Quantity(key, "number", field), number
+    for field, content in _list_fields(value):
+        if (number := _parse_number(content)) is not None:
+            yield Quantity(key, "number", field), number
+
+
+def _list_fields(value: Value) -> Iterable[tuple[bytes, _Content]]:
+    """Return the parts of `value` that can hold a number: a string, or the values or scores of a small collection."""
+    if isinstance(value, bytes | bytearray | int):
+        return [(b"", value)]
+    if isinstance(value, Hash | ZSet) and len(value) <= _ELEMENTS_MAX:
+        return value.as_mapping().items()
+    return ()
+
+
+def _parse_number(content: _Content) -> float | None:
+    """Return `content` as a finite number, or None if it is none."""
+    if isinstance(content, int | float) or len(content) <= _NUMBER_BYTES_MAX:
+        with suppress(ValueError):
+            if isfinite(number := float(content)):
+                return number
+    return None
+
+
+def _digest_without_times(value: Value, now_ms: int) -> bytes | None:
+    """Return a digest of `value` in which all current times are alike, or None if it has none."""
+    fields = dict(_list_fields(value))
+    others = {field: content for field, content in fields.items() if not _is_current_time(content, now_ms)}
+    if len(others) == len(fields):
+        return None
+    return _digest(repr((field, others.get(field))).encode() for field in sorted(fields))
+
+
+def _is_current_time(content: _Content, now_ms: int) -> bool:
+    """Return whether `content` is a Unix time within a day of `now_ms`, in seconds, ms, microseconds or nanoseconds."""
+    number = _parse_number(content)
+    return number is not None and any(abs(number * unit_ms - now_ms) < _DAY_MS for unit_ms in (1e3, 1, 1e-3, 1e-6))
 
 
 def _digest(items: Iterable[bytes]) -> bytes:

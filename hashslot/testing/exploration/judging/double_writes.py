@@ -14,9 +14,6 @@ from hashslot.node.rehearse.trace import Breakpoint, Change
 from hashslot.testing.exploration.points import KeyGeneralizer
 from hashslot.testing.exploration.recording import Request
 
-_CLOCK_STEP_MAX = 1e-6
-"""The share by which a Unix time, in any unit, grows within about half an hour."""
-
 
 class _SimilarWrites(NamedTuple):
     """A kind of write. `extra` is how many more of them this run has than the run without faults."""
@@ -30,7 +27,7 @@ def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usu
 
     `at` is the breakpoint of `first`, and `usual` holds the requests of the run without faults. An identical request is
     harmless if it changes no value, as SET does, or restores the first result, as in a repeated pipeline of DEL and RPUSH.
-    So is a script that only refreshes timestamps.
+    So is a script that only refreshes timestamps, which the digests leave out.
     """
     if not first.has_effect or first.digests is None:
         return None
@@ -45,17 +42,9 @@ def find_repeat(first: Request, at: Breakpoint, requests: Sequence[Request], usu
     for later in following:
         if later.digests is not None and later.digests.request == first.digests.request:
             is_retry = any(group.extra > 0 for group in groups) or (first.call is not None and later.call is first.call)
-            has_new_value = later.digests.after not in (later.digests.before, first.digests.after)
-            has_changed_more = has_new_value and not _refreshes_timestamps(later)
+            has_changed_more = later.digests.after not in (later.digests.before, first.digests.after)
             return later if is_retry and (has_changed_more or _duplicates_effect(first, later, requests, names)) else None
     return _find_rebuilt_repeat(first, following, groups, requests, names)
-
-
-def _refreshes_timestamps(write: Request) -> bool:
-    """Return whether each quantity that `write` has changed may be a time that has advanced. A large counter may be one."""
-    return bool(write.changes) and all(
-        0 < change.after - change.before < _CLOCK_STEP_MAX * change.before for change in write.changes
-    )
 
 
 def _group_similar_writes(

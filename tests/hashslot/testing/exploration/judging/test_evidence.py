@@ -264,6 +264,9 @@ SCRIPTS = {
     "score and list": (STAMP + "redis.call('RPUSH', KEYS[2], 1)", True),
     "score and another score": (STAMP + "redis.call('ZINCRBY', KEYS[1], 1, 'bob')", True),
     "score and doubling": (STAMP + "redis.call('SET', KEYS[2], 2 * (redis.call('GET', KEYS[2]) or 5))", True),
+    "end of a lease": ("redis.call('SET', KEYS[1], string.format('%f', now + 30))", False),
+    "score and JSON": (STAMP + "redis.call('SET', KEYS[2], '[' .. (redis.call('GET', KEYS[2]) or 0) .. ']')", True),
+    "large sum": ("redis.call('SET', KEYS[2], 2500000.1, 'NX'); redis.call('INCRBYFLOAT', KEYS[2], 0.1)", True),
     "counter as large as a time": ("redis.call('INCR', KEYS[3])", True),
 }
 
@@ -271,7 +274,7 @@ SCRIPTS = {
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_repeat_that_only_refreshes_a_timestamp_is_no_double_write(run, name):
     script, is_double = SCRIPTS[name]
-    body = f"r.set('large', 1_800_000_000); r.eval({NOW + script!r}, 3, 'a', 'b', 'large')"
+    body = f"r.set('large', r.time()[0]); r.eval({NOW + script!r}, 3, 'a', 'b', 'large')"
     result = explore(run, body, "lost-reply")
     assert ("took effect twice" in result.stdout.str()) == is_double
     assert result.ret == (pytest.ExitCode.TESTS_FAILED if is_double else pytest.ExitCode.OK)
