@@ -179,7 +179,8 @@ class TracedBlock:
         if error := self._find_injected_error():
             self.recording.handler = locate_handler(error.path, error.kind)
             if error.kind is not error.timeout_kind:
-                self.recording.missed_handler = locate_missed_handler(error.path, error.kind)
+                self.recording.last_handler = locate_handler(error.path, error.kind, may_raise=True)
+            self.recording.missed_handler = locate_missed_handler(error.path, error.kind)
         if not self._injections:
             self.recording.has_own_faults = self._has_lost_trace or self._count_faults() != self._earlier_faults
 

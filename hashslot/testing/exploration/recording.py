@@ -113,6 +113,7 @@ class Recording:
         usual_statuses: The `error_status` of each response in a run without faults, if that is known.
         client_errors: The errors that clients have raised after one of `FAILED_CALL_FAULTS`.
         handler: The location at which the application has caught the last of them and gone on, or "".
+        last_handler: The same, or that of a handler which ends in `raise` but has returned or raised another error.
         missed_handler: The location of a handler that was meant for that error and has not caught it, or "".
         allowed_error: The class name of the exception that has ended the block and that `allow` has suppressed, or "".
     """
@@ -131,6 +132,7 @@ class Recording:
     usual_statuses: tuple[int, ...] = ()
     client_errors: list[ClientError] = field(default_factory=list)
     handler: str = ""
+    last_handler: str = ""
     missed_handler: str = ""
     allowed_error: str = ""
 

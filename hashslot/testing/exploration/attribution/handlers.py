@@ -31,17 +31,19 @@ class TracebackLine(NamedTuple):
     variables: Mapping[str, object]
 
 
-def locate_handler(path: Sequence[TracebackLine], kind: type[BaseException]) -> str:
+def locate_handler(path: Sequence[TracebackLine], kind: type[BaseException], *, may_raise: bool = False) -> str:
     """Return the location at which the application has caught an error of type `kind` and gone on, or "".
 
-    `path` is the error's traceback, innermost first, so it ends in the function that has caught the error.
+    `path` is the error's traceback, innermost first, so it ends in the function that has caught the error. A handler that
+    ends in `raise` counts only if `may_raise`.
     """
     if not path or not _is_in_application(last := path[-1]):
         return ""
     for statement in _list_try_statements(last.line):
         for clause in statement.handlers:
             if _may_catch(clause, last, kind):
-                return "" if isinstance(clause.body[-1], ast.Raise) else format_location(last.line.path, clause.lineno)
+                is_counted = may_raise or not isinstance(clause.body[-1], ast.Raise)
+                return format_location(last.line.path, clause.lineno) if is_counted else ""
     for block in list_enclosing_statements(last.line):
         if isinstance(block, ast.With) and any("suppress(" in ast.unparse(item) for item in block.items):
             return format_location(last.line.path, block.lineno)

@@ -15,7 +15,7 @@ from hashslot.testing.exploration.attribution.syntax import Function, parse_sour
 def digest_handler(source: str, line: int) -> str:
     """Return a digest of the `except` clause or `with` block that begins at `line` of `source`, or "" if there is none.
 
-    If the handler does not return, the rest of its function decides the result, so the digest covers that too.
+    Unless the handler alone decides the result, the digest covers the rest of its function too.
     """
     function: Function | None = None
     for node in ast.walk(parse_source(source)):  # It yields outer nodes first.
@@ -23,10 +23,21 @@ def digest_handler(source: str, line: int) -> str:
             function = node
         elif isinstance(node, ast.ExceptHandler | ast.With) and node.lineno == line:
             parts: list[ast.AST] = [node]
-            if function is not None and (isinstance(node, ast.With) or not isinstance(node.body[-1], ast.Return)):
-                parts += function.body
+            if function is not None and not _decides_alone(node, function):
+                parts += [*function.body, *function.args.defaults, *filter(None, function.args.kw_defaults)]
             return hashlib.blake2b(_serialize(parts).encode(), digest_size=4).hexdigest()
     return ""
+
+
+def _decides_alone(handler: ast.ExceptHandler | ast.With, function: Function) -> bool:
+    """Return whether `handler` is an `except` clause that ends in `return`, and reads no variable of `function`."""
+    if isinstance(handler, ast.With) or not isinstance(handler.body[-1], ast.Return):
+        return False
+    inside = set(ast.walk(handler))
+    outside = [node for node in ast.walk(function) if node not in inside]
+    variables = {node.id for node in outside if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
+    variables |= {node.arg for node in outside if isinstance(node, ast.arg)}
+    return not any(isinstance(node, ast.Name) and node.id in variables for node in inside)
 
 
 def _serialize(value: object) -> str:

@@ -209,8 +209,8 @@ class SourceIndex:
         if has_handler_crashed(run) and (statement := self._look_up(run.error.location)):
             crash = FindingId(statement.function, run.error.kind + _CRASH_SUFFIX, _ANY_COMMAND, statement.text)
             return identity if identity in self._kept and crash not in self._kept else crash
-        if self._look_up(run.recording.handler):
-            path, _, line = run.recording.handler.rpartition(":")
+        if self._look_up(run.recording.last_handler):
+            path, _, line = run.recording.last_handler.rpartition(":")
             if digest := digest_handler(self._sources[path], int(line)):
                 return identity._replace(text=f"{identity.text} # handler {digest}")
         return identity

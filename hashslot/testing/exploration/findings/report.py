@@ -17,6 +17,7 @@ from hashslot.testing.exploration.findings.identities import (
     name_problem,
 )
 from hashslot.testing.exploration.judging.effects import SideEffect
+from hashslot.testing.exploration.judging.errors import is_explained
 from hashslot.testing.exploration.judging.recoveries import BUSY_RETRIES_MIN
 from hashslot.testing.exploration.recording import Request, RunError, RunResult
 
@@ -276,6 +277,8 @@ def _choose_remedy(run: RunResult) -> str:
         return _REPEAT_REMEDY
     if name := run.recording.allowed_error:
         return f"The block has raised {name}. Handle it in your code, or let the assertions expect an unfinished block."
+    if run.error and run.error.chains and all(is_explained(causes, [fired.fault]) for causes in run.error.chains):
+        return "The client's error has reached the test. Retry or handle it, or expect it with explore(allow=RedisError)."
     remedy = _ERROR_REMEDY
     if fired.fault is Fault.FAILED_REPLY:
         remedy = "Let the error reach the caller, or allow for a write that has taken effect in spite of its error."

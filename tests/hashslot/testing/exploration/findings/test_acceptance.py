@@ -80,7 +80,7 @@ def test_only_a_released_entry_covers_a_prefix(tmp_path, entry, finding, is_acce
     assert (parse_entry(f"unknown | {finding}") in AcceptedFile(tmp_path / "known", may_be_missing=False)) == is_accepted
 
 
-HANDLER = """def read(r, names):
+HANDLER = """def read(r):
     try:
         return r.get("a")
     except (OSError, KeyError) as error:

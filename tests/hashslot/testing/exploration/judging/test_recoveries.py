@@ -173,6 +173,9 @@ def test_banned(redis_node):
 FALLBACKS = {
     "in the handler": "try: return not r.exists(name)\n    except redis.RedisError: return False",
     "after the handler": "with contextlib.suppress(redis.RedisError):\n        return not r.exists(name)\n    return False",
+    "in a variable": "ok = False\n    try: return not r.exists(name)\n    except redis.RedisError: return ok",
+    "before a raise": "try: return not r.exists(name)\n    except redis.RedisError:\n"
+    "        if name: return False\n        raise",
     "before the handler": "ok = False\n    try: ok = not r.exists(name)\n    except redis.RedisError: pass\n    return ok",
 }
 
@@ -258,3 +261,15 @@ def test_entries_of_version_0_6_accept_a_handler_until_an_update_replaces_them(r
     run.runpytest_inprocess("--hashslot-gate", ACCEPT, "--hashslot-explore-update")
     assert set(released).isdisjoint(file.read_text().splitlines())
     assert run.runpytest_inprocess("--hashslot-gate", ACCEPT).ret == pytest.ExitCode.OK
+
+
+def test_remedy_for_a_client_error_that_ends_a_block_names_allow(run):
+    run.makeconftest(NO_RETRIES)
+    run.makepyfile(
+        """
+        def test_set(redis_node, redis_node_proc):
+            with redis_node_proc.explore(faults=["closed"]):
+                redis_node.set("a", 1)
+        """
+    )
+    run.runpytest_inprocess().stdout.fnmatch_lines(["Remedy:  The client's error has reached the test. *(allow=*"])
