@@ -1,8 +1,8 @@
-"""The cluster bus in large clusters: traffic, failure detection time, and one node's CPU time with a thousand peers."""
+"""The cluster bus in large clusters: traffic, failure detection time, and one node's work with a thousand peers."""
 
 from __future__ import annotations
 
-import time
+import sys
 from collections.abc import Sequence
 
 from hashslot.cluster import events
@@ -29,11 +29,10 @@ def test_failure_is_detected_everywhere_in_time_with_few_messages() -> None:
 
 
 class ObservedScriptedCluster(ScriptedCluster):
-    """A scripted cluster that records its real node's `pings` in the last tick and the CPU time of each tick (`tick_ns`)."""
+    """A scripted cluster that records its real node's `pings` in the last tick."""
 
     def __init__(self, count: int) -> None:
         self.pings: list[Ping] = []
-        self.tick_ns: list[int] = []
         super().__init__(count, replicas=2, timeout_ms=T, seed=7)
 
     def tick(self, times: int = 1) -> None:
@@ -41,13 +40,6 @@ class ObservedScriptedCluster(ScriptedCluster):
         for _ in range(times):
             self.pings.clear()
             self.run(TICK_MS)
-
-    def _step(self, event: events.Event) -> None:
-        began_ns = time.process_time_ns()
-        effects = self.cluster.step(event, self.now_ms)
-        if isinstance(event, events.Tick):
-            self.tick_ns.append(time.process_time_ns() - began_ns)
-        self._apply_effects(effects)
 
     def _apply_effects(self, effects: Sequence[events.Effect]) -> None:
         sent = [effect.message for effect in effects if isinstance(effect, events.SendMessage)]
@@ -90,14 +82,37 @@ def test_simultaneous_failures_are_reported_once() -> None:
         assert before * 100 <= 3 * T
 
 
-def test_tick_time_grows_linearly_with_the_number_of_members() -> None:
-    """Five times as many members may take ten times as long, but not twenty-five times."""
-    took = {}
+def count_lines_of_ticks(scripted: ScriptedCluster, monkeypatch) -> list[int]:
+    """Run `scripted` for a node timeout, and return the number of Python lines that its real node executes in each tick."""
+
+    def count_line(frame, event, argument):
+        counts[-1] += event == "line"
+        return count_line
+
+    def step_and_count(machine, event, now_ms):
+        if not isinstance(event, events.Tick):
+            return step(machine, event, now_ms)
+        counts.append(0)
+        previous = sys.gettrace()
+        sys.settrace(count_line)
+        try:
+            return step(machine, event, now_ms)
+        finally:
+            sys.settrace(previous)
+
+    counts, step = [], type(scripted.cluster).step
+    with monkeypatch.context() as patch:
+        patch.setattr(type(scripted.cluster), "step", step_and_count)
+        scripted.run(T)
+    return counts
+
+
+def test_work_of_a_tick_grows_linearly_with_the_number_of_members(monkeypatch) -> None:
+    """Five times as many members may take seven times as many lines, but not twenty-five times."""
+    lines = {}
     for count in (200, 1000):
         scripted = ObservedScriptedCluster(count)
         scripted.tick(T // 100)
-        scripted.tick_ns.clear()
-        scripted.tick(T // 100)
-        took[count] = sorted(scripted.tick_ns)[T // 400]
-    print({count: f"{ns / 1e6:.2f} ms" for count, ns in took.items()})
-    assert took[1000] <= 10 * took[200]
+        lines[count] = sum(count_lines_of_ticks(scripted, monkeypatch))
+    print(lines)
+    assert 2 * lines[200] <= lines[1000] <= 7 * lines[200], "the lower bound shows that the members' work is counted"
