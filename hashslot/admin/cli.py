@@ -47,7 +47,7 @@ def cluster() -> None:
     Redis or Valkey. NODE is an address, a node ID, a unique prefix of one, or a human-readable node name.
 
     Commands that change the cluster print their plan and ask for confirmation: --yes skips the question, and --dry-run
-    only prints the plan. Ctrl-C stops a move of slots after the current step, and the command then says how to finish.
+    only prints the plan. If Ctrl-C stops a move of slots, the command says how to finish it.
 
     \b
       hashslot cluster check 127.0.0.1:7000
