@@ -32,7 +32,7 @@ from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
 from hashslot.cluster.startup.inquiry_state import Inquiry
-from hashslot.cluster.synchronous.sync_state import SyncState, is_synchronous_epoch, was_taken_by
+from hashslot.cluster.synchronous.sync_state import SyncState, was_taken_by
 from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, RandomSource
@@ -40,6 +40,7 @@ from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT, BusHeader, MessageFlag, message_flags, node_flags
 from hashslot.gossip.outbox import Outbox
+from hashslot.gossip.sync_status import SyncStatus, is_synchronous_epoch
 
 
 class OutageLog(Struct):
@@ -48,6 +49,15 @@ class OutageLog(Struct):
     since_ms: int = 0
     """When the outage began, or 0 if there is none."""
     line: str = ""
+
+
+class SavedView(Struct, frozen=True):
+    """What a node could announce about itself when it last saved nodes.conf (`abstention.py`)."""
+
+    claim: tuple[int, int] | None = None
+    """Its config epoch and the bitmask of its slots, or None if it was a replica."""
+    sync: SyncStatus | None = None
+    handover_digest: int = 0
 
 
 class ClusterCore:
@@ -66,6 +76,15 @@ class ClusterCore:
     """See `SavedState.custody`."""
     data_history: int = 0
     """The number of the history that the data belongs to (`copies.py`), or 0. The driver keeps it up to date."""
+    data_end: int = 0
+    """`stream_end`, without a primary's commands at the end of the stream that change no data, such as PING."""
+    is_holding_replies: bool = False
+    """On a synchronous primary: a reply is waiting for a commit."""
+    saved_view = SavedView()
+    is_abstaining: bool = False
+    """nodes.conf lacks a change, because it cannot be written."""
+    has_aof_error: bool = False
+    """The AOF cannot be written."""
     reserved_epoch: int = 0
     """The highest epoch that nodes.conf has in advance, for a manual failover. It is not sent before the election."""
 
@@ -90,7 +109,7 @@ class ClusterCore:
         self.is_slot_idle: Callable[[int], bool] = lambda slot: True
         """Returns whether a slot has no keys, and is not being exported."""
         self.is_confirmed = True
-        """False while this primary may lack data. Invariant: it then changes neither its offset, slots nor epoch."""
+        """False while this primary may lack data, or abstains. Invariant: it changes neither its offset, slots nor epoch."""
         self.ok = False
         """Whether `cluster_state` is ok."""
         self.step_count = 0
@@ -148,6 +167,11 @@ class ClusterCore:
     def is_inquiring(self) -> bool:
         """Whether this node's role and slots are only a plan, while it asks the others for them (`startup/inquiry.py`)."""
         return self.gossip.inquiry_token != 0
+
+    @property
+    def cannot_store(self) -> bool:
+        """Whether this node cannot write its AOF or its nodes.conf."""
+        return self.has_aof_error or self.is_abstaining
 
     @property
     def has_shard_data(self) -> bool:

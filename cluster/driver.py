@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from hashslot.cluster import idle
 from hashslot.cluster.events import Effect, Event
 from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.failover.lease import SUSPEND_THRESHOLD_MS
@@ -23,6 +24,12 @@ class HostState(Protocol):
 
     def get_offset(self) -> int:
         """Return the replication offset."""
+
+    def get_data_end(self) -> int:
+        """Return the replication offset, without the commands at the end of the stream that change no data."""
+
+    def is_holding_replies(self) -> bool:
+        """Return whether a reply is waiting until its data is safe."""
 
     def get_history(self) -> int:
         """Return the number of the history that the data belongs to, or 0 if it has none."""
@@ -50,11 +57,14 @@ class ClusterDriver:
         """Create the driver of `machine`, which runs on the node that `host` describes."""
         self._machine = machine
         self._host = host
+        self._watched_offset = 0
+        """The replication offset at the last call of `get_idle_ms`."""
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
         """Process a message, a change of a link or a tick."""
         machine = self._machine
-        if machine.routine is None or machine.stream_end != self._host.get_offset():  # Most steps of an idle node skip this.
+        is_storing = machine.sync.stored_offset < machine.stream_end
+        if machine.routine is None or is_storing or machine.stream_end != self._host.get_offset():
             self._pass_offset()
         return machine.step(event, now_ms)
 
@@ -73,7 +83,9 @@ class ClusterDriver:
             machine.routine = None  # Its heartbeats have the earlier number.
         if machine.offset:  # The change from no data to some data has effects, so it waits for `report_state`.
             machine.offset = machine.stream_end
+        machine.data_end = self._host.get_data_end()
         if machine.sync.is_in_use:
+            machine.is_holding_replies = self._host.is_holding_replies()
             machine.sync.stored_offset = self._host.get_stored_offset()
 
     # Ticks ------------------------------------------------------------------------------------------------------------
@@ -93,19 +105,28 @@ class ClusterDriver:
         if link is not None:
             return link.connected != machine.replication_link.connected or not machine.offset
         offset = self._host.get_offset()
-        has_first_data = offset > 0 and not machine.offset
-        return has_first_data or (machine.sync.is_in_use and machine.sync.ticked_offset != offset)
+        return (offset > 0 and not machine.offset) or idle.awaits_replica(machine, offset)
 
     def get_idle_ms(self, now_ms: int) -> int:
         """Return for how long `is_tick_due` need not be asked. Call this only after any tick that was due has run.
 
-        The result holds until a step resets `idle_until_ms`, or the link to the primary is lost.
+        The result holds until a step resets `idle_until_ms`, the link to the primary is lost or, if `watches_writes`, a
+        client writes.
         """
         machine = self._machine
+        if self.watches_writes:
+            watched_offset, self._watched_offset = self._watched_offset, self._host.get_offset()
+            if watched_offset != self._watched_offset or idle.awaits_replica(machine, watched_offset):
+                return 0
         is_reported = machine.routine is not None and machine.offset
-        if not is_reported and (machine.sync.is_in_use or self.is_tick_due(now_ms)):
+        if not is_reported and self.is_tick_due(now_ms):
             return 0
         return max(0, machine.idle_until_ms - now_ms)
+
+    @property
+    def watches_writes(self) -> bool:
+        """Whether this synchronous primary must notice within a tick if a replica does not acknowledge a write."""
+        return bool(self._machine.sync.acks)
 
     def report_state(self, now_ms: int) -> list[Effect]:
         """Give the state machine the whole state of its host."""

@@ -8,6 +8,7 @@ also needs a confirmed sync epoch (`sync_epochs.py`).
 
 from __future__ import annotations
 
+from hashslot.cluster import abstention
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
 from hashslot.cluster.failover import lease, rejoining, restarts, succession
@@ -81,7 +82,7 @@ def _evaluate_state(core: ClusterCore, now_ms: int) -> bool:
             core.last_minority_ms = now_ms
     if is_primary and succession.is_waiting_for_former_primary(core, now_ms):
         ok = False
-    return ok and core.sync.stage not in NON_SERVING_STAGES
+    return ok and core.sync.stage not in NON_SERVING_STAGES and not abstention.must_be_silent(core)
 
 
 def _is_in_rejoin_delay(core: ClusterCore, now_ms: int) -> bool:

@@ -13,6 +13,7 @@ from hashslot.cluster.synchronous import in_sync_set
 from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip import cron, heartbeats
 from hashslot.gossip.members import MYSELF
+from hashslot.gossip.sync_status import SyncStage
 
 MAX_IDLE_MS = 1000
 TIMEOUT_DIVISOR = 15
@@ -36,16 +37,19 @@ def is_waiting(core: ClusterCore) -> bool:
     is_moving_slots = has_news or handovers.pending or handovers.wanted or handovers.cancelling or core.orphaned_since_ms
     is_reshaping = is_moving_slots or core.voters.due_ms
     is_verifying = gossip.suspects or gossip.pending_fails or gossip.address_claims or core.lease.revalidating_since_ms
-    is_replicating = sync.phase is not RoundPhase.IDLE or (sync.is_in_use and sync.ticked_offset != core.stream_end)
+    has_round = sync.phase is not RoundPhase.IDLE or core.voters.phase is not RoundPhase.IDLE
     is_challenging = core.challenge.stage is not ChallengeStage.WATCHING
-    return not core.ok or bool(is_failing_over or is_reshaping or is_verifying or is_replicating or is_challenging)
+    is_impaired = not core.ok or core.cannot_store or core.primary_health.isolated_since_ms
+    return bool(is_impaired or is_failing_over or is_reshaping or is_verifying or has_round or is_challenging)
 
 
 def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
     """Return the time until which this node may skip ticks, or 0 if it may skip none. Call this right after a tick."""
     members = core.gossip.members.all_members
     timeout_ms = core.settings.node_timeout_ms
-    if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _awaits_replica(core):
+    if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _is_changing_set(core):
+        return 0
+    if core.voters.taken_ms or core.voters.abandoned:
         return 0
     if lease.is_needed(core) and lease_lengths.find_shortest_ms(core) < timeout_ms:
         return 0  # The pings of an idle node would not renew such a lease in time.
@@ -74,8 +78,17 @@ def find_steady_tick_ms(core: ClusterCore, now_ms: int) -> int:
     return min(gossip.next_round_ms, now_ms + STEADY_MAX_IDLE_MS, now_ms + gossip.timeout_ms // STEADY_TIMEOUT_DIVISOR)
 
 
-def _awaits_replica(core: ClusterCore) -> bool:
-    """Return whether this synchronous primary has a replica that is behind or leaving, or lacks a confirmed sync epoch."""
+def awaits_replica(core: ClusterCore, offset: int) -> bool:
+    """Return whether this synchronous primary needs every tick, because a replica has not acknowledged `offset`."""
+    acks = core.sync.acks
+    return bool(acks) and min(acks.values()) < offset
+
+
+def _is_changing_set(core: ClusterCore) -> bool:
+    """Return whether this primary lacks a confirmed sync epoch, or its in-sync set may change as time passes."""
     sync = core.sync
-    is_behind = any(offset < core.stream_end for offset in sync.acks.values()) or in_sync_set.has_leaving_replica(core)
-    return sync.is_in_use and core.myself.is_primary and (is_behind or sync.confirmed != sync.won or not sync.confirmed)
+    if not sync.is_in_use or not core.myself.is_primary:
+        return False
+    has_outsider = sync.stage is SyncStage.ACTIVE and len(in_sync_set.list_members(core)) < len(sync.acks)
+    is_unconfirmed = sync.confirmed != sync.won or not sync.confirmed
+    return is_unconfirmed or has_outsider or in_sync_set.is_commit_postponed(core)

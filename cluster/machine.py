@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from hashslot.cluster import epochs, health, idle, outages, roles, routine
+from msgspec.structs import replace
+
+from hashslot.cluster import abstention, epochs, health, idle, outages, roles, routine
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
@@ -37,7 +39,7 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.startup import inquiry, restoring, saving
 from hashslot.cluster.startup.saved_state import SavedState
-from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_waits
+from hashslot.cluster.synchronous import in_sync_set, inheritance, replica_lag, sync_epochs, sync_waits
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.cluster.voters import voter_list, voter_rounds
@@ -154,7 +156,7 @@ class ClusterMachine(ClusterCore):
         self.gossip.step(event, now_ms)
         if is_tick:
             self._tick(now_ms)
-        in_sync_set.update_members(self)
+        in_sync_set.update_members(self, now_ms)
         effects = self._finish_step(now_ms)
         if is_tick:
             self.idle_until_ms = idle.find_idle_until_ms(self, now_ms)
@@ -173,6 +175,8 @@ class ClusterMachine(ClusterCore):
         link = self.gossip.links.get(event.link)
         ping = event.message
         if not self._is_idle() or link is None or link.member is None or not isinstance(ping, Ping):
+            return None
+        if sync_epochs.has_news(self, link.member, ping.extensions.sync):
             return None
         if self.routine is not None and self.routine.has_news(link, ping):
             self.routine = None
@@ -215,7 +219,8 @@ class ClusterMachine(ClusterCore):
             sync_epochs.tick(self, now_ms)
             voter_rounds.tick(self, now_ms)
             sync_waits.tick(self)
-            in_sync_set.tick(self)
+            replica_lag.tick(self, now_ms)
+            inheritance.tick(self)
         if self.myself.is_replica:
             self.history.is_fit = elections.is_fit(self, now_ms)
             replica_migration.migrate_if_needed(self, now_ms)
@@ -272,8 +277,8 @@ class ClusterMachine(ClusterCore):
         self.is_confirmed = restarts.is_confirmed(self)
 
     def _is_idle(self) -> bool:
-        """Return whether the state machine has no pending work. Always false if synchronous replication is in use."""
-        return self.idle_until_ms > 0 and not self.sync.is_in_use
+        """Return whether the state machine has no pending work."""
+        return self.idle_until_ms > 0
 
     def _finish_routine_step(self, now_ms: int) -> list[Effect]:
         """Finish handling a new offset, a replica's acknowledgement or an unchanged ping, and return the effects.
@@ -489,6 +494,21 @@ class ClusterMachine(ClusterCore):
             self.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
+    def set_aof_error(self, has_error: bool, now_ms: int) -> list[Effect]:
+        """Record whether the AOF cannot be written. Return the effects, whose save shows if nodes.conf still can."""
+        self.has_aof_error = has_error
+        self.sync.must_announce = True
+        self.outbox.mark_changed(update_state=False)
+        return self._finish_step(now_ms)
+
+    def on_saved(self) -> None:
+        """Record that the effect `Persist` has succeeded. If this node was abstaining, a tick must follow."""
+        abstention.on_saved(self)
+
+    def on_save_failed(self) -> None:
+        """Record that `Persist` has failed. `abstention.py` restricts later effects, and a step must follow."""
+        abstention.on_save_failed(self)
+
     def on_sync_accepted(self, now_ms: int, *, is_full: bool) -> list[Effect]:
         """Record that this replica is about to resync, fully or partially. Apply the effects before changing any data."""
         in_sync_set.on_sync_accepted(self, is_full=is_full)
@@ -503,7 +523,8 @@ class ClusterMachine(ClusterCore):
 
         Call this when `commits.record_ack` or `forget_sync_link` has returned True.
         """
-        in_sync_set.update_members(self)
+        self.idle_until_ms = 0
+        in_sync_set.update_members(self, now_ms)
         return self._finish_step(now_ms)
 
     def request_committed_offset(self, now_ms: int) -> list[Effect]:
@@ -511,7 +532,7 @@ class ClusterMachine(ClusterCore):
         primary = self.myself.primary
         if primary is not None and primary.link is not None and primary.link.opened and not primary.link.pending_pings:
             self.gossip.ping_now(primary, primary.link, now_ms, with_gossip=False)
-        return self._finish_step(now_ms)
+        return self._finish_routine_step(now_ms)
 
     def can_accept_full_sync(self, offset: int) -> bool:
         """Return whether this replica may discard its data for a full sync from a primary at the replication `offset`.
@@ -566,7 +587,8 @@ class ClusterMachine(ClusterCore):
         with_records = sync_epochs.needs_records(self, receiver)
         stalled = isolated_primary.find_stalled_primary(receiver)
         with_voters = voter_list.may_lack_list(self, receiver)
-        return sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
+        status = sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
+        return status if receiver.primary is self.myself else replace(status, committed=0)  # Then heartbeats repeat.
 
     def build_copy_status(self) -> CopyStatus | None:
         """Return the description of this node's copy for a ping. None if it imitates a server without history numbers."""

@@ -17,12 +17,13 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Effect, MessageReceived, SendMessage
 from hashslot.cluster.failover import lease, write_confirmation
 from hashslot.cluster.ownership import claims
+from hashslot.cluster.synchronous import in_sync_set, replica_lag
 from hashslot.gossip import cron, heartbeats
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.gossip_section import has_changed_extensions
 from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.members import BusLink, Member
-from hashslot.gossip.messages import MessageFlag, MessageType, Ping, is_repeated_header, is_repeated_ping
+from hashslot.gossip.messages import Extensions, MessageFlag, MessageType, Ping, is_repeated_header, is_repeated_ping
 
 _PING, _PONG = MessageType.PING, MessageType.PONG
 
@@ -61,6 +62,22 @@ def _is_settled(core: ClusterCore, member: Member) -> bool:
         return False
     has_collision = member.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch
     return not has_collision and not claims.differs_from_slot_map(core, member, header)
+
+
+def _with_committed_offset(extensions: Extensions, committed: int) -> Extensions:
+    """Return `extensions` with the offset `committed` in their sync status, if they have one."""
+    status = extensions.sync
+    if status is None or status.committed == committed:
+        return extensions
+    return replace(extensions, sync=replace(status, committed=committed))
+
+
+def _is_repeated_heartbeat(ping: Ping, known: Ping) -> bool:
+    """Return whether `ping` equals `known`, apart from its replication offset and its committed offset."""
+    status = ping.extensions.sync
+    if status is not None and ping.extensions is not known.extensions:
+        known = replace(known, extensions=_with_committed_offset(known.extensions, status.committed))
+    return is_repeated_ping(ping, known)
 
 
 class Routine:
@@ -114,7 +131,7 @@ class Routine:
             return True
         if extensions.handovers != sender.handovers or extensions.handovers.digest != link.peer_digest:
             return True
-        if extensions.forgotten or extensions.sync is not None or extensions.shard_id != sender.shard_id:
+        if extensions.forgotten or extensions.shard_id != sender.shard_id:
             return True
         return extensions.copy != sender.copy or has_changed_extensions(sender, extensions)
 
@@ -146,7 +163,7 @@ class Routine:
             return None
         expected, link, sender = self._expected[link_id]
         if ping is not expected:
-            if not isinstance(ping, Ping) or not is_repeated_ping(ping, expected):
+            if not isinstance(ping, Ping) or not _is_repeated_heartbeat(ping, expected):
                 return None
             self._expected[link_id] = ping, link, sender
         effects: list[Effect]
@@ -159,6 +176,9 @@ class Routine:
             sender.offset = ping.header.offset
             sender.pong_received_ms = sender.data_received_ms = sender.offset_updated_ms = now_ms
             sender.ping_sent_ms = 0
+            if ping.extensions.sync is not None and sender is core.myself.primary:
+                sender.sync = ping.extensions.sync
+                in_sync_set.on_primary_status(core, sender.sync)
             effects = []
         else:
             return None
@@ -183,8 +203,10 @@ class Routine:
             self._header = replace(self._header, offset=core.advertised_offset)
             self._offset = core.offset
         ping = self._sent.get(link.id)
-        if ping is None or ping.header is not self._header:
-            extensions = self._gossip.build_extensions(link, now_ms) if ping is None else ping.extensions
+        extensions = self._gossip.build_extensions(link, now_ms) if ping is None else ping.extensions
+        if extensions.sync is not None and link.member is not None and link.member.primary is core.myself:
+            extensions = _with_committed_offset(extensions, in_sync_set.get_announced_offset(core))
+        if ping is None or ping.header is not self._header or ping.extensions is not extensions:
             ping = self._sent[link.id] = Ping(kind, self._header, (), extensions)
         counts[kind] = counts.get(kind, 0) + 1
         return SendMessage(link.id, ping)
@@ -197,6 +219,8 @@ class Routine:
         gossip = self._gossip
         late_ms = now_ms - self._period_ms // 2
         if now_ms - gossip.ticked_ms > gossip.timeout_ms // 2 or not self.is_current() or idle.is_waiting(self._core):
+            return False
+        if not replica_lag.are_all_prompt(self._core):
             return False
         for member in self._others:
             link = member.link
@@ -222,6 +246,9 @@ class Routine:
             lease.check_and_renew(core, now_ms)
         if core.confirmation.unconfirmed_since_ms is not None:
             write_confirmation.request_confirmation(core, now_ms)
+        if core.sync.is_in_use:
+            replica_lag.tick(core, now_ms)
+            in_sync_set.commit_control_commands(core)
 
     def _send_round(self, now_ms: int) -> None:
         """Send a PING to each member whose heartbeat is due, reusing cached messages where possible."""

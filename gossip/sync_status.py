@@ -35,6 +35,11 @@ NON_SERVING_STAGES = (SyncStage.PENDING, SyncStage.FENCED)
 """The stages in which a primary serves no client and no replica."""
 
 
+def is_synchronous_epoch(epoch: int) -> bool:
+    """Return the flag in the lowest bit of a shard's sync `epoch`: whether the shard replicates synchronously."""
+    return bool(epoch & 1)
+
+
 class ShardRecord(Struct, frozen=True, array_like=True):
     """What one node has saved about the sync epochs of a shard. Invariant: `accepted` <= `promised`."""
 
@@ -43,6 +48,19 @@ class ShardRecord(Struct, frozen=True, array_like=True):
     """The highest sync epoch that it knows to have been won."""
     promised: _Number = 0
     """It confirms no lower sync epoch than this."""
+    inherited: _Number = 0
+    """An earlier epoch whose holders also have all acknowledged writes (`cluster/synchronous/inheritance.py`), or 0."""
+
+    @property
+    def required(self) -> int:
+        """The lowest epoch whose holders have all acknowledged writes, or 0 if the shard is not synchronous."""
+        return (self.inherited or self.accepted) if is_synchronous_epoch(self.accepted) else 0
+
+    def merge(self, other: ShardRecord) -> ShardRecord:
+        """Return the later state of the two records. An epoch's inheritance only ever ends."""
+        latest = max(self, other, key=lambda record: (record.accepted, record.inherited or record.accepted))
+        promised = max(self.promised, other.promised, latest.accepted)
+        return ShardRecord(self.shard, latest.accepted, promised, latest.inherited)
 
 
 class VoterList(Struct, frozen=True, array_like=True):
@@ -112,6 +130,12 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     """None if its version has no list of voters."""
     has_aof: bool | None = None
     """Whether it has `appendonly yes`. None if its version does not say."""
+    inherited: _Number = 0
+    """The epoch that `won` inherits, or 0."""
+    cannot_store: bool = False
+    """It cannot write its AOF or its nodes.conf."""
+    is_abstaining: bool = False
+    """It cannot write its nodes.conf, and so cannot vote (`cluster/abstention.py`)."""
 
     def differs_from(self, other: SyncStatus | None) -> bool:
         """Return whether this status differs from the sender's previous one, `other`, in a way that needs handling.
@@ -122,9 +146,11 @@ class SyncStatus(Struct, frozen=True, array_like=True):
 
     def _summarize(self) -> tuple[object, ...]:
         """Return a tuple for comparing two statuses, without the fields that change with each write."""
-        flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records, self.has_aof
+        storage = self.has_aof, self.cannot_store, self.is_abstaining
+        flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records, storage
         voters = self.voters and replace(self.voters, shards=None)
-        return self.shard, self.stage, flags, self.held, self.won, self.asked, self.link, self.members, self.heir, voters
+        epochs = self.held, self.won, self.asked, self.inherited
+        return self.shard, self.stage, flags, epochs, self.link, self.members, self.heir, voters
 
 
 def encode_sync_status(status: SyncStatus) -> bytes:

@@ -75,7 +75,7 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     election = core.election
     # Votes that were requested in this way may still arrive, so it lasts until the end of the attempt.
     election.overrides_lease = overrides_lease or (election.overrides_lease and bool(election.epoch))
-    if core.settings.replica_no_failover and not is_manual:
+    if core.is_abstaining or (core.settings.replica_no_failover and not is_manual):
         return
     if obstacle := find_data_obstacle(core, now_ms):
         _log_obstacle(core, obstacle, now_ms)

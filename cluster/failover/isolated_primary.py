@@ -1,4 +1,4 @@
-"""Replace a primary that is running, but cannot serve because of a partial partition.
+"""Replace a primary that is running, but cannot serve because of a partial partition or of its disk.
 
 A primary that cannot renew its lease serves nobody, yet too few voters may report it as failed: with four shards it may
 reach exactly one other primary, or the others may reach it although it cannot connect to them. In Redis, the first case
@@ -12,6 +12,8 @@ The partition may also separate the primary from its replica. The primary then c
 because it is fenced, and may lack the replica's answer in a round of `sync_epochs.py`. The nodes that reach such a *stalled*
 primary report it to its replicas, which request votes in the same way. They do so only in a synchronous shard. In any other,
 the primary may have acknowledged writes without them, so the shard waits.
+
+A synchronous primary that cannot write its files is replaced in the same way, by a replica that can.
 """
 
 from __future__ import annotations
@@ -27,6 +29,8 @@ from hashslot.gossip.sync_status import NON_SERVING_STAGES
 
 PATIENCE_DIVISOR = 2
 """A replica waits for the node timeout divided by this, because leases also lapse briefly on a busy machine."""
+DISK_PATIENCE_MS = 1000
+"""The longest wait for a primary's disk. It lets the nodes that share that disk find out that they cannot save either."""
 
 
 def announce_isolation(core: ClusterCore, now_ms: int) -> None:
@@ -52,13 +56,30 @@ def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:
     That must have been true without interruption for a fraction of the node timeout.
     """
     health = core.primary_health
-    if primary.flags & PFAIL:  # From then on, this replica also asks the voters whether its shard is still synchronous.
-        is_better_connected = _is_reported_as_stalled(core, primary, now_ms)
+    patience_ms = core.settings.node_timeout_ms // PATIENCE_DIVISOR
+    if _can_store_in_place_of(core, primary, now_ms):
+        is_better = True
+        patience_ms = min(patience_ms, DISK_PATIENCE_MS)
+    elif primary.flags & PFAIL:  # From then on, this replica also asks the voters whether its shard is still synchronous.
+        is_better = _is_reported_as_stalled(core, primary, now_ms)
     else:
         is_reached = not is_silent(core, primary, now_ms)
-        is_better_connected = _is_isolated(primary) and is_reached and _reaches_majority(core, now_ms)
-    health.isolated_since_ms = (health.isolated_since_ms or now_ms) if is_better_connected else 0
-    return is_better_connected and now_ms - health.isolated_since_ms >= core.settings.node_timeout_ms // PATIENCE_DIVISOR
+        is_better = _is_isolated(primary) and is_reached and _reaches_majority(core, now_ms)
+    health.isolated_since_ms = (health.isolated_since_ms or now_ms) if is_better else 0
+    return is_better and now_ms - health.isolated_since_ms >= patience_ms
+
+
+def _can_store_in_place_of(core: ClusterCore, primary: Member, now_ms: int) -> bool:
+    """Return whether the synchronous `primary` cannot write its files, while this replica can, and could be elected.
+
+    Votes that make no majority would only end the lease under which `primary` still serves reads.
+    """
+    if primary.sync is None or not primary.sync.cannot_store or core.cannot_store:
+        return False
+    if not sync_queries.get_required_epoch(core, core.myself) or is_silent(core, primary, now_ms):
+        return False
+    statuses = [voter.sync for voter in lease.other_voters(core) if voter.sync and not is_silent(core, voter, now_ms)]
+    return sum(status.is_established and not status.is_abstaining for status in statuses) >= quorum(core.voter_count)
 
 
 def _is_isolated(primary: Member) -> bool:

@@ -287,12 +287,12 @@ def decide_to_serve(core: ClusterCore, now_ms: int) -> None:
 
 
 def is_confirmed(core: ClusterCore) -> bool:
-    """Return False if this is a primary that may lack data which another node has. `core.is_confirmed` holds the result.
+    """Return False if this is a primary that may lack data which another node has, or abstains.
 
-    A write, even the DEL of an expired key, could make its copy seem better. Without its slots it would stop waiting, and
-    with a new epoch it would outbid its successor.
+    `core.is_confirmed` holds the result. A write, even the DEL of an expired key, could make its copy seem better. Without
+    its slots it would stop waiting, and with a new epoch it would outbid its successor.
     """
-    if core.sync.stage is SyncStage.FENCED or _cannot_vouch(core):
+    if core.sync.stage is SyncStage.FENCED or _cannot_vouch(core) or (core.is_abstaining and core.myself.is_primary):
         return False
     return not is_undecided(core) or not _list_candidates(core)
 

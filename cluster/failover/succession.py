@@ -36,7 +36,7 @@ def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
     """
     core.succession = Succession(former.id, now_ms + lease_lengths.find_longest_ms(core))
     has_agreed = core.manual_failover.primary_offset is not None  # A primary does not agree while it waits itself.
-    has_served = core.sync.served_epoch >= core.sync.held
+    has_served = core.sync.served_epoch >= max(core.sync.held, core.sync.get_record(core.shard_name).accepted)
     core.succession.may_inherit_wait = not has_agreed and not has_served
 
 

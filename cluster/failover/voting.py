@@ -365,6 +365,8 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
 
     If the reason is that its primary's lease is still valid, this node also stops renewing that lease.
     """
+    if core.is_abstaining:
+        return "this node cannot save its cluster config file"
     if header.current_epoch < core.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({core.current_epoch})"
     if core.last_vote_epoch >= core.current_epoch:

@@ -175,7 +175,7 @@ def _may_commit(core: ClusterCore, now_ms: int) -> bool:
     """
     if lease.has_expired(core, now_ms) or core.lease.revalidating_since_ms:
         return False
-    if core.succession.former_primary or core.sync.stage is SyncStage.PENDING:
+    if core.succession.former_primary or core.sync.stage is SyncStage.PENDING or core.sync.inheritance is not None:
         return False
     return core.is_confirmed
 

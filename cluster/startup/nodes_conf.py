@@ -44,6 +44,7 @@ _SYNC = "sync"
 _CATALOG = "catalog"
 _DISPOSABLE = "disposable"
 _ORPHANED = "orphanedShard"
+_INHERITED = "inheritedEpochs"
 _HEIR = "heir"
 _LEASE = "leaseMs"
 _OVERLAP = "mayOverlapLease"
@@ -123,6 +124,7 @@ def _format_sync(sync: SavedSync) -> dict[str, list[str]]:
     ballot = sync.ballot
     return {
         _SYNC: [f"{sync.held}:{sync.won}:{int(sync.is_established)}", *records],
+        _INHERITED: [f"{record.shard}:{record.inherited}" for record in sync.records if record.inherited],
         _HEIR: [sync.heir],
         _LEASE: [str(sync.honoured_lease_ms)] if sync.honoured_lease_ms else [],
         _OVERLAP: ["1"] if sync.may_overlap_lease else [],
@@ -356,9 +358,11 @@ def _parse_sync(values: Mapping[str, str]) -> SavedSync:
     if any(len(part) != 3 for part in parts):
         raise _LineError(f"the sync state is not a list of triples: {text!r}")
     held, won, is_established = (_parse_number(number, "a sync epoch", _SYNC_EPOCH_MAX) for number in own)
+    inherited = dict(part.partition(":")[::2] for part in values.get(_INHERITED, "").split(";"))
     records = [
         ShardRecord(
-            _parse_id(shard, "a shard"), *(_parse_number(epoch, "a sync epoch", _SYNC_EPOCH_MAX) for epoch in epochs)
+            _parse_id(shard, "a shard"),
+            *(_parse_number(epoch, "a sync epoch", _SYNC_EPOCH_MAX) for epoch in (*epochs, inherited.get(shard, "0"))),
         )
         for shard, *epochs in others
     ]

@@ -88,9 +88,7 @@ def _merge_sync(saved: list[SavedSync]) -> SavedSync | None:
     records: dict[str, ShardRecord] = {}
     for sync in saved:
         for record in sync.records:
-            known = records.get(record.shard, record)
-            accepted = max(record.accepted, known.accepted)
-            records[record.shard] = ShardRecord(record.shard, accepted, max(record.promised, known.promised))
+            records[record.shard] = records.get(record.shard, record).merge(record)
     latest = max(saved, key=lambda sync: (sync.voters.generation, sync.voters.number, sync.ballot.accepted))
     return SavedSync(
         held=0,

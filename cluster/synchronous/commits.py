@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, Membership, SyncState
 
-_JOINING = Membership.JOINING
+_IN_SYNC = Membership.IN_SYNC
 
 
 def record_ack(sync: SyncState, link: int, offset: int) -> bool:
@@ -17,8 +17,8 @@ def record_ack(sync: SyncState, link: int, offset: int) -> bool:
     lowest = MAX_OFFSET
     for replica in sync.counted.values():
         if replica.link == link and offset > replica.acked:
-            replica.acked, replica.stalled_ms = offset, 0
-            needs_update = needs_update or replica.membership is _JOINING
+            replica.acked = offset
+            needs_update = needs_update or replica.membership is not _IN_SYNC
         lowest = min(lowest, replica.acked)
     if sync.committed < lowest < MAX_OFFSET:
         sync.committed = lowest

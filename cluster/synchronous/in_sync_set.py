@@ -7,6 +7,8 @@ invariant is that **every replica that could be elected is waited for**:
   status, and the replica then holds the primary's sync epoch.
 - To remove one, the primary first wins a new sync epoch without it (`sync_epochs.py`), and waits for it until a majority
   has confirmed that epoch. A timeout starts a removal, and never completes one.
+- It asks for that epoch only when it has something to commit, so a replica stays electable until a write is acknowledged
+  without it.
 
 A replica gives each replication link a random name, with which it acknowledges. Its membership is bound to that name, so
 neither an acknowledgement nor a membership outlives the data for which it was given.
@@ -17,17 +19,12 @@ from __future__ import annotations
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease
-from hashslot.cluster.synchronous import sync_queries, sync_state
-from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, LagProbe, Membership, RoundPhase
-from hashslot.gossip.cron import TICK_MS
+from hashslot.cluster.synchronous import replica_lag, sync_queries
+from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, Membership, RoundPhase
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, Member
 from hashslot.gossip.sync_status import SyncStage, SyncStatus
 
-STALL_DIVISOR = 2
-"""A replica is removed after it has made no progress for the node timeout divided by this."""
-MAX_JOINING_LAG_MS = 1000
-"""A replica with a longer lag does not join, because every write would wait that long."""
 _LINK_NAMES = 2**52
 
 
@@ -51,12 +48,10 @@ def list_in_sync_replicas(core: ClusterCore, primary: Member) -> tuple[str, ...]
     return None if stage is SyncStage.OFF else tuple([node for node, _ in members])
 
 
-def has_leaving_replica(core: ClusterCore) -> bool:
-    """Return whether a replica is being removed from this primary's set of in-sync replicas.
-
-    Replies keep waiting for that replica until a majority has confirmed a new version of the set (a sync epoch).
-    """
-    return any(replica.membership is Membership.LEAVING for replica in core.sync.counted.values())
+def is_commit_postponed(core: ClusterCore) -> bool:
+    """Return whether this primary needs a majority to commit more, as a replica is leaving or its epoch inherits."""
+    sync = core.sync
+    return sync.inheritance is not None or any(each.membership is Membership.LEAVING for each in sync.counted.values())
 
 
 def is_removal_due(core: ClusterCore) -> bool:
@@ -66,22 +61,13 @@ def is_removal_due(core: ClusterCore) -> bool:
 
 
 def _may_stay_electable(core: ClusterCore, node: NodeId, replica: CountedReplica) -> bool:
-    """Return whether the removal of `replica` can wait, because it has just stopped with all data of an idle shard.
-
-    When a whole cluster stops, some replicas exit a moment before their primaries. Their copies must still count if a
-    primary then loses its files. No reply waits meanwhile, and the next write ends the delay.
-    """
+    """Return whether the removal of `replica` can wait, because it is only absent, and delays no commit."""
     member = core.members.get(node)
-    if member is None or member.primary is not core.myself or member.sync is None:
+    if member is None or member.primary is not core.myself or member.sync is None or not member.sync.is_eligible:
         return False
-    has_stopped = member.sync.link == replica.link and replica.link not in core.sync.acks
-    is_idle = replica.acked >= core.stream_end == core.sync.ticked_offset
-    return has_stopped and is_idle and not _is_stall(core, replica.stalled_ms)
-
-
-def _is_stall(core: ClusterCore, waited_ms: int) -> bool:
-    """Return whether a replica that makes no progress for `waited_ms` cannot stay in the set."""
-    return waited_ms * STALL_DIVISOR >= core.settings.node_timeout_ms
+    is_absent = _get_usable_link(core, member) != replica.link
+    has_all_needed = replica.acked >= core.data_end or core.cannot_store
+    return is_absent and has_all_needed and not sync_queries.is_moving_slots(core)
 
 
 def has_too_few_replicas(core: ClusterCore) -> bool:
@@ -93,7 +79,25 @@ def has_too_few_replicas(core: ClusterCore) -> bool:
 def get_committed_offset(core: ClusterCore) -> int:
     """Return the offset up to which this node knows its data to be committed. A primary that is alone commits at once."""
     sync = core.sync
+    if sync.inheritance is not None:
+        return _skip_control_commands(core, sync.inheritance.committed)
     return MAX_OFFSET if sync.stage is SyncStage.ACTIVE and not sync.counted else sync.committed
+
+
+def get_announced_offset(core: ClusterCore) -> int:
+    """Return the offset up to which this primary's replicas may show data: it is committed, and on this node's disk."""
+    return min(get_committed_offset(core), core.stream_end, core.sync.stored_offset)
+
+
+def remember_committed_offset(core: ClusterCore, *, keeps_data: bool) -> None:
+    """Record how much of this node's data is committed, before a new role or link makes it forget that."""
+    sync = core.sync
+    sync.earlier_committed = max(sync.earlier_committed, get_announced_offset(core)) if keeps_data else 0
+
+
+def _skip_control_commands(core: ClusterCore, offset: int) -> int:
+    """Return the end of the stream if only commands such as PING follow `offset`, and otherwise `offset`."""
+    return max(offset, core.stream_end) if offset >= core.data_end else offset
 
 
 def is_synchronous(core: ClusterCore) -> bool:
@@ -121,81 +125,49 @@ def can_commit(core: ClusterCore, now_ms: int) -> bool:
 
 
 def is_settled(core: ClusterCore) -> bool:
-    """Return whether this synchronous primary is serving, and waits for at least one replica but none that is joining.
+    """Return whether this synchronous primary is serving, and waits for at least one replica, and only for members.
 
     A further acknowledgement on a known link then cannot change the in-sync set.
     """
     members = core.sync.counted.values()
     is_active = core.ok and core.sync.stage is SyncStage.ACTIVE and core.myself.is_primary and bool(members)
-    return is_active and all(member.membership is not Membership.JOINING for member in members)
+    return is_active and core.sync.inheritance is None and all(each.membership is Membership.IN_SYNC for each in members)
 
 
-def tick(core: ClusterCore) -> None:
-    """Measure for how long each replica that is behind or leaving has made no progress.
-
-    This counts ticks instead of time, so that a primary that was suspended does not blame its replicas.
-    """
-    for replica in core.sync.counted.values():
-        if replica.acked < core.sync.ticked_offset or replica.membership is Membership.LEAVING:
-            replica.stalled_ms += TICK_MS
-    _measure_lags(core)
-    core.sync.ticked_offset = core.stream_end
-
-
-def _measure_lags(core: ClusterCore) -> None:
-    """Advance the lag probe of each replica that is behind and is not waited for, and drop all other probes."""
-    sync = core.sync
-    counted_links = {replica.link for replica in sync.counted.values()}
-    probes = {}
-    for link, acked in sync.acks.items():
-        if link in counted_links or acked >= core.stream_end:
-            continue
-        probe = sync.lag_probes.get(link) or LagProbe(sync.ticked_offset)
-        probe.waited_ms += TICK_MS
-        if acked >= probe.offset:
-            is_steady = 0 < probe.last_lag_ms <= probe.waited_ms
-            probe = LagProbe(core.stream_end, last_lag_ms=probe.waited_ms, is_steady=is_steady)
-        probes[link] = probe
-    sync.lag_probes = probes
-
-
-def _has_caught_up(core: ClusterCore, link: int) -> bool:
-    """Return whether the replica on `link` is close enough to be waited for.
-
-    It is if it lags by less than a tick. While clients write, a distant replica or one with a slow disk never does, so it is
-    also close enough once its lag has stopped shrinking, unless that lag is too long.
-    """
-    sync = core.sync
-    if sync.acks[link] >= sync.ticked_offset:
-        return True
-    probe = sync.lag_probes.get(link)
-    if probe is None or not probe.is_steady:
-        return False
-    lag_ms = max(probe.last_lag_ms, probe.waited_ms)
-    return lag_ms <= MAX_JOINING_LAG_MS and not _is_stall(core, lag_ms)
-
-
-def update_members(core: ClusterCore) -> None:
+def update_members(core: ClusterCore, now_ms: int) -> None:
     """Start adding replicas that have caught up to this primary's in-sync set, and removing those that cannot stay.
 
     The in-sync set has the replicas that a synchronous primary waits for. `core.stream_end` must be up to date. The replica
-    of a manual failover is exempt from `target-sync-replicas`, because only a member of the set can be elected.
+    of a manual failover is exempt from `target-sync-replicas` and from its probation, because only a member can be elected.
     """
     sync = core.sync
     if sync.stage is not SyncStage.ACTIVE:
         return
-    free_places = _remove_unfit_replicas(core)
-    _count_new_replicas(core, free_places)
+    commit_control_commands(core)
+    free_places = _remove_unfit_replicas(core, now_ms)
+    _count_new_replicas(core, free_places, now_ms)
     for node, replica in sync.counted.items():
         if replica.membership is Membership.JOINING and _has_committed_data(core, replica):
-            replica.membership = Membership.IN_SYNC
-            replica.epoch = sync.won
-            sync.must_announce = True
-            core.outbox.log(Level.NOTICE, f"Replica {core.members[node].display_name} has joined the in-sync set.")
+            _admit(core, node, replica)
         assert replica.membership is Membership.JOINING or replica.acked >= sync.committed, "a member has the committed data"
 
 
-def _remove_unfit_replicas(core: ClusterCore) -> int:
+def commit_control_commands(core: ClusterCore) -> None:
+    """Stop waiting for replicas that lack only commands such as PING, so that those commands cost no replica its place."""
+    for replica in core.sync.counted.values():
+        replica.acked = _skip_control_commands(core, replica.acked)
+    _advance_committed_offset(core)
+
+
+def _admit(core: ClusterCore, node: NodeId, replica: CountedReplica) -> None:
+    """Name the replica `node` as a member of the in-sync set."""
+    replica.membership = Membership.IN_SYNC
+    replica.epoch = core.sync.won
+    core.sync.must_announce = True
+    core.outbox.log(Level.NOTICE, f"Replica {core.members[node].display_name} has joined the in-sync set.")
+
+
+def _remove_unfit_replicas(core: ClusterCore, now_ms: int) -> int:
     """Start removing the replicas that are gone, stalled or beyond the target. Return the number of free places."""
     target = core.settings.target_sync_replicas
     free_places = target if target >= 0 else len(core.members)
@@ -203,7 +175,9 @@ def _remove_unfit_replicas(core: ClusterCore) -> int:
         if replica.membership is Membership.LEAVING:
             continue
         member = core.members.get(node)
-        is_stalled = _is_stall(core, replica.stalled_ms)
+        is_stalled = replica_lag.is_stalled(core, replica.acked)
+        if is_stalled:
+            replica_lag.begin_probation(core, replica.link, now_ms)
         has_place = free_places > 0 or node == core.manual_failover.replica
         if member is None or _get_usable_link(core, member) != replica.link or is_stalled or not has_place:
             _start_removal(core, node, replica)
@@ -212,17 +186,29 @@ def _remove_unfit_replicas(core: ClusterCore) -> int:
     return free_places
 
 
-def _count_new_replicas(core: ClusterCore, free_places: int) -> None:
-    """Start waiting for up to `free_places` replicas that have caught up. They join once they have the committed data."""
+def _count_new_replicas(core: ClusterCore, free_places: int, now_ms: int) -> None:
+    """Start waiting for up to `free_places` replicas that have caught up. They join once they have the committed data.
+
+    A leaving replica has been waited for all along, so it can return without a new epoch.
+    """
     sync = core.sync
     for member in core.myself.replicas:
         link = _get_usable_link(core, member)
-        has_place = free_places > 0 or member.id == core.manual_failover.replica
-        if has_place and link and member.id not in sync.counted and _has_caught_up(core, link):
-            free_places -= 1
+        has_place = free_places > 0 and not replica_lag.is_on_probation(core, link, now_ms)
+        is_wanted = has_place or member.id == core.manual_failover.replica
+        if not is_wanted or not link or not replica_lag.has_caught_up(core, link):
+            continue
+        known = sync.counted.get(member.id)
+        replica = CountedReplica(link, _skip_control_commands(core, sync.acks[link]))
+        if known is None:
             if not sync.counted:
-                sync.committed = core.stream_end  # Includes what this primary inherited, and what it committed alone.
-            sync.counted[member.id] = CountedReplica(link, sync.acks[link])
+                sync.committed = core.stream_end  # Includes what this primary took over, and what it committed alone.
+        elif known.membership is Membership.LEAVING and _has_committed_data(core, replica):
+            _admit(core, member.id, replica)
+        else:
+            continue
+        sync.counted[member.id] = replica
+        free_places -= 1
 
 
 def _get_usable_link(core: ClusterCore, member: Member) -> int:
@@ -252,7 +238,7 @@ def _start_removal(core: ClusterCore, node: NodeId, replica: CountedReplica) -> 
         return
     replica.membership = Membership.LEAVING
     core.sync.must_announce = True
-    core.outbox.log(Level.NOTICE, f"Removing replica {node} from the in-sync set; replies wait until a majority agrees.")
+    core.outbox.log(Level.NOTICE, f"Removing replica {node} from the in-sync set; writes wait until a majority agrees.")
 
 
 def _stop_counting(core: ClusterCore, nodes: list[NodeId]) -> None:
@@ -264,6 +250,12 @@ def _stop_counting(core: ClusterCore, nodes: list[NodeId]) -> None:
     for node in nodes:
         replica = sync.counted.pop(node)
         assert replica.membership is Membership.JOINING or replica.epoch < sync.confirmed, "an electable replica is awaited"
+    _advance_committed_offset(core)
+
+
+def _advance_committed_offset(core: ClusterCore) -> None:
+    """Raise the committed offset to what all counted replicas have."""
+    sync = core.sync
     if sync.counted:
         sync.committed = max(sync.committed, min(replica.acked for replica in sync.counted.values()))
 
@@ -311,14 +303,15 @@ def may_sync_from_primary(core: ClusterCore) -> bool:
 def on_sync_accepted(core: ClusterCore, *, is_full: bool) -> None:
     """Reset this replica's link name and committed offset, because it is about to resync with its primary.
 
-    The replica also gives up its sync epoch if this is a full sync (`is_full`), or if another primary won that epoch.
+    The replica also gives up its sync epoch if this is a full sync (`is_full`), or if that epoch is outdated.
     """
     sync = core.sync
-    primary = core.myself.primary
+    record = sync.get_record(core.shard_name)
+    remember_committed_offset(core, keeps_data=not is_full)
     sync.has_stream = False
     sync.link = 0
     sync.committed = 0
-    if sync.held and (is_full or primary is None or not sync_state.was_taken_by(sync.held, primary.id)):
+    if sync.held and (is_full or sync.held < (record.required or record.accepted)):
         sync.held = 0
         sync.must_announce = True
         core.outbox.mark_changed(update_state=False)

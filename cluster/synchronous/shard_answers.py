@@ -18,7 +18,7 @@ from hashslot.cluster.synchronous.sync_queries import is_foreign
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member
-from hashslot.gossip.sync_status import ShardRecord, SyncStatus
+from hashslot.gossip.sync_status import ShardRecord, SyncStatus, is_synchronous_epoch
 
 
 def ping_all(core: ClusterCore, now_ms: int) -> None:
@@ -65,9 +65,7 @@ def list_agreeing_shards(core: ClusterCore, answers: Mapping[NodeId, SyncStatus]
     if all(node in answers for node in core.members):
         # Version 0.5 took no epochs while the mode was off, so the winner of a shard's last one may have left since.
         others = [shard for shard, nodes in shards.items() if nodes and shard not in agreeing]
-        agreeing += [
-            each for each in others if not sync_state.is_synchronous_epoch(_find_latest_epoch(each, answers.values()))
-        ]
+        agreeing += [each for each in others if not is_synchronous_epoch(_find_latest_epoch(each, answers.values()))]
     return agreeing
 
 

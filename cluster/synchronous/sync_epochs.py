@@ -7,6 +7,7 @@ when it is promoted, and to remove a replica from its set:
    the last epoch that the node accepted (the *fence*), so the winner has every acknowledged write.
 2. **Confirmation.** A majority saves the epoch. From then on, only the winner and the replicas that it names in this epoch
    (`in_sync_set.py`) pass the fence. Until then, a new primary serves nobody, and an old one waits for its old set.
+   A new primary's first epoch still lets the last set pass, until there is something to commit (`inheritance.py`).
 
 Sync epochs are separate from config epochs, which decide who owns slots and which nodes take without an election. A node
 that owns slots but fails the fence only waits to be replaced.
@@ -23,14 +24,16 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths, restarts, succession
-from hashslot.cluster.synchronous import in_sync_set, shard_answers, sync_queries, sync_state
-from hashslot.cluster.synchronous.sync_state import RoundPhase, get_epoch_number, is_synchronous_epoch
+from hashslot.cluster.synchronous import in_sync_set, inheritance, shard_answers, sync_queries, sync_state
+from hashslot.cluster.synchronous.sync_state import Inheritance, RoundPhase, get_epoch_number
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip.members import Member
-from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
+from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus, is_synchronous_epoch
 
 RETRY_MS = 200
 """After losing a round, a primary waits for a random time up to this before the next."""
@@ -46,6 +49,7 @@ def build_status(
     sync = core.sync
     is_primary = core.myself.is_primary
     has_open_round = sync.phase is not RoundPhase.IDLE or core.voters.phase is not RoundPhase.IDLE
+    record = sync.get_record(core.shard_name)
     return SyncStatus(
         shard=core.shard_name,
         stage=sync.stage,
@@ -59,12 +63,14 @@ def build_status(
         link=sync.link,
         members=in_sync_set.list_members(core),
         links=tuple(sync.acks),
-        committed=min(in_sync_set.get_committed_offset(core), core.stream_end, sync.stored_offset),
+        committed=in_sync_set.get_announced_offset(core),
         records=tuple(sync.records.values()) if with_records or with_voters else (),
         heir=sync.heir,
         stalled_primary=stalled_primary,
         voters=voter_list.build_status(core, with_shards=with_voters),
         has_aof=core.settings.has_aof,
+        inherited=record.inherited if record.accepted == sync.won else 0,
+        cannot_store=core.cannot_store,
     )
 
 
@@ -87,6 +93,13 @@ def needs_records(core: ClusterCore, receiver: Member) -> bool:
     if sync_queries.may_have_missed_end(core, receiver):
         return True
     return status is not None and (status.wants_records or (receiver.id == core.sync.heir and not status.is_established))
+
+
+def has_news(core: ClusterCore, sender: Member, status: SyncStatus | None) -> bool:
+    """Return whether `status` does more than to repeat the last one of `sender` with a later committed offset."""
+    if status is None or sender.sync is None:
+        return status is not None or (core.sync.is_in_use and sender.is_hashslot)
+    return status.wants_records or bool(status.records) or replace(status, committed=sender.sync.committed) != sender.sync
 
 
 def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_primary: bool, now_ms: int) -> None:
@@ -129,7 +142,7 @@ def _answer_request(core: ClusterCore, sender: Member, status: SyncStatus) -> No
     """
     record = core.sync.get_record(status.shard)
     if _may_confirm(record, status.won):
-        record = _raise_record(core, ShardRecord(status.shard, status.won, status.won))
+        record = _raise_record(core, ShardRecord(status.shard, status.won, status.won, status.inherited))
     may_lead = status.is_forced or _passes_fence(record, status.held)
     if status.asked > record.promised and may_lead and not _is_being_replaced(core, sender, status):
         _raise_record(core, ShardRecord(status.shard, 0, status.asked))
@@ -143,11 +156,9 @@ def _may_confirm(record: ShardRecord, epoch: int) -> bool:
 def _passes_fence(record: ShardRecord, held: int) -> bool:
     """Return whether a node is up to date enough to lead the shard of `record`, given the sync epoch `held` by it.
 
-    A sync epoch is a version of a shard's set of in-sync replicas, which its primary wins by a majority vote.
-
-    In a synchronous shard, the node must hold the last accepted epoch or a later one, or it could lack acknowledged writes.
+    A node that holds only an earlier epoch than the required one could lack acknowledged writes.
     """
-    return not is_synchronous_epoch(record.accepted) or held >= record.accepted
+    return held >= record.required
 
 
 def _is_being_replaced(core: ClusterCore, sender: Member, status: SyncStatus) -> bool:
@@ -180,8 +191,7 @@ def _raise_record(core: ClusterCore, other: ShardRecord) -> ShardRecord:
     Returns the merged record, and requests a save of nodes.conf if it has changed.
     """
     record = core.sync.get_record(other.shard)
-    accepted = max(record.accepted, other.accepted)
-    raised = ShardRecord(other.shard, accepted, max(record.promised, other.promised, accepted))
+    raised = record.merge(other)
     if raised != record:
         core.sync.records[other.shard] = raised
         core.outbox.mark_changed(update_state=False)
@@ -200,10 +210,9 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
     sync = core.sync
     if core.myself.is_primary:
         _update_stage(core)
-        if sync.phase is RoundPhase.IDLE and _needs_round(core) and _may_open_round(core, now_ms):
-            _open_round(core)
+        _open_round_if_due(core, now_ms)
         while sync.phase is not RoundPhase.IDLE and _advance_round(core, now_ms):
-            continue
+            _open_round_if_due(core, now_ms)
     elif sync.has_stream and not sync.link:
         in_sync_set.name_link(core)
     if sync.must_announce:
@@ -279,6 +288,7 @@ def _update_stage(core: ClusterCore) -> None:
         return
     sync.enter_stage(stage)
     sync.counted.clear()
+    sync.committed = 0
     core.outbox.needs_state_update = True
     if stage is SyncStage.FENCED:
         sync.close_round()
@@ -333,13 +343,28 @@ def _needs_round(core: ClusterCore) -> bool:
 def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this primary may ask the voters for a new sync epoch now.
 
-    It may not while it is loading, rejoining, fenced or waiting to retry, or while a replica may be about to take over.
+    It may not while it is loading, rejoining, fenced, abstaining or waiting to retry, or while a replica may take over.
     """
     sync = core.sync
     is_undecided = core.rejoining or core.loading or not sync.is_loaded or restarts.is_undecided(core)
-    is_yielding = core.manual_failover.paused or core.myself.lease_blocked_until_ms
+    is_yielding = core.manual_failover.paused or core.myself.lease_blocked_until_ms or core.is_abstaining
     has_voters = core.slotmap.owner_count > 0
     return has_voters and now_ms >= sync.retry_ms and not (is_undecided or is_yielding or sync.stage is SyncStage.FENCED)
+
+
+def _open_round_if_due(core: ClusterCore, now_ms: int) -> None:
+    """Ask the voters for a new sync epoch, or to end the inheritance of the present one, if that is needed and allowed."""
+    sync = core.sync
+    if sync.phase is not RoundPhase.IDLE:
+        return
+    needs_epoch = _needs_round(core)
+    if not (needs_epoch or inheritance.is_end_due(core)) or not _may_open_round(core, now_ms):
+        return
+    if needs_epoch or not _may_confirm(sync.get_record(core.shard_name), sync.won):
+        _open_round(core)
+    else:
+        sync.asked = sync.won
+        _begin_confirmation(core, inherited=0)
 
 
 def _open_round(core: ClusterCore) -> None:
@@ -373,7 +398,8 @@ def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None
     if sync.phase is RoundPhase.ELECTION:
         agrees = record.promised == sync.asked and (_may_ignore_fence(core) or _passes_fence(record, sync.held))
     else:
-        agrees = record.accepted == sync.asked and _may_confirm(record, sync.asked)
+        is_outdated = sync.confirmed == sync.asked and record.inherited > 0  # It has yet to save the end of the inheritance.
+        agrees = record.accepted == sync.asked and _may_confirm(record, sync.asked) and not is_outdated
     if agrees:
         sync.answers[sender.id] = status
 
@@ -459,12 +485,21 @@ def _win_election(core: ClusterCore) -> None:
     assert core.myself.is_primary and sync.stage is not SyncStage.FENCED, "only a primary that passes the fence wins"
     assert sync.confirmed <= sync.won <= sync.asked, "a primary's sync epochs never decrease"
     sync.preceding = sync.get_record(core.shard_name).accepted
+    inherited = inheritance.choose_inherited_epoch(core)
+    if not sync.confirmed:
+        sync.inheritance = Inheritance(sync.earlier_committed) if inherited else None
     sync.held = sync.won = sync.asked
+    _begin_confirmation(core, inherited=inherited)
+    in_sync_set.on_epoch_won(core)
+
+
+def _begin_confirmation(core: ClusterCore, *, inherited: int) -> None:
+    """Ask the voters to save the epoch that this primary has won, and the one that it has `inherited`, if any."""
+    sync = core.sync
     sync.phase = RoundPhase.CONFIRMATION
     sync.must_announce = True
     sync.answers.clear()
-    _raise_record(core, ShardRecord(core.shard_name, sync.won, sync.won))
-    in_sync_set.on_epoch_won(core)
+    _raise_record(core, ShardRecord(core.shard_name, sync.won, sync.won, inherited))
 
 
 def _complete_round(core: ClusterCore, now_ms: int) -> None:
@@ -476,6 +511,10 @@ def _complete_round(core: ClusterCore, now_ms: int) -> None:
     assert sync.held == sync.won == sync.asked, "a round ends in the epoch that it won"
     is_first = not sync.confirmed
     was_forced = sync.is_forced
+    if not is_first:
+        sync.inheritance = None
+    elif sync.inheritance is not None:
+        sync.inheritance.data_end = core.data_end
     sync.confirmed = sync.won
     sync.is_established = core.myself.is_owner_or_voter
     sync.is_forced = False
@@ -520,10 +559,13 @@ def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
     If it has moved to another shard (`changes_shard`), it also gives up its sync epochs.
     """
     sync = core.sync
+    in_sync_set.remember_committed_offset(core, keeps_data=not changes_shard)
     sync.close_round()
     sync.enter_stage(SyncStage.OFF)
     sync.counted.clear()
     sync.acks.clear()
+    sync.recent_offsets.clear()
+    sync.inheritance = None
     sync.confirmed = sync.preceding = sync.committed = sync.link = 0
     successor = core.myself.primary
     sync.heir = successor.id if sync.is_established and successor is not None and not changes_shard else ""

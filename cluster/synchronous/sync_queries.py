@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.synchronous.sync_state import Membership, is_synchronous_epoch, was_taken_by
+from hashslot.cluster.synchronous.sync_state import Membership, was_taken_by
 from hashslot.gossip.members import Member
+from hashslot.gossip.sync_status import is_synchronous_epoch
 
 
 def is_wanted(core: ClusterCore) -> bool:
@@ -15,6 +16,12 @@ def is_wanted(core: ClusterCore) -> bool:
 def may_have_keys(core: ClusterCore) -> bool:
     """Return whether this primary owns slots or is receiving some."""
     return bool(core.myself.slot_count or core.slotmap.importing or core.slotmap.imports)
+
+
+def is_moving_slots(core: ClusterCore) -> bool:
+    """Return whether this primary is giving or receiving slots. Such a move waits for every node that could be elected."""
+    slotmap = core.slotmap
+    return bool(slotmap.migrating or slotmap.importing or slotmap.imports or slotmap.grants or core.handovers.pending)
 
 
 def needs_confirmation(core: ClusterCore) -> bool:
@@ -37,8 +44,7 @@ def get_required_epoch(core: ClusterCore, member: Member) -> int:
     """
     if not core.sync.records or is_foreign(core.shard_primary(member)):
         return 0
-    accepted = core.sync.get_record(core.get_shard_name(member)).accepted
-    return accepted if is_synchronous_epoch(accepted) else 0
+    return core.sync.get_record(core.get_shard_name(member)).required
 
 
 def is_in_sync(core: ClusterCore, member: Member) -> bool:
@@ -54,9 +60,10 @@ def is_deposed(core: ClusterCore, member: Member) -> bool:
     """Return whether the primary `member` is outside its shard's in-sync set, so that its claims to slots do not count."""
     required = get_required_epoch(core, member)
     status = member.sync
-    if status is None or status.is_forced or _was_named_in(core, member, required):
+    latest = core.sync.get_record(core.get_shard_name(member)).accepted
+    if status is None or status.is_forced or _was_named_in(core, member, latest):
         return False
-    return status.held < required and not was_taken_by(required, member.id)
+    return status.held < required and not was_taken_by(latest, member.id)
 
 
 def _was_named_in(core: ClusterCore, member: Member, epoch: int) -> bool:

@@ -8,6 +8,7 @@ that took it, so no two nodes take the same one. Its lowest bit says whether the
 
 from __future__ import annotations
 
+from collections import deque
 from enum import Enum
 
 from msgspec import Struct, field
@@ -26,6 +27,7 @@ UNKNOWN_STORAGE = "unknown"
 """nodes.conf is only a plan, so this node may be new or may have lost its files (`cluster/startup/inquiry.py`)."""
 MAX_OFFSET = 2**63 - 1
 
+_RECENT_TICKS = 300
 _TAG_DIGITS = 8
 _COUNTER_SHIFT = 4 * _TAG_DIGITS + 1
 _STAGE_TRANSITIONS = {
@@ -47,11 +49,6 @@ def next_sync_epoch(above: int, node: NodeId, *, is_synchronous: bool) -> int:
 def get_epoch_number(epoch: int) -> int:
     """Extract the counter from the packed sync `epoch`, without its node ID and mode bits, as logs and INFO show it."""
     return epoch >> _COUNTER_SHIFT
-
-
-def is_synchronous_epoch(epoch: int) -> bool:
-    """Return the flag in the lowest bit of a shard's sync `epoch`: whether the shard replicates synchronously."""
-    return bool(epoch & 1)
 
 
 def was_taken_by(epoch: int, node: NodeId) -> bool:
@@ -82,12 +79,10 @@ class CountedReplica(Struct):
 
     link: int
     acked: int
-    """The offset that it has acknowledged on `link`. Invariant: at least the committed offset, unless it is JOINING."""
+    """The offset up to which it has the data. Invariant: at least the committed offset, unless it is JOINING."""
     membership: Membership = Membership.JOINING
     epoch: int = 0
     """The last sync epoch in which it was named as a member."""
-    stalled_ms: int = 0
-    """How long it has been behind, or leaving, without making progress."""
 
 
 class LagProbe(Struct):
@@ -100,6 +95,24 @@ class LagProbe(Struct):
     """The result of the previous measurement, or 0 if there was none."""
     is_steady: bool = False
     """The previous measurement was no shorter than the one before it, so the replica will come no closer."""
+
+
+class Probation(Struct):
+    """The time for which a replica that has stalled must keep up before it joins the in-sync set again."""
+
+    length_ms: int
+    until_ms: int
+
+
+class Inheritance(Struct):
+    """The state of a primary whose sync epoch inherits an earlier one (`inheritance.py`)."""
+
+    committed: int
+    """The offset up to which all holders of that epoch have the data."""
+    data_end: int | None = None
+    """The end of the data when this primary began to serve. None until then."""
+    waited_ms: int = 0
+    """For how long it has had something to commit."""
 
 
 class SyncState(Struct):
@@ -149,8 +162,16 @@ class SyncState(Struct):
     """The offset that the whole in-sync set has, as far as this node knows. A primary without one does not update it."""
     stored_offset: int = MAX_OFFSET
     """The offset up to which this node's own files are as durable as its settings require."""
-    ticked_offset: int = 0
-    """On a primary: the end of the stream at the last tick."""
+    recent_offsets: deque[int] = field(default_factory=lambda: deque(maxlen=_RECENT_TICKS))
+    """On a primary: the end of the data at each of the last ticks, the oldest first."""
+    disk_lag_ms: int = 0
+    """On a primary: how long its own disk has recently taken to store a write, if that is a tick or more."""
+    probations: dict[int, Probation] = field(default_factory=dict)
+    """On a primary: the replicas that have stalled, by link."""
+    earlier_committed: int = 0
+    """The part of this node's data that it knew to be committed in an earlier role or on an earlier link."""
+    inheritance: Inheritance | None = None
+    """Set while a majority may still let the holders of an earlier epoch pass the fence."""
     has_stream: bool = False
     """On a replica: its data is a prefix of the stream on its latest link."""
     link: int = 0

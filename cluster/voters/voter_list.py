@@ -27,12 +27,12 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths
 from hashslot.cluster.synchronous import sync_queries
-from hashslot.cluster.synchronous.sync_state import is_synchronous_epoch, next_sync_epoch, was_taken_by
+from hashslot.cluster.synchronous.sync_state import next_sync_epoch, was_taken_by
 from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, VoterList, VoterStatus
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, VoterList, VoterStatus, is_synchronous_epoch
 
 # The status of this node ----------------------------------------------------------------------------------------------
 

@@ -52,6 +52,14 @@ class _SimHostState:
         """Return the replication offset, which is the number of writes."""
         return len(self._node.writes)
 
+    def get_data_end(self) -> int:
+        """Return the replication offset, because a simulated stream has only writes."""
+        return self.get_offset()
+
+    def is_holding_replies(self) -> bool:
+        """Return whether a reply is waiting until its data is safe."""
+        return self._node.is_holding_replies()
+
     def get_history(self) -> int:
         """Return the history number of the last write, or 0 if it has none."""
         return numbered_writes.get_history(self._node.writes)
@@ -257,6 +265,10 @@ class SimNode:
         if self.cluster.history.own_number:
             number = 0 if self.cluster.myself.lacks_numbers else self.cluster.history.own_number
             numbered_writes.set_history(self.writes, number)
+
+    def is_holding_replies(self) -> bool:
+        """Return False, because only a `ServingNode` has clients."""
+        return False
 
     def notify_writes(self) -> None:
         """Notify the state machine that writes have been executed and their replies are about to be sent."""

@@ -225,6 +225,10 @@ class ServingNode(SimNode, ABC):
 
         self.replies.call_when_released(len(self.writes), reply_if_alive)
 
+    def is_holding_replies(self) -> bool:
+        """Return whether a reply is waiting until its data is safe."""
+        return bool(self.replies)
+
     def retry_writes(self, values: list[int]) -> None:
         """Call `handle_client_write` again for each of `values`, writes that had to wait for a pause or the lease."""
         for value in values:

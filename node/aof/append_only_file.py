@@ -352,6 +352,8 @@ class AppendOnlyFile:
                 self._start_rewrite()
         elif not enable and self.is_enabled:
             self._replication.flush()
+            if self._replication.synchronous is not None:  # Before any reply stops waiting for the file.
+                self._replication.synchronous.set_storage(NO_STORAGE)
             self._abort_rewrite()
             self.is_enabled = self._is_recording = False
             self._disabled_ms = self._core.now_ms
@@ -361,7 +363,6 @@ class AppendOnlyFile:
             else:
                 self._abandon_writer()
             self._is_complete = self.lacks_synced_data = False
-            self._report_storage()
             self._on_writer_changed()
             self._reply_gate.fail_fsync_waits(CommandError(AOF_DISABLED))
             log.log(NOTICE, "Append-only file disabled; its files are kept on disk")

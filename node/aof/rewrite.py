@@ -149,12 +149,12 @@ class AofRewrite:
         self._base = directory.allocate_base()
         try:
             directory.ensure_exists()
+            self._snapshot = create_base_snapshot(self._replication)
             self._file = SnapshotFile(directory.file_path(self._base))
         except OSError as error:
             self._error = f"{error.strerror}"
             self._finish()
             return
-        self._snapshot = create_base_snapshot(self._replication)
         core.io.scheduler.start(self._snapshot_slice)
 
     def _snapshot_slice(self) -> int | None:

@@ -61,6 +61,7 @@ class Dataset(Struct, frozen=True, eq=False):
         config, cluster = self.core.config, self.core.cluster
         if cluster is not None and cluster.slotmap.news.unsaved_since_ms:
             self.core.io.run_cluster(lambda _: [Persist()])
+        self.core.io.require_saved_cluster()
         if any(database.next_field_expiry_ms is not None for database in self.core.databases):
             version = RDB_VERSION_FIELD_EXPIRY
         limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)

@@ -100,6 +100,7 @@ _SCRIPT_START_ERRORS = {
     "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.",
     _OUT_OF_MEMORY: "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
 }
+_CONFIG_UNSAVED = "MISCONF Errors writing to the cluster config file. Check the logs, and make room on the disk."
 _RESTORE_AFTER_REFUSED_SELECT = "ERR RESTORE is refused, because the SELECT before it has failed"
 _NOT_ALLOWED_IN_SCRIPT = "ERR This Redis command is not allowed from script"
 _STALE_IN_SCRIPT = "ERR Can not execute the command on a stale replica"
@@ -147,6 +148,8 @@ class Admission:
         """Return the error text for a command that the node's `state` forbids."""
         if state == _AOF_FAILED:
             return self._node.aof.write_error
+        if state == _OFFSET_FROZEN and self._node.cluster is not None and self._node.cluster.is_abstaining:
+            return _CONFIG_UNSAVED
         if state == _BUSY:
             return self._node.script_runner.busy_error
         if state == _REDIRECTED:

@@ -53,8 +53,9 @@ class SetslotBatch:
         cluster, io = self._cluster, self._io
         assert cluster is not None
         result: Reply = OK
+        io.run_cluster(cluster.operations.finish_step)
         try:
-            io.run_cluster(cluster.operations.finish_step)
+            io.require_saved_cluster()
         except OSError as error:
             result = CommandError(format_save_error(error))
         for reply in pending:

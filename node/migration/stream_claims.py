@@ -91,7 +91,7 @@ class StreamClaims:
         cluster, replication = self._core.cluster, self._replication
         assert cluster is not None
         if claim and replication.is_feeding and not all(replica.lacks_numbers for replica in cluster.myself.replicas):
-            replication.feed(0, [b"REPLCONF", b"GETACK", b"*", CLAIM_OPTION, *claim])  # Ahead of a running transaction.
+            replication.feed_control([b"REPLCONF", b"GETACK", b"*", CLAIM_OPTION, *claim])  # Ahead of a running transaction.
             replication.flush()
 
     def apply_claim(self, args: Args) -> None:

@@ -240,6 +240,7 @@ class NodeServer:
             cluster.on_loading_done([])
         if is_shortened or (cluster.rejoining and self._is_aof_missed()):
             self.run_cluster(cluster.on_data_lost)
+            self.require_saved_cluster()
 
     def _is_aof_missed(self) -> bool:
         """Return whether the AOF is missing, or is newer than any snapshot but `appendonly` is off."""
@@ -358,6 +359,11 @@ class NodeServer:
         """Run a `transition` of the cluster state machine, and apply its effects in order."""
         assert self.bus is not None
         self.bus.run(transition, is_batched=is_batched)
+
+    def require_saved_cluster(self) -> None:
+        """Raise OSError if nodes.conf lacks a change, because it cannot be written."""
+        if self.bus is not None and (error := self.bus.save_error) is not None:
+            raise OSError(error.errno, error.strerror, error.filename)
 
     def connect_to_primary(self, host: str, port: int) -> None:
         """Replace any existing primary link with one to `host` and `port`."""
@@ -606,7 +612,11 @@ class NodeServer:
             log.exception("Internal error in the node's periodic tasks")
             return 0
         idle_ms = 0 if self._cron.was_woken else housekeeping.idle_until_ms - now_ms
-        return min(idle_ms, bus.get_idle_ms(now_ms)) if idle_ms and bus is not None else idle_ms
+        if idle_ms and bus is not None:
+            idle_ms = min(idle_ms, bus.get_idle_ms(now_ms))
+            if idle_ms and self._native is not None and bus.watches_writes:
+                self._native.call_after_next_write(self._cron.wake)
+        return idle_ms
 
     def _run_due_tasks(self, now_ms: int) -> None:
         """Run the periodic tasks that are due at `now_ms`, except those of the cluster bus.

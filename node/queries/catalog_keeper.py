@@ -7,7 +7,6 @@ index sends none of them.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
 
 from msgspec import Struct, msgpack
@@ -136,8 +135,7 @@ class CatalogKeeper:
         """
         io, cluster = self._core.io, self._core.cluster
         assert cluster is not None
-        with suppress(OSError):  # The node has logged it, and is shutting down.
-            io.run_cluster(lambda now_ms: cluster.operations.record_catalog(stamp, now_ms))
+        io.run_cluster(lambda now_ms: cluster.operations.record_catalog(stamp, now_ms))
 
     def on_compared(self) -> None:
         """Mark the index definitions as up to date, after they have been compared with the other primaries'.

@@ -356,7 +356,7 @@ class ReplicaSide(ReplicaSideFields):
         if disk_load is not None:
             disk_load.abort()
 
-    def _disconnect(self, reason: str) -> None:
+    def disconnect(self, reason: str) -> None:
         """Log `reason` and close the connection to the primary."""
         log.warning("Link to master %s:%d: %s", self.host, self.port, reason)
         if self._close is not None:
@@ -388,17 +388,17 @@ class ReplicaSide(ReplicaSideFields):
                 self._sync_read, self._sync_size = read, size
                 self._load_records(records)
             case sync_session.FullResync(replid, offset) if not self._accepts_full_sync(replid, offset):
-                self._disconnect(
+                self.disconnect(
                     f"refusing a full sync of another history with less data "
                     f"(master offset {offset}, local offset {self._replication.offset})"
                 )
             case sync_session.FullResync() | sync_session.PartialResync() if not self._accepts_primary(event):
-                self._disconnect("it is not known to be the latest primary of this synchronous shard")
+                self.disconnect("it is not known to be the latest primary of this synchronous shard")
             case sync_session.PayloadBytes(data, read, size):
                 self._sync_read, self._sync_size = read, size
                 disk_load = self._disk_load = self._disk_load or DiskLoad(self._core, self._replication)
                 if error := disk_load.write(data):
-                    self._disconnect(f"cannot store the full sync payload in {self._core.config.dir}: {error}")
+                    self.disconnect(f"cannot store the full sync payload in {self._core.config.dir}: {error}")
             case sync_session.FullResync():
                 self._begin_full_sync(event)
             case sync_session.PayloadComplete():
@@ -418,7 +418,7 @@ class ReplicaSide(ReplicaSideFields):
                 if refused:
                     self._replication.failover.on_psync_rejected()
                 if self.state is not ReplicaLinkState.STOPPED:
-                    self._disconnect(reason)
+                    self.disconnect(reason)
 
     def _accepts_primary(self, offer: sync_session.FullResync | sync_session.PartialResync) -> bool:
         """Return whether this replica accepts `offer`, its primary's answer to PSYNC.
@@ -478,14 +478,14 @@ class ReplicaSide(ReplicaSideFields):
         except RdbError as error:
             if load.records.has_missing_database:
                 self._give_up_history()
-            self._disconnect(f"the payload cannot be loaded: {error}")
+            self.disconnect(f"the payload cannot be loaded: {error}")
 
     def _finish_memory_load(self) -> None:
         """Finish a full sync that was loaded in memory: replace the dataset and start applying the stream."""
         sync, load = self._sync, self._memory_load
         assert sync is not None and load is not None
         if error := load.install(sync.replid, sync.offset):
-            self._disconnect(error)
+            self.disconnect(error)
             return
         self._memory_load = self._sync = None
         self._finish_full_sync(load.records)
@@ -502,7 +502,7 @@ class ReplicaSide(ReplicaSideFields):
             self._give_up_history()
         if error or sync is None:
             self._has_history = False
-            self._disconnect(f"the payload cannot be loaded: {error}")
+            self.disconnect(f"the payload cannot be loaded: {error}")
             return
         self._replication.adopt_history(sync.replid, sync.offset, read_aux_history(records.aux_fields))
         self._finish_full_sync(records)
@@ -514,7 +514,7 @@ class ReplicaSide(ReplicaSideFields):
         if not records.has_stream_database:
             self._give_up_history()
             self._replication.change_id()  # Otherwise this node could resume that stream after a restart.
-            self._disconnect("its stream continues in a database that this node lacks")
+            self.disconnect("its stream continues in a database that this node lacks")
             return
         self._has_history, self._lacks_database = True, False
         self.database = core.databases[records.stream_database]
@@ -566,7 +566,7 @@ class ReplicaSide(ReplicaSideFields):
                 self._give_up_history()
             self._applier.discard_input()
             self._unprocessed = []
-            self._disconnect(error.text)
+            self.disconnect(error.text)
             return False
         finally:
             self._replication.flush()
@@ -652,13 +652,13 @@ class ReplicaSide(ReplicaSideFields):
         if self._session is not None and silent_ms > self._core.config.repl_timeout * 1000:
             step = self._session.step
             reason = "MASTER timeout: no data nor PING received..." if step is SyncStep.STREAM else f"Timeout ({step.value})"
-            self._disconnect(reason)
+            self.disconnect(reason)
 
     def disconnect_if_silent(self, since_ms: int) -> None:
         """Close the connection, so that a new one is opened, if nothing has arrived on it since the time `since_ms`."""
         if self._session is not None and self.last_io_ms < since_ms and not self._has_waiting_input:
             self.drain_before_promotion()
-            self._disconnect("it is silent, and the primary has been unreachable or has restarted")
+            self.disconnect("it is silent, and the primary has been unreachable or has restarted")
 
     @property
     def _has_waiting_input(self) -> bool:

@@ -106,6 +106,8 @@ class Replication(ReplicationFields):
         self._skips_recorder = False
         """Whether the stream's newest bytes are kept from the AOF, which gets other commands in their place."""
         self.held_replies = HeldReplies()
+        self._control_span = 0, 0
+        """The start and the end of this primary's latest run of commands that change no data."""
         """The replies that wait until the stream has reached the replicas or the disk."""
         self.synchronous = None if core.cluster is None else SynchronousReplication(core, self, core.cluster)
         self.primary_side = PrimarySide(core, self)
@@ -236,13 +238,32 @@ class Replication(ReplicationFields):
 
         The buffer is sent at the next `flush`, or at once if it exceeds 256 KiB.
         """
-        assert not self._core.flags.mask & _OFFSET_FROZEN, "an unconfirmed primary keeps its offset"
+        if self._core.flags.mask & _OFFSET_FROZEN:  # A request whose own save has failed may still finish.
+            cluster = self._core.cluster
+            assert cluster is not None and cluster.is_abstaining, "an unconfirmed primary keeps its offset"
         self.pending.append(data)
         self._pending_bytes += len(data)
         self.offset += len(data)
         if self._pending_bytes > _BATCH_BYTES:
             self._dispatch_pending()
             self.pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
+
+    def feed_control(self, args: Args) -> None:
+        """Append the command `args`, which changes no data, so that no commit has to wait for it."""
+        data_end = self.data_end
+        self.feed(max(self.selected_database, 0), args)
+        self._control_span = data_end, self.offset
+
+    def _append_control(self, data: bytes) -> None:
+        """Append `data`, an encoded command that changes no data, so that no commit has to wait for it."""
+        self._control_span = self.data_end, self.offset + len(data)
+        self._append(data)
+
+    @property
+    def data_end(self) -> int:
+        """The offset without this primary's commands at the end of the stream that change no data, such as PING."""
+        start, end = self._control_span
+        return start if end == self.offset else self.offset
 
     def _dispatch_pending(self) -> None:
         """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF,
@@ -275,7 +296,7 @@ class Replication(ReplicationFields):
         if self.acks_requested and not self.is_stream_frozen:
             self.acks_requested = False
             if self.is_feeding:
-                self._append(_GETACK)
+                self._append_control(_GETACK)
         if self.pending:
             self._dispatch_pending()
         self.primary_side.update_direct_links()
@@ -287,7 +308,7 @@ class Replication(ReplicationFields):
         have no data.
         """
         if self.is_feeding and not self.offset and self.replica_side is None and not self.must_keep_offset:
-            self._append(_PING)
+            self._append_control(_PING)
 
     def forward(self, parts: Sequence[bytes], commands: Sequence[Args] = ()) -> None:
         """On a replica, pass `parts`, commands from the primary that were applied, to the backlog, sub-replicas and AOF.
@@ -320,7 +341,7 @@ class Replication(ReplicationFields):
         if self.is_feeding and (self.recorder is not None or self.reply_gate.on_disk):
             if self.is_stream_frozen:
                 return False
-            self._append(_GETACK_FSYNC)
+            self._append_control(_GETACK_FSYNC)
         return True
 
     def force_select(self) -> None:
@@ -381,7 +402,7 @@ class Replication(ReplicationFields):
         self.history = number
         self.offset_is_meaningful = True
         if self.is_feeding:
-            self.feed(0, build_marker(number))
+            self.feed_control(build_marker(number))
             self.flush()
 
     def set_history(self, number: int) -> None:
@@ -533,6 +554,7 @@ class Replication(ReplicationFields):
                 # Nothing was written under this node's own ID, so its successor may be able to continue the earlier one.
                 self.id, self.second_id, self.second_offset = self.second_id, NO_ID, -1
         self.is_feeding = False
+        self._control_span = 0, 0
         self.replica_side = ReplicaSide(core, self, host, port, database)
         core.flags.set(SlowPathFlags.REPLICA, True)
         update_all_redirect_flags(core)
@@ -676,7 +698,7 @@ class Replication(ReplicationFields):
         period_ms = config.repl_ping_replica_period * 1000
         if now_ms - self._pinged_ms >= period_ms and self._can_ping():
             self._pinged_ms = now_ms
-            self._append(_PING)
+            self._append_control(_PING)
             self.flush()
         self.primary_side.tick(now_ms)
         idle_ms = now_ms - self.primary_side.last_seen_ms

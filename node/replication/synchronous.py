@@ -8,7 +8,7 @@ reveal data up to the committed offset.
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.machine import ClusterMachine
@@ -17,6 +17,7 @@ from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.native.shared_fields import SynchronousFields
 from hashslot.node.replication.connected_replica import ReplicaPhase
+from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 
 HOLD_TIMEOUTS = 2
 """Held replies become UNCOMMITTED errors after this many node timeouts without a commit."""
+DISK_ERROR_HOLD_MS = 1200
+"""The same limit while this node cannot write its files. It allows one retry, and ends before a client repeats a write."""
 
 
 class SynchronousReplication(SynchronousFields):
@@ -52,7 +55,9 @@ class SynchronousReplication(SynchronousFields):
         """Bring held replies, write refusals and acknowledgements up to date after a step of the state machine."""
         cluster, held = self._cluster, self._held
         self.is_settled = False
-        if not cluster.sync.is_in_use:
+        if cluster.is_abstaining:
+            self._abstain()
+        if cluster.is_abstaining or not cluster.sync.is_in_use:
             return
         is_synchronous, too_few = in_sync_set.is_synchronous(cluster), in_sync_set.has_too_few_replicas(cluster)
         can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self._core.io.monotonic_ms())
@@ -64,19 +69,31 @@ class SynchronousReplication(SynchronousFields):
         committed = in_sync_set.get_committed_offset(cluster) if can_commit or cluster.myself.is_replica else 0
         held.set_committed(committed if is_synchronous else None)
         self.is_settled = is_synchronous and can_commit and in_sync_set.is_settled(cluster)
-        held.on_wait = self._schedule_commit_request if is_synchronous and cluster.myself.is_replica else None
-        if held and held.on_wait is not None:
-            held.on_wait()
+        is_asking = is_synchronous and cluster.myself.is_replica
+        held.on_wait = self._schedule_commit_request if is_asking or in_sync_set.is_commit_postponed(cluster) else None
+        if held and is_asking:
+            self._schedule_commit_request()
         link, self.link = self.link, cluster.sync.link if is_synchronous else 0
         if self.link != link and self._replication.replica_side is not None:
             self._replication.replica_side.send_ack()
 
-    def tick(self) -> None:
-        """Drop the replies that wait for a synchronous commit, if none has been released for too long.
+    def _abstain(self) -> None:
+        """Stop committing and replicating, because a restart would not know under which rules that has happened."""
+        self.link = 0
+        self._held.on_wait = None
+        if self._held.is_synchronous:
+            self._held.drop_all()
+        if (replica_side := self._replication.replica_side) is not None and replica_side.is_connected:
+            self._core.io.call_soon(lambda: replica_side.disconnect("this node cannot save its cluster config file"))
 
-        The limit is `HOLD_TIMEOUTS` node timeouts. Called periodically.
-        """
-        self._held.tick(HOLD_TIMEOUTS * self._cluster.settings.node_timeout_ms // TICK_MS)
+    def tick(self) -> None:
+        """Report a change of the AOF's health, and drop the held replies if none has been released for too long."""
+        cluster = self._cluster
+        has_aof_error = bool(self._core.flags.mask & SlowPathFlags.AOF_FAILED)
+        if cluster.sync.is_in_use and has_aof_error != cluster.has_aof_error:
+            self._core.io.run_cluster(partial(cluster.set_aof_error, has_aof_error))
+        limit_ms = DISK_ERROR_HOLD_MS if cluster.cannot_store else HOLD_TIMEOUTS * cluster.settings.node_timeout_ms
+        self._held.tick(limit_ms // TICK_MS)
 
     # The primary ------------------------------------------------------------------------------------------------------
 
@@ -90,9 +107,8 @@ class SynchronousReplication(SynchronousFields):
             self.on_replica_closed(replica)
         replica.sync_link = link
         if commits.record_ack(cluster.sync, link, replica.acked_offset):
-            with suppress(OSError):
-                self._core.io.run_cluster(cluster.on_sync_link_changed)
-        elif cluster.sync.stage is SyncStage.ACTIVE and cluster.ok:
+            self._core.io.run_cluster(cluster.on_sync_link_changed)
+        elif cluster.sync.stage is SyncStage.ACTIVE and cluster.ok and not cluster.is_abstaining:
             self._held.set_committed(in_sync_set.get_committed_offset(cluster))
         elif self._held:
             self.refresh()
@@ -104,8 +120,7 @@ class SynchronousReplication(SynchronousFields):
 
     def _review_in_sync_set(self) -> None:
         """Have the cluster state machine re-evaluate which replicas must acknowledge each write (the in-sync set)."""
-        with suppress(OSError):
-            self._core.io.run_cluster(self._cluster.on_sync_link_changed)
+        self._core.io.run_cluster(self._cluster.on_sync_link_changed)
 
     # The replica ------------------------------------------------------------------------------------------------------
 
@@ -115,26 +130,24 @@ class SynchronousReplication(SynchronousFields):
         It must not if `in_sync_set.may_sync_from_primary` refuses the primary, or if nodes.conf cannot be saved. Any change
         to the synchronous state in nodes.conf is on disk before this returns True.
         """
-        if not in_sync_set.may_sync_from_primary(self._cluster):
+        if self._cluster.is_abstaining or not in_sync_set.may_sync_from_primary(self._cluster):
             return False
-        try:
-            self._core.io.run_cluster(lambda now_ms: self._cluster.on_sync_accepted(now_ms, is_full=is_full))
-        except OSError:
-            return False
-        return True
+        self._core.io.run_cluster(lambda now_ms: self._cluster.on_sync_accepted(now_ms, is_full=is_full))
+        return not self._cluster.is_abstaining
 
     def _schedule_commit_request(self) -> None:
-        """Arrange to ask the primary for the committed offset, for which a read on this replica is waiting."""
+        """Arrange to ask for the commit that a reply is waiting for."""
         if not self._is_request_scheduled:
             self._is_request_scheduled = True
             self._core.io.call_later(1, self._request_commit)
 
     def _request_commit(self) -> None:
-        """Ask the primary up to which offset writes are committed, if reads on this replica still wait for that."""
+        """If replies still wait, make a replica ask its primary for the committed offset, and a primary its voters."""
         self._is_request_scheduled = False
+        cluster = self._cluster
         if self._held:
-            with suppress(OSError):
-                self._core.io.run_cluster(self._cluster.request_committed_offset)
+            transition = cluster.request_committed_offset if cluster.myself.is_replica else cluster.on_sync_link_changed
+            self._core.io.run_cluster(transition)
 
     # Storage ----------------------------------------------------------------------------------------------------------
 
@@ -146,8 +159,7 @@ class SynchronousReplication(SynchronousFields):
         """
         self._cluster.on_loading_done(sources)
         self._storage = storage
-        with suppress(OSError):
-            self._core.io.run_cluster(lambda now_ms: self._cluster.set_storage(storage, now_ms))
+        self._core.io.run_cluster(lambda now_ms: self._cluster.set_storage(storage, now_ms))
 
     def set_storage(self, storage: str) -> None:
         """Notify the cluster state machine that the data's durability has changed to `storage`.
@@ -156,8 +168,7 @@ class SynchronousReplication(SynchronousFields):
         """
         if self._storage not in (None, storage):
             self._storage = storage
-            with suppress(OSError):
-                self._core.io.run_cluster(lambda now_ms: self._cluster.set_storage(storage, now_ms))
+            self._core.io.run_cluster(lambda now_ms: self._cluster.set_storage(storage, now_ms))
 
     # Reporting --------------------------------------------------------------------------------------------------------
 

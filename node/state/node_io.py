@@ -37,8 +37,11 @@ class NodeIO(Protocol):
 
         `is_batched` promises a further transition, so that one without effects need not bring the node up to date.
 
-        Raises: ClusterError if the state machine refuses; OSError if nodes.conf cannot be written, which stops the node.
+        Raises: ClusterError if the state machine refuses.
         """
+
+    def require_saved_cluster(self) -> None:
+        """Raise OSError if nodes.conf lacks a change, because it cannot be written. The node keeps trying to save it."""
 
     def connect_to_primary(self, host: str, port: int) -> None:
         """Start replicating from the server at this address: connect, sync and follow its stream."""

@@ -61,6 +61,9 @@ class RecordingIO:
         if effects or not is_batched:
             self.apply_effects(effects)
 
+    def require_saved_cluster(self) -> None:
+        """Do nothing: there is no file."""
+
     def apply_effects(self, effects: Sequence[Any]) -> None:
         self.calls += [("apply_effects", effect) for effect in effects]
 

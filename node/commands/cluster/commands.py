@@ -77,7 +77,11 @@ def run_cluster_operation(ctx: Context, operation: Transition, *, is_batched: bo
     Raises: CommandError if the operation is refused, or nodes.conf cannot be written.
     """
     try:
+        if not ctx.client.is_primary:
+            ctx.node.io.require_saved_cluster()
         ctx.node.io.run_cluster(operation, is_batched=is_batched)
+        if not ctx.client.is_primary:
+            ctx.node.io.require_saved_cluster()
     except ClusterError as error:
         raise CommandError(str(error)) from None
     except OSError as error:

@@ -30,7 +30,7 @@ def _find_write_refusal(node: Node) -> str:
         return ""
     if node.memory.is_full:
         return "OOM"
-    if node.flags.mask & (SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED):
+    if node.flags.mask & (SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED) or node.cluster.is_abstaining:
         return "MISCONF"
     return "NOREPLICAS" if node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS else ""
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from hashslot.cluster import events
+from hashslot.cluster import abstention, events
 from hashslot.cluster.driver import ClusterDriver, Transition
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf
@@ -57,6 +57,8 @@ _SILENT_LINK_GRACE_S = 0.1
 _TICK = events.Tick()
 _POSTPONABLE = (events.Persist, events.SendMessage, events.Log)
 """The effects that change nothing in the node, and so can wait as if the disk or the network were slower."""
+_DEPENDING_ON_SAVE = (events.RoleChanged, events.SlotsLost, events.SlotsClosed, events.DataDropped, events.InquiryEnded)
+"""The effects that change the node's data or role, and so wait while nodes.conf cannot be saved."""
 _LEVELS = {
     events.Level.DEBUG: logging.DEBUG,
     events.Level.VERBOSE: logging.INFO,
@@ -98,8 +100,10 @@ class ClusterBus:
         """Since when nodes.conf has had changes that are not fsynced."""
         self._postponed_effects: list[events.Effect] = []
         """The effects that wait while a replaced primary redirects its paused clients (`_redirect_paused_clients`)."""
-        self._failed: OSError | None = None
-        """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
+        self.save_error: OSError | None = None
+        """Why nodes.conf cannot be saved. While this is set, the node abstains (`cluster/abstention.py`)."""
+        self._unsaved_effects: list[events.Effect] = []
+        """The effects that wait for the end of that."""
         self.on_tick_needed: Callable[[], None] = lambda: None
         """Called after each step that leaves the state machine in need of the next tick."""
         self._applied_step = -1
@@ -113,7 +117,7 @@ class ClusterBus:
             events.SendLightMessages: self._send_light_messages,
             events.Connect: self._connect,
             events.CloseLink: self._close,
-            events.Persist: self._persist,
+            events.Persist: self._persist_or_abstain,
             events.Log: self._log,
             events.RoleChanged: self._on_role_changed,
             events.SlotsLost: self._on_slots_lost,
@@ -157,11 +161,12 @@ class ClusterBus:
         )
         enforce_bus_protection(config, port)
         self._persist(events.Persist())
+        self._cluster.on_saved()
         self.tick()
 
     def close(self) -> None:
         """Close all links and listeners, and save the changes of nodes.conf that have been postponed."""
-        if self._cluster.slotmap.news.unsaved_since_ms or self._postponed_effects:
+        if self._cluster.slotmap.news.unsaved_since_ms or self._postponed_effects or self.save_error is not None:
             self._postponed_effects.clear()
             self._persist_if_possible()
         self._resolver.close()
@@ -183,20 +188,24 @@ class ClusterBus:
         """
         return self._driver.get_idle_ms(now_ms) if self._unsynced_ms is None else 0
 
+    @property
+    def watches_writes(self) -> bool:
+        """Whether the result of `get_idle_ms` also ends with the next write."""
+        return self._driver.watches_writes
+
     def tick(self) -> None:
         """Run the cluster state machine's periodic work, such as pings and failure detection.
 
         Also fsync nodes.conf if that is due, and close the bus connections that exceed `cluster-link-sendbuf-limit`.
         """
         self._apply_postponed_effects()
-        if self._failed is not None:
-            return
+        if self.save_error is not None:
+            self._retry_save()
         effects = self._driver.report_state(monotonic_ms())
         if effects or self._cluster.routine is None:
             self._apply_effects(effects)
         if self._unsynced_ms is not None and monotonic_ms() - self._unsynced_ms >= _SYNC_AFTER_MS:
-            with suppress(OSError):
-                self._apply_effects([events.Persist()])
+            self._apply_effects([events.Persist()])
         limit = self._cluster.settings.link_sendbuf_limit
         if limit:
             for link in list(self._links.values()):
@@ -210,16 +219,17 @@ class ClusterBus:
 
     def _on_hostname_resolved(self, hostname: str, ips: list[str]) -> None:
         """Pass the addresses `ips` of an unreachable member's `hostname` to the state machine."""
-        self._run_machine(lambda now_ms: self._cluster.on_hostname_resolved(hostname, ips, now_ms))
+        self.run(lambda now_ms: self._cluster.on_hostname_resolved(hostname, ips, now_ms))
 
     def _on_replication_link_up(self) -> None:
         """Notify the cluster state machine that this replica has synced with its primary."""
-        self._run_machine(self._driver.on_stream_started)
+        self.run(self._driver.on_stream_started)
 
     def step(self, event: events.Event) -> None:
         """Feed one event to the state machine, and apply the resulting effects."""
         cluster = self._cluster
         had_unconfirmed_writes = cluster.confirmation.unconfirmed_since_ms is not None
+        committed = cluster.sync.committed
         effects = self._driver.step(event, monotonic_ms())
         if self._postponed_effects and all(isinstance(effect, _POSTPONABLE) for effect in effects):
             self._postponed_effects.extend(effects)
@@ -230,11 +240,10 @@ class ClusterBus:
         # A message that leaves the routine running has changed nothing that the node keeps a copy of.
         is_routine = cluster.routine is not None and event is not _TICK and not had_unconfirmed_writes
         updates_node = not is_routine or (not effects and self._can_extend_delegation())  # Only a PONG can extend it.
-        try:
-            if effects or updates_node:
-                self._apply_effects(effects, updates_node=updates_node)
-        except OSError:  # The node has logged the error and is shutting down.
-            return
+        if effects or updates_node:
+            self._apply_effects(effects, updates_node=updates_node)
+        if cluster.sync.committed != committed:  # A step that takes a shortcut can advance it.
+            self._synchronous.refresh()
 
     def _can_redirect_before(self, effects: Sequence[events.Effect]) -> bool:
         """Return whether `effects` only make this primary step down in a manual failover, and can wait for its redirects.
@@ -263,15 +272,14 @@ class ClusterBus:
     def _apply_postponed_effects(self) -> None:
         """Apply the effects that `_redirect_paused_clients` has postponed, if there are any."""
         if self._postponed_effects:
-            with suppress(OSError):  # The node has logged the error and is shutting down.
-                self._apply_effects(())
+            self._apply_effects(())
 
     def check_lease(self) -> None:
         """Make the cluster state machine re-evaluate this primary's lease now, and apply the resulting effects.
 
         Called when the lease or the wait for write confirmation has run out, and while replies are held.
         """
-        self._run_machine(self._cluster.check_lease)
+        self.run(self._cluster.check_lease)
 
     def report_writes(self) -> None:
         """Report the current replication offset to the cluster state machine, so that it can request write confirmation.
@@ -280,12 +288,7 @@ class ClusterBus:
         """
         if self.delegation is not None:
             self.delegation.stop()
-        self._run_machine(self._cluster.on_writes)
-
-    def _run_machine(self, transition: Transition) -> None:
-        """Call `run` for a caller that need not know if nodes.conf could not be saved. The node is then shutting down."""
-        with suppress(OSError):
-            self.run(transition)
+        self.run(self._cluster.on_writes)
 
     def run(self, transition: Transition, *, is_batched: bool = False) -> None:
         """Run a `transition` of the cluster state machine, and apply its effects. See `NodeIO.run_cluster`."""
@@ -298,25 +301,36 @@ class ClusterBus:
 
         With `updates_node`, then bring the node up to date: which slots it serves, when its lease ends, and whether
         writes are paused for lack of write confirmation.
-
-        Raises: OSError if nodes.conf cannot be written. The remaining effects are skipped and the node shuts down, as
-            Redis does, because any further message would depend on state that was not saved.
         """
-        if self._failed is not None:
-            raise self._failed
         if self._postponed_effects:
             effects = [*self._postponed_effects, *effects]
             self._postponed_effects = []
-        try:
-            for effect in effects:
+        was_saved = self.save_error is None
+        for effect in effects:
+            if self.save_error is None:
                 self._handlers[type(effect)](effect)
-            if updates_node:
-                self._update_node()
-        except OSError as error:
-            log.critical("Fatal: can't update cluster config file %s: %s", self._nodes_conf, error.strerror)
-            self._node.io.shut_down(exit_status=1)
-            self._failed = error
-            raise
+            else:
+                self._apply_while_abstaining(effect)
+        if was_saved and self.save_error is not None:
+            self.check_lease()  # A step makes the state machine announce that it abstains, and stops the writes.
+        elif updates_node:
+            self._update_node()
+
+    def _apply_while_abstaining(self, effect: events.Effect) -> None:
+        """Apply `effect` as far as it does not depend on the changes that nodes.conf lacks."""
+        if isinstance(effect, events.SendMessage):
+            message = abstention.restrict_message(self._cluster, effect.message)
+            if message is not None:
+                self._send(events.SendMessage(effect.link, message))
+            elif isinstance(effect.message, Ping) and effect.link in self._links:
+                self._links[effect.link].abort()  # Otherwise a later PONG would be taken for the answer to this ping.
+        elif isinstance(effect, events.RoleChanged) and effect.primary is not None:
+            self._unsaved_effects.clear()  # A replica takes its data from its primary, once it can save again.
+            self._on_role_changed(effect)
+        elif isinstance(effect, _DEPENDING_ON_SAVE):
+            self._unsaved_effects.append(effect)
+        else:
+            self._handlers[type(effect)](effect)
 
     def _update_node(self) -> None:
         """Apply the cluster state to the node: the slots that it serves, its lease, and the pause of unconfirmed writes."""
@@ -461,10 +475,10 @@ class ClusterBus:
     def find_publish_transports(self, sharded: bool) -> list[asyncio.Transport] | None:
         """Return the transports to which pub/sub messages may be written directly, until the state machine's next step.
 
-        Return None if some receiver does not support light headers, or if the bus has stopped sending.
+        Return None if some receiver does not support light headers.
         """
         light_links, full_links = self._cluster.list_publish_links(sharded)
-        if full_links or self._failed is not None:
+        if full_links:
             return None
         return [self._links[link].transport for link in light_links if link in self._links]
 
@@ -513,10 +527,37 @@ class ClusterBus:
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
 
     def _persist_if_possible(self) -> None:
-        """Write nodes.conf for a change that no other node relies on, so that a failure need not stop this node."""
-        if self._failed is None:
-            with suppress(OSError):
-                self._persist(events.Persist())
+        """Write nodes.conf for a change that no other node relies on, so that a failure has no consequences."""
+        with suppress(OSError):
+            self._persist(events.Persist())
+
+    def _persist_or_abstain(self, effect: events.Persist) -> None:
+        """Write nodes.conf, or record the error. While there is one, only ticks try again."""
+        if self.save_error is not None:
+            return
+        try:
+            self._persist(effect)
+        except OSError as error:
+            log.critical(
+                "Can't update cluster config file %s: %s. This node neither votes nor accepts writes until it can.",
+                self._nodes_conf,
+                error.strerror,
+            )
+            self.save_error = error
+            self._cluster.on_save_failed()
+        else:
+            self._cluster.on_saved()
+
+    def _retry_save(self) -> None:
+        """Try to write nodes.conf again and, if that succeeds, apply the effects that have waited for it."""
+        try:
+            self._persist(events.Persist())
+        except OSError:
+            return
+        self.save_error = None
+        self._cluster.on_saved()
+        effects, self._unsaved_effects = self._unsaved_effects, []
+        self._apply_effects(effects)
 
     def _log(self, effect: events.Log) -> None:
         """Write a message from the cluster state machine to the node's log, at the level that the effect gives."""
@@ -597,7 +638,7 @@ class ClusterBus:
 
     def _report_writes_paused(self) -> None:
         """Report to the cluster state machine the replication offset at which a manual failover paused client writes."""
-        self._run_machine(lambda now_ms: self._cluster.on_writes_paused(self._node.replication.offset, now_ms))
+        self.run(lambda now_ms: self._cluster.on_writes_paused(self._node.replication.offset, now_ms))
 
     def _request_replica_acks(self, effect: events.RequestReplicaAcks) -> None:
         """Send REPLCONF GETACK to the replicas, so that their acknowledgements can confirm recent writes.
@@ -615,8 +656,8 @@ class ClusterBus:
         Does nothing unless the state machine is waiting for answers to a REPLCONF GETACK.
         """
         if self._cluster.is_awaiting_replica_acks:
-            self._run_machine(lambda now_ms: self._cluster.on_replica_ack(*replica.address, replica.acked_offset, now_ms))
-            if self.delegation is not None and self._failed is None and not self._guard.has_waiters:
+            self.run(lambda now_ms: self._cluster.on_replica_ack(*replica.address, replica.acked_offset, now_ms))
+            if self.delegation is not None and not self._guard.has_waiters:
                 self.delegation.start_if_possible()
                 self._update_node()
 
@@ -636,7 +677,7 @@ class ClusterBus:
 
         The state machine then requests a failover.
         """
-        self._run_machine(self._cluster.on_full_sync_refused)
+        self.run(self._cluster.on_full_sync_refused)
 
     def _deliver(self, effect: events.DeliverPublish) -> None:
         """Deliver a pub/sub message from the bus to local subscribers."""
@@ -647,4 +688,4 @@ class ClusterBus:
         settings = build_cluster_settings(self._node.config)
         # The bus port stays when the client port changes.
         updated = replace(settings, bus_port=self._cluster.settings.bus_port)
-        self._run_machine(lambda now_ms: self._cluster.reconfigure(updated, now_ms))
+        self.run(lambda now_ms: self._cluster.reconfigure(updated, now_ms))

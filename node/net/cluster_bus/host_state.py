@@ -24,6 +24,14 @@ class NodeHostState:
         """Return the replication offset."""
         return self._replication.offset
 
+    def get_data_end(self) -> int:
+        """Return the replication offset, without the commands at the end of the stream that change no data."""
+        return self._replication.data_end
+
+    def is_holding_replies(self) -> bool:
+        """Return whether a reply is waiting until its data is safe."""
+        return bool(self._replication.held_replies)
+
     def get_history(self) -> int:
         """Return the number of the history that the data belongs to, or 0 if it has none."""
         return self._replication.history

@@ -353,17 +353,17 @@ def test_full_disk_is_reported_until_there_is_room(service, disk):
         until(lambda: json.loads(run("status", "--json"))[0]["health"] == "healthy", "healthy")
 
 
-def test_synchronous_nodes_that_a_full_disk_has_stopped_start_once_there_is_room(service, disk):
+def test_synchronous_nodes_serve_reads_on_a_full_disk_and_recover_when_there_is_room(service, disk):
     service.create("--sync")
     disk.fill()
-    with redis.Redis(port=service.port) as client:
-        client.connection_pool.get_connection().send_command("SET", "{06S}", bytes(100_000))
-        until(lambda: not is_listening(service.port), "stopped, because nodes.conf cannot be saved")
+    with redis.Redis(port=service.port) as client, pytest.raises(redis.ResponseError, match="UNCOMMITTED"):
+        client.set("{06S}", bytes(100_000))
     run("status", "--dir", service.directory, status=1)
-    assert "is ready" not in service.up(status=2)
-    disk.free()
-    service.up()
-    assert service.count_keys() == len(KEYS)
+    with redis.RedisCluster("127.0.0.1", service.port) as cluster:
+        assert all(map(cluster.exists, KEYS))
+        disk.free()
+        until(lambda: json.loads(run("status", "--json"))[0]["health"] == "healthy", "healthy")
+        assert cluster.set("{06S}", 1)
 
 
 def test_start_on_a_full_disk_names_the_cause(service, disk):

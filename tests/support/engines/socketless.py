@@ -79,6 +79,9 @@ class SocketlessServer(NodeServer):
         """Run `transition`, and drop its effects: there is no bus."""
         transition(self.monotonic_ms())
 
+    def require_saved_cluster(self) -> None:
+        """Do nothing: there is no file."""
+
     def release_unused_memory(self) -> None:
         """Do nothing. Returning memory to the system after each FLUSHALL would take a fifth of the test's time."""
 

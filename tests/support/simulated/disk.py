@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import shutil
 from collections.abc import Callable
@@ -10,11 +11,13 @@ from pathlib import Path
 from random import Random
 
 from hashslot.node.aof import writer
+from hashslot.node.net.cluster_bus import bus
 from hashslot.node.persistence import storage
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from tests.support.fakes.disk_model import DiskModel, write_files
 from tests.support.simulated.patching import replace_everywhere
 
+NO_SPACE = os.strerror(errno.ENOSPC)
 _JOB_DURATIONS_S = (0.0002, 0.001, 0.001, 0.02)
 
 
@@ -24,6 +27,8 @@ class SimulatedDisk:
     def __init__(self, directory: Path, random: Random) -> None:
         self.boot_id = f"{random.getrandbits(64):x}"
         self.extra_delay_s = 0.0
+        self.unwritable: tuple[str, ...] = ()
+        """The files for which the disk has no room: "nodes.conf", "aof" or both."""
         self._directory, self._random = directory, random
         self._model = DiskModel(directory)
         self._jobs: list[Callable[[], None]] = []
@@ -90,8 +95,26 @@ def redirect_disk_access(get_disk: Callable[[], SimulatedDisk]) -> None:
             file.commit()
         file._thread_done = True
 
+    _redirect_writes(get_disk)
     os.fsync = os.fdatasync = lambda descriptor: get_disk().fsync(descriptor)
     replace_everywhere(storage.__name__, "get_written_aof_storage", lambda: f"aof-{get_disk().boot_id}")
     writer.Event = JobEvent
     SnapshotFile.write_in_background = SnapshotFile.write
     SnapshotFile.commit_in_background = lambda file: get_disk().submit(lambda: commit_snapshot(file))
+
+
+def _redirect_writes(get_disk: Callable[[], SimulatedDisk]) -> None:
+    """Make writes to the files that are `unwritable` on `get_disk()` fail."""
+    write_atomically, write, allow = bus.write_atomically, writer.IncrementFile.write, writer.AofWriter.allow_direct_appends
+
+    def save(*args, **options) -> None:
+        if "nodes.conf" in get_disk().unwritable:
+            raise OSError(errno.ENOSPC, NO_SPACE)
+        write_atomically(*args, **options)
+
+    def append(*args):
+        return (0, OSError(errno.ENOSPC, NO_SPACE)) if "aof" in get_disk().unwritable else write(*args)
+
+    bus.write_atomically = save
+    writer.IncrementFile.write = append
+    writer.AofWriter.allow_direct_appends = lambda *args: "aof" in get_disk().unwritable or allow(*args)

@@ -21,7 +21,7 @@ from hashslot.node.runtime import process
 from hashslot.node.runtime.configuration import read_config
 from tests.support.engines.fake_time import START_MS
 from tests.support.simulated.actors import Actors, Finding
-from tests.support.simulated.disk import SimulatedDisk, redirect_disk_access
+from tests.support.simulated.disk import NO_SPACE, SimulatedDisk, redirect_disk_access
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.loop import Scheduler
 from tests.support.simulated.network import Network, NetworkLoop, Socket
@@ -71,7 +71,7 @@ class SimulatedPlatform(logging.Handler):
         self._log.append(line := f"{self._scheduler.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
         for listener in self.log_listeners:
             listener(name, line)
-        if record.levelno >= logging.ERROR:
+        if record.levelno >= logging.ERROR and (record.exc_info or NO_SPACE not in line):
             self.actors.report(Finding("internal error", line))
 
     def _on_loop_error(self, context: dict[str, Any]) -> None:
@@ -100,6 +100,7 @@ class SimulatedPlatform(logging.Handler):
             self.disks[host.name] = SimulatedDisk(host.directory, Random(f"{self._seed} {host.name}"))
         disk = self.disks[host.name]
         disk.drop_jobs()
+        disk.unwritable = ()
         self.network.plug_in(host.ip)
 
         async def serve() -> None:
@@ -130,6 +131,15 @@ class SimulatedPlatform(logging.Handler):
         """Send SIGTERM to a node whose `shutdown-on-sigterm` is `options`."""
         self._nodes[host][1].node.config.shutdown_on_sigterm = options
         self.send_signal(host, signal.SIGTERM)
+
+    def fill_disk(self, host: Host, files: tuple[str, ...]) -> None:
+        """Let the writes of `host` to `files` fail, until it starts again or this is called with none."""
+        self.disks[host.name].unwritable = files
+        self._nodes[host][1].node.aof.writer.direct = None
+
+    def has_disk_error(self, host: Host) -> bool:
+        node = self._nodes[host][1].node
+        return bool(node.aof.write_error) or node.cluster.is_abstaining
 
     def power_off(self, host: Host) -> None:
         """End the node without closing its connections, and lose what its disk has not synced. `start` boots the host."""

@@ -160,7 +160,8 @@ class OverlappingFaults:
 
     def shut_down_node(self, random: Random) -> bool:
         """Send SIGTERM, after which a primary waits for its replicas or hands over to one. Start the node again later."""
-        world, hosts = self._world, [host for host in self.choose_victims(random, 0.85) if host not in self.paused]
+        world = self._world
+        hosts = [host for host in self.choose_victims(random, 0.85) if host not in self.paused and self._can_save(host)]
         for host in hosts:
             option = random.choice(("default", "failover"))
             world.note(f"shut {host.name} down: {option}")
@@ -174,6 +175,10 @@ class OverlappingFaults:
             self.ending_count -= 1
             self._restart([host], random)
         return bool(hosts)
+
+    def _can_save(self, host: Host) -> bool:
+        """Return whether `host` can write its files. Otherwise it would refuse to exit, as Redis does."""
+        return not self._platform.disks[host.name].unwritable and not self._platform.has_disk_error(host)
 
     def kill_process(self, random: Random, victims: list[Host] | None = None) -> bool:
         return self._crash(victims or self.choose_victims(random, 0.85), random, loses_power=False)
@@ -274,6 +279,26 @@ class OverlappingFaults:
             self._wait_during_fault(random)
             disk.extra_delay_s, slow.end_s = 0, self._world.now_s
         return bool(hosts)
+
+    def fill_disks(self, random: Random) -> bool:
+        """Leave no room for nodes.conf, the AOF or both, on one host or on all."""
+        hosts = self._world.list_members() if random.random() < 0.2 else self.choose_victims(random, 0.7)
+        files = random.choice((("nodes.conf",), ("aof",), ("nodes.conf", "aof"), ("nodes.conf", "aof")))
+        names = " ".join(host.name for host in hosts)
+        self._world.note(f"{names} cannot write {' and '.join(files)}")
+        for host in hosts:
+            self._platform.fill_disk(host, files)
+        with self.end_by_itself():
+            self._world.actors.wait(self._ending, random.uniform(0.5, 3) * max(self._world.node_timeout_s, 1))
+            self._world.note(f"{names} have room again")
+            for host in hosts:
+                self._platform.fill_disk(host, ())
+            self._world.actors.poll(lambda: not any(map(self._is_recovering_from_full_disk, hosts)), PATIENCE_S)
+        return bool(hosts)
+
+    def _is_recovering_from_full_disk(self, host: Host) -> bool:
+        is_waiting = not host.is_running or host in self.paused or self._platform.disks[host.name].unwritable
+        return not is_waiting and self._platform.has_disk_error(host)
 
     def slow_down_data_links(self, random: Random) -> bool:
         self._world.note(f"data links are delayed by {(delay_ms := random.choice((10, 60, 300)))} ms")

@@ -17,9 +17,10 @@ from tests.system.generated.copy_watcher import CopyWatcher
 from tests.system.generated.interrupted_operations import BAN_S, InterruptedOperations
 from tests.system.generated.operations import Operations
 from tests.system.generated.overlapping_faults import OverlappingFaults
-from tests.system.generated.plan import RESTART_SEQUENCES, Plan, Step
+from tests.system.generated.plan import QUIET_ROUND, RESTART_SEQUENCES, Plan, Step
 from tests.system.generated.progress import ProgressChecker
 from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
+from tests.system.generated.quiet_round import QuietRound
 from tests.system.generated.recorded_clients import KEYS, RecordedClient, build_finding
 from tests.system.generated.restart_sequences import RestartSequences
 from tests.system.generated.round_clients import RoundClients
@@ -123,6 +124,8 @@ class OverlappingRun:
             self._steps += self._checker.check_progress()
         elif step.name == "wait_for_recovery":
             return self._end_round(random)
+        elif step.name == QUIET_ROUND:
+            world.counts[step.name] += QuietRound(world, self._faults, self._client, random).play()
         elif step.name in RESTART_SEQUENCES:
             with self._faults.record_outage():
                 world.counts[step.name] += self._restarts.take(step.name, random)

@@ -157,6 +157,8 @@ RESTART_SEQUENCES = {
     "restart_successor_with_older_snapshot": 1,
 }  # fmt: skip
 """Each of these is a round of its own, at the end of an overlapping or operator plan in the default mode."""
+QUIET_ROUND = "leave_one_complete_copy"
+"""The round that takes their place in synchronous mode (`quiet_round.py`)."""
 FIXTURE_METHODS = {
     "start_move": 5, "finish_move": 2, "undo_move": 2, "add_shard": 3, "remove_shard": 3, "kill": 2, "failover": 1,
     "restart": 2, "reset": 1, "change_addresses": 2, "drop_connections": 1, "trickle": 1, "unassign_slot": 1,
@@ -258,12 +260,21 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
     clients = ["append_and_read"] * (1 if features.is_focused else 3) + ["append_and_wait_for_copies", "change_indexes"]
     clients += ["bump_restarted_primaries"] * (random.random() < 0.6)
     client_steps = create_steps(random, clients)
-    steps = create_steps(random, names)
-    if features.replicas and not sync:
+    steps = _add_full_disks(Random(f"disks {seed}"), create_steps(random, names))
+    if features.replicas and (not sync or features.appendfsync == "always"):
         if names[-1] != "wait_for_recovery":
             steps += create_steps(random, ["wait_for_recovery"])
-        steps += choose_restart_rounds(random, "wait_for_recovery")
+        quiet_rounds = create_steps(random, [QUIET_ROUND, "wait_for_recovery"] * _RESTART_ROUNDS) if sync else ()
+        steps += quiet_rounds or choose_restart_rounds(random, "wait_for_recovery")
     return Plan(seed, features, client_steps, steps, is_overlapping=True)
+
+
+def _add_full_disks(random: Random, steps: tuple[Step, ...]) -> tuple[Step, ...]:
+    """Return `steps`, in half of the cases with a few full disks among them."""
+    for _ in range(random.choice((0, 0, 2, 4))):
+        index = random.randrange(len(steps))
+        steps = steps[:index] + create_steps(random, ["fill_disks"]) + steps[index:]
+    return steps
 
 
 def choose_restart_rounds(random: Random, recovery: str) -> tuple[Step, ...]:

@@ -932,7 +932,8 @@ def test_replica_that_has_left_the_in_sync_set_stops_standing_for_its_empty_prim
     containers = Containers(is_synchronous=True).found()
     replica = containers.replica
     replica.kill()
-    containers.run(TIMEOUT_MS)
+    assert containers.primary.write(0, 4)
+    containers.world.run(TIMEOUT_MS)
     containers.start_empty(containers.primary)
     containers.run(3 * TIMEOUT_MS)
     replica.start()

@@ -63,8 +63,8 @@ def check_equivalence(play, *, with_states: bool = True) -> None:
         assert step == full_step
 
 
-def start_routine() -> Shard:
-    shard = Shard(sync_eligible=False)
+def start_routine(is_synchronous: bool) -> Shard:
+    shard = Shard(sync_eligible=is_synchronous)
     shard.world.run(TIMEOUT_MS)
     return shard
 
@@ -109,24 +109,26 @@ DISTURBANCES = {
 }
 
 
+@pytest.mark.parametrize("is_synchronous", [False, True])
 @pytest.mark.parametrize("name", DISTURBANCES)
-def test_states_and_effects_are_those_of_full_steps(name: str) -> None:
+def test_states_and_effects_are_those_of_full_steps(name: str, is_synchronous: bool) -> None:
     def play() -> None:
-        shard = start_routine()
+        shard = start_routine(is_synchronous)
         DISTURBANCES[name](shard)
         shard.world.run(3 * TIMEOUT_MS // 2)
 
     check_equivalence(play)
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_effects_under_random_faults_are_those_of_full_steps(seed: int) -> None:
-    check_equivalence(partial(run, seed, "3x2"), with_states=False)
+@pytest.mark.parametrize(("seed", "shape"), [(0, "3x2"), (1, "3x2"), (0, "sync-3x2")])
+def test_effects_under_random_faults_are_those_of_full_steps(seed: int, shape: str) -> None:
+    check_equivalence(partial(run, seed, shape), with_states=False)
 
 
+@pytest.mark.parametrize("is_synchronous", [False, True])
 @pytest.mark.parametrize("name", ["writes", "failover", "handover", "hostname"])
-def test_only_gossip_needs_full_steps_once_the_cluster_has_settled(name: str) -> None:
-    shard = start_routine()
+def test_only_gossip_needs_full_steps_once_the_cluster_has_settled(name: str, is_synchronous: bool) -> None:
+    shard = start_routine(is_synchronous)
     DISTURBANCES[name](shard)
     shard.world.run(4 * TIMEOUT_MS)
     before = [host.cluster.routine for host in shard.world.hosts]

@@ -223,6 +223,9 @@ DISABLED = {
         without(in_sync_set, "on_primary_status", "(core.myself.id, sync.link) in status.members", "status.members")
     ],
     "test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set": [returning(sync_queries, "_was_named_in", False)],
+    "test_new_primary_acknowledges_nothing_while_its_predecessor_is_electable": [
+        without(in_sync_set, "get_committed_offset", "sync.inheritance is not None", "False")
+    ],
     "test_promise_binds_the_voter": [returning(sync_epochs, "_may_confirm", True)],
     "test_promises_survive_a_restart": [
         without(sync_epochs, "_raise_record", "core.outbox.mark_changed(update_state=False)", "pass")

@@ -13,7 +13,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DropSilentLink
 from hashslot.cluster.failover import elections, lease, replica_migration, voting
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_waits
+from hashslot.cluster.synchronous import in_sync_set, replica_lag, sync_epochs, sync_waits
 from hashslot.gossip.members import Member
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
 from hashslot.simulation.network import NetworkFaults
@@ -226,14 +226,14 @@ def joins_under_writes(shard: Shard, find_lag_ms: Callable[[int], int]) -> int |
     return None
 
 
-@pytest.mark.parametrize("lag_ms", [250, 700])
+@pytest.mark.parametrize("lag_ms", [250, 400])
 def test_distant_replica_joins_while_clients_write(shard: Shard, lag_ms: int) -> None:
     assert joins_under_writes(shard, lambda _: lag_ms) == lag_ms
     assert shard.write(shard.primary, TIMEOUT_MS) and shard.world.are_all_replicas_in_sync()
 
 
 def test_replica_that_would_stall_every_write_does_not_join(shard: Shard) -> None:
-    assert joins_under_writes(shard, lambda _: in_sync_set.MAX_JOINING_LAG_MS + 200) is None
+    assert joins_under_writes(shard, lambda _: replica_lag.MAX_JOINING_LAG_MS + 200) is None
 
 
 def test_replica_that_is_catching_up_is_not_waited_for_until_it_is_close(shard: Shard) -> None:

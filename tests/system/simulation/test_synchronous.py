@@ -53,14 +53,26 @@ def test_replica_is_waited_for_until_a_majority_has_removed_it(shard: Shard) -> 
     assert serves(shard.replica) and shard.has_all_acknowledged(shard.replica)
 
 
+def test_new_primary_acknowledges_nothing_while_its_predecessor_is_electable(shard: Shard) -> None:
+    shard.primary.durable = True
+    shard.primary.kill()
+    shard.world.run_until(lambda: serves(shard.replica), 3 * TIMEOUT_MS)
+    shard.isolate(shard.replica)
+    assert not shard.write(shard.replica)
+    shard.primary.start()
+    shard.world.run_until(lambda: serves(shard.primary), LONG_MS)
+    assert shard.has_all_acknowledged(shard.primary)
+
+
 def test_replica_joins_only_with_the_committed_data(shard: Shard) -> None:
     cluster = shard.primary.cluster
     link = cluster.sync.counted.pop(shard.replica.id).link
     cluster.stream_end += 1  # A write that the primary has committed alone since the last tick.
-    in_sync_set.update_members(cluster)
+    cluster.data_end += 1
+    in_sync_set.update_members(cluster, shard.primary.now_ms)
     assert shard.replica.id in cluster.sync.counted and not in_sync_set.list_members(cluster)
     commits.record_ack(cluster.sync, link, cluster.stream_end)
-    in_sync_set.update_members(cluster)
+    in_sync_set.update_members(cluster, shard.primary.now_ms)
     assert in_sync_set.list_members(cluster) == ((shard.replica.id, link),)
 
 

@@ -1,0 +1,234 @@
+"""Whole synchronous nodes stay available beside slow replicas, crashes and full disks. On simulated time."""
+
+from __future__ import annotations
+
+import errno
+
+import pytest
+
+from hashslot.cluster.synchronous import in_sync_set
+from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.net.cluster_bus import bus
+from tests.support.fakes.machines import ME, B, C, D
+from tests.support.simulated.shards import PORTS, E, Shards
+
+KEY, OTHER_KEY = "b", "f"
+"""Two keys in different slots of ME."""
+TIMEOUT_MS = 15_000
+
+
+class SyncShards(Shards):
+    """A synchronous cluster whose disks can be full."""
+
+    def __init__(self, monkeypatch) -> None:
+        self.full_directories: set[str] = set()
+        write_atomically, write = bus.write_atomically, IncrementFile.write
+
+        def save(path, *args, **options):
+            if str(path.parent) in self.full_directories:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            write_atomically(path, *args, **options)
+
+        def append(file, data, *rest):
+            if str(file.path.parent.parent) in self.full_directories:
+                return 0, OSError(errno.ENOSPC, "No space left on device")
+            return write(file, data, *rest)
+
+        monkeypatch.setattr(bus, "write_atomically", save)
+        monkeypatch.setattr(IncrementFile, "write", append)
+        super().__init__(sync_eligible="yes", appendonly="yes", appendfsync="always", cluster_node_timeout=str(TIMEOUT_MS))
+        self.until(lambda: self.has_member(ME), 30_000)
+        assert self.pipeline(ME, f"SET {KEY} 1", f"SET {OTHER_KEY} 1") == [b"OK", b"OK"]
+        self.advance(2 * TIMEOUT_MS)
+
+    def has_member(self, node_id) -> bool:
+        return in_sync_set.is_settled(self.nodes[node_id].node.cluster)
+
+    def serves(self, node_id) -> bool:
+        cluster = self.nodes[node_id].node.cluster
+        return cluster.ok and cluster.sync.stage is SyncStage.ACTIVE
+
+    def kill(self, node_id) -> None:
+        self.nodes[node_id].loop.close()
+
+    def start_again(self, node_id) -> None:
+        self.nodes[node_id] = self.node(PORTS[node_id], **self.nodes[node_id].settings)
+
+    def fill_disks(self, *node_ids) -> None:
+        self.full_directories = {self.nodes[node_id].settings["dir"] for node_id in node_ids}
+
+    def time_request(self, node_id, request: str):
+        """Return the reply to `request`, and the simulated milliseconds that it has taken."""
+        began_ms = self.now_ms
+        (reply,) = self.pipeline(node_id, request)
+        return reply, self.now_ms - began_ms
+
+
+@pytest.fixture
+def shards(monkeypatch):
+    return SyncShards(monkeypatch)
+
+
+# Slow replicas --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("earlier_writes", [0, 10])
+def test_write_waits_less_than_a_second_for_a_paused_replica(shards, earlier_writes):
+    for _ in range(earlier_writes):
+        shards.pipeline(ME, f"SET {KEY} 1")
+        shards.advance(330)
+    shards.nodes[D].loop.suspend()
+    reply, waited_ms = shards.time_request(ME, f"INCR {KEY}")
+    assert reply == 2 and 500 < waited_ms <= 1000
+    shards.nodes[D].loop.resume()
+    shards.until(lambda: shards.has_member(ME), 1000)
+
+
+def test_replica_that_is_slow_again_and_again_stays_out_until_it_keeps_up(shards):
+    waits_ms = []
+    for _ in range(12):
+        shards.nodes[D].loop.suspend()
+        for pause_ms in (1500, 3000):
+            end_ms = shards.now_ms + pause_ms
+            while shards.now_ms < end_ms:
+                waits_ms.append(shards.time_request(ME, f"INCR {KEY}")[1])
+                shards.advance(150)
+            shards.nodes[D].loop.resume()
+    assert sum(wait_ms > 200 for wait_ms in waits_ms) == 3
+    shards.until(lambda: shards.has_member(ME), 30_000)
+
+
+def test_idle_primary_runs_no_full_step_for_a_write_or_a_heartbeat(shards):
+    before = [shards.nodes[node_id].node.cluster.routine for node_id in (ME, B, C, D)]
+    for _ in range(20):
+        shards.pipeline(ME, f"INCR {KEY}")
+        assert shards.pipeline(D, "READONLY", f"GET {KEY}")[1].isdigit()
+        shards.advance(300)
+    assert all(before) and before == [shards.nodes[node_id].node.cluster.routine for node_id in (ME, B, C, D)]
+
+
+# Complete copies ------------------------------------------------------------------------------------------------------
+
+
+def assert_takes_over(shards, node_id) -> None:
+    shards.until(lambda: shards.serves(node_id), 3 * TIMEOUT_MS)
+    assert shards.pipeline(node_id, f"INCR {KEY}") == [2]
+
+
+def test_replica_that_was_paused_without_a_write_takes_over(shards):
+    shards.nodes[D].loop.suspend()
+    shards.advance(2 * TIMEOUT_MS)
+    reply, waited_ms = shards.time_request(ME, "DBSIZE")
+    assert reply == 2 and waited_ms < 200
+    shards.kill(ME)
+    shards.nodes[D].loop.resume()
+    assert_takes_over(shards, D)
+
+
+def test_replica_takes_over_from_a_primary_that_crashes_again_as_soon_as_it_serves(shards):
+    shards.kill(ME)
+    shards.start_again(ME)
+    shards.until(lambda: shards.serves(ME))
+    shards.kill(ME)
+    assert_takes_over(shards, D)
+
+
+def test_former_primary_takes_over_from_a_successor_that_dies_as_soon_as_it_serves(shards):
+    shards.pipeline(D, "CLUSTER FAILOVER")
+    shards.until(lambda: shards.serves(D))
+    shards.kill(D)
+    assert_takes_over(shards, ME)
+
+
+@pytest.mark.parametrize("request_", [f"GET {KEY}", f"SET {OTHER_KEY} 2"])
+def test_dead_primary_stays_electable_until_its_successor_has_acknowledged_a_write(shards, request_):
+    shards.kill(ME)
+    shards.until(lambda: shards.serves(D))
+    shards.advance(TIMEOUT_MS)
+    reply, waited_ms = shards.time_request(D, request_)
+    assert reply in (b"1", b"OK") and waited_ms < 100
+    shards.kill(D)
+    shards.start_again(ME)
+    if request_.startswith("GET"):
+        assert_takes_over(shards, ME)
+    else:
+        shards.advance(4 * TIMEOUT_MS)
+        assert not shards.serves(ME)
+
+
+def test_first_write_after_a_planned_failover_has_two_copies(shards):
+    shards.pipeline(D, "CLUSTER FAILOVER")
+    shards.until(lambda: shards.serves(D))
+    assert shards.pipeline(D, f"SET {OTHER_KEY} 2") == [b"OK"]
+    shards.kill(D)
+    assert_takes_over(shards, ME)
+    assert shards.pipeline(ME, f"GET {OTHER_KEY}") == [b"2"]
+
+
+# Full disks -----------------------------------------------------------------------------------------------------------
+
+
+def test_primary_with_a_full_disk_hands_over_and_rejoins_when_there_is_room(shards):
+    shards.fill_disks(ME)
+    reply, waited_ms = shards.time_request(ME, f"SET {OTHER_KEY} 2")
+    assert reply.startswith("-UNCOMMITTED") and waited_ms < 2000
+    shards.until(lambda: shards.serves(D), 2000)
+    assert shards.pipeline(ME, f"GET {KEY}")[0].startswith("-MOVED")
+    assert shards.pipeline(D, f"INCR {KEY}") == [2]
+    shards.fill_disks()
+    shards.until(lambda: shards.has_member(D), 5000)
+
+
+def test_cluster_on_one_full_disk_keeps_its_roles_and_recovers_when_there_is_room(shards):
+    shards.fill_disks(ME, B, C, D, E)
+    assert shards.pipeline(ME, f"SET {OTHER_KEY} 2")[0].startswith("-UNCOMMITTED")
+    shards.advance(3 * TIMEOUT_MS)
+    assert all(map(shards.serves, (ME, B, C)))
+    assert shards.pipeline(ME, f"INCR {KEY}")[0].startswith("-MISCONF")
+    shards.fill_disks()
+    shards.advance(1500)
+    assert shards.pipeline(ME, f"INCR {KEY}") == [2]
+    shards.until(lambda: shards.has_member(ME), 5000)
+
+
+def test_voter_that_cannot_save_serves_reads_and_promises_nothing(shards):
+    assert shards.pipeline(B, "SET c 1") == [b"OK"]
+    shards.fill_disks(B, C)
+    shards.kill(D)
+    client = shards.send(ME, f"INCR {KEY}")
+    shards.advance(TIMEOUT_MS + 5000)
+    assert not client.replies
+    read, write, command = shards.pipeline(B, "GET c", "SET c 2", "CLUSTER BUMPEPOCH")
+    assert read == b"1" and write.startswith("-MISCONF") and "No space left on device" in command
+    shards.fill_disks(B)
+    shards.until(lambda: bool(client.replies), 1000)
+    assert client.replies == [2]
+
+
+def test_voter_that_cannot_save_elects_no_replica(shards):
+    shards.fill_disks(B)
+    shards.kill(ME)
+    shards.advance(2 * TIMEOUT_MS)
+    assert shards.nodes[D].node.cluster.myself.is_replica
+    shards.fill_disks()
+    assert_takes_over(shards, D)
+
+
+def test_node_that_cannot_save_its_promotion_neither_announces_nor_serves_it(shards):
+    shards.fill_disks(D)
+    assert "No space left on device" in shards.pipeline(D, "CLUSTER FAILOVER TAKEOVER")[0]
+    shards.advance(3000)
+    assert shards.serves(ME) and shards.pipeline(D, f"GET {KEY}")[0].startswith("-CLUSTERDOWN")
+    shards.fill_disks()
+    shards.advance(1500)
+    assert_takes_over(shards, D)
+
+
+def test_node_that_cannot_record_the_end_of_its_aof_acknowledges_no_write(shards):
+    shards.fill_disks(ME, D)
+    client = shards.send(ME, f"INCR {KEY}")
+    shards.advance(50)
+    assert shards.pipeline(ME, "CONFIG SET appendonly no") == [b"OK"]
+    assert client.replies[0].startswith("-UNCOMMITTED")
+    assert shards.pipeline(ME, f"INCR {KEY}")[0].startswith("-MISCONF")
