@@ -85,6 +85,8 @@ class ClusterCore:
     """nodes.conf lacks a change, because it cannot be written."""
     has_aof_error: bool = False
     """The AOF cannot be written."""
+    restored_epoch: int = 0
+    """The current epoch with which this process has started."""
     reserved_epoch: int = 0
     """The highest epoch that nodes.conf has in advance, for a manual failover. It is not sent before the election."""
 

@@ -464,6 +464,11 @@ class ClusterMachine(ClusterCore):
         self.routine = None
         restarts.on_data_loaded(self, shard)
 
+    def on_full_sync_loaded(self) -> None:
+        """Record that this replica has loaded a full sync. Its link may have closed meanwhile."""
+        self.routine = None
+        restarts.on_full_sync_loaded(self)
+
     def on_loading_done(self, sources: Collection[str]) -> None:
         """Record that the data has been loaded at startup.
 
@@ -590,9 +595,9 @@ class ClusterMachine(ClusterCore):
         status = sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
         return status if receiver.primary is self.myself else replace(status, committed=0)  # Then heartbeats repeat.
 
-    def build_copy_status(self) -> CopyStatus | None:
+    def build_copy_status(self, receiver: Member | None) -> CopyStatus | None:
         """Return the description of this node's copy for a ping. None if it imitates a server without history numbers."""
-        return None if self.myself.lacks_numbers else copies.build_status(self)
+        return None if self.myself.lacks_numbers else copies.build_status(self, receiver)
 
     def get_handover_digest(self) -> int:
         """Return a checksum with which two nodes can check that they know of the same slot handovers."""
@@ -660,6 +665,8 @@ class ClusterMachine(ClusterCore):
         if self.votes:
             voting.resolve_votes(self, sender, now_ms)
         rejoining.on_verified_ping(self, now_ms)
+        if restarts.is_loading(sender):
+            sender.loading_seen_ms = now_ms
         if restarts.is_undecided(self) and self.get_shard_name(sender) == self.shard_name:
             self.outbox.needs_state_update = True
 
@@ -686,7 +693,9 @@ class ClusterMachine(ClusterCore):
         An UPDATE reassigns slots, a vote request is granted or denied, a vote is counted, an MFSTART pauses writes for
         a manual failover, and a pub/sub message is delivered to local subscribers. Module messages are ignored.
         """
-        if isinstance(message, Update):
+        if isinstance(message, Update) and inquiry.shows_outdated_file(self, message):
+            inquiry.begin(self, now_ms)
+        elif isinstance(message, Update):
             claims.on_update(self, sender, message, link, now_ms)
         elif isinstance(message, FailoverAuthRequest):
             voting.on_vote_request(self, sender, message.header, link, now_ms)

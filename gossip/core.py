@@ -244,7 +244,7 @@ class GossipCore:
             # The receiver trusts only a link that it has opened, so no records are sent on the others.
             known_digest = link.peer_digest if link.is_inbound else None
             handovers = self.cluster.build_handover_status(receiver, known_digest, is_notice=is_notice)
-            extensions = replace(extensions, handovers=handovers, copy=self.cluster.build_copy_status())
+            extensions = replace(extensions, handovers=handovers, copy=self.cluster.build_copy_status(receiver))
         return extensions
 
     def ping_now(

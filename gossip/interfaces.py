@@ -22,7 +22,7 @@ class ClusterLayer(Protocol):
     def get_successor(self) -> NodeId | None:
         """Return the hashslot node that this restarted primary asks to take over, or None."""
 
-    def build_copy_status(self) -> CopyStatus | None:
+    def build_copy_status(self, receiver: Member | None) -> CopyStatus | None:
         """Return the description of this node's copy of its shard's data, or None if its pings have none."""
 
     def build_sync_status(self, receiver: Member) -> SyncStatus | None:

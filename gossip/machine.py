@@ -339,10 +339,12 @@ class Gossip(GossipCore):
                 self._process_header(sender, header, now_ms)
         if sender is None:
             return
-        sender.flags = sender.flags & ~SELF_REPORTED_FLAGS | int(header.flags) & SELF_REPORTED_FLAGS
-        sender.copy = message.extensions.copy
         if kind is MessageType.PONG:
             self._on_pong(sender, link, now_ms)
+        if verification.predates_own_claim(sender, header):
+            return
+        sender.flags = sender.flags & ~SELF_REPORTED_FLAGS | int(header.flags) & SELF_REPORTED_FLAGS
+        sender.copy = message.extensions.copy
         if header.primary is None and message.extensions.shard_id is not None:
             # Its shard decides whether its claim is a failover, and handover records may name it.
             self.cluster.on_verified_shard(sender, header, message.extensions.shard_id)

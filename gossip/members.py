@@ -170,6 +170,8 @@ class Member(Struct, eq=False):
     """The last sync status in its verified pings. None if it has sent none."""
     handovers: HandoverStatus | None = None
     """The last handover status in its verified pings, without the records. None if it has sent none."""
+    loading_seen_ms: int = 0
+    """When it last reported that it was loading its data."""
     copy: CopyStatus | None = None
     """The copy status in its last verified ping. None if it has not answered, or is Redis, Valkey or hashslot 0.6."""
     lacks_numbers: bool = False

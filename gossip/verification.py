@@ -126,6 +126,15 @@ def on_verified_header(gossip: GossipCore, member: Member, link: BusLink, header
         request_verification(gossip, member, now_ms)
 
 
+def predates_own_claim(sender: Member, header: BusHeader) -> bool:
+    """Return whether `header` is older than the recorded claim of `sender`: it is late, or from an old nodes.conf.
+
+    A node saves an epoch before it claims slots in it, so its current epoch is otherwise at least as high.
+    """
+    is_hashslot = bool(header.message_flags & MessageFlag.HASHSLOT)
+    return sender.owns_slots and header.current_epoch < sender.config_epoch and is_hashslot
+
+
 def has_unverified_changes(member: Member, header: BusHeader) -> bool:
     """Return whether the unverified `header` reports a change of `member` that is worth verifying.
 

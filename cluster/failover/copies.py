@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover.failover_state import DataOrigin
-from hashslot.gossip.copy_status import CopyStatus
+from hashslot.gossip.copy_status import CopyStatus, abbreviate_id
 from hashslot.gossip.members import Member
 
 _TIME_BITS = 48
@@ -61,11 +61,12 @@ def _get_own_history(core: ClusterCore) -> int:
     return core.data_history if core.has_shard_data and not follows_unnumbered_stream else 0
 
 
-def build_status(core: ClusterCore) -> CopyStatus:
-    """Return the description of this node's copy for a ping."""
+def build_status(core: ClusterCore, receiver: Member | None) -> CopyStatus:
+    """Return the description of this node's copy for a ping to `receiver`, and of the receiver's replicas."""
     copy = get_copy(core, core.myself)
     has_diverged = copy.history > 0 and copy.offset != copy.advertised_offset
-    return CopyStatus(copy.history, copy.offset if has_diverged else 0, core.history.is_fit)
+    replicas = () if receiver is None else tuple(abbreviate_id(each.id) for each in receiver.replicas if not each.is_failed)
+    return CopyStatus(copy.history, copy.offset if has_diverged else 0, core.history.is_fit, core.loading, replicas)
 
 
 def begin_history(core: ClusterCore, now_ms: int) -> None:

@@ -17,8 +17,8 @@ free:
 advertises offset 0 (`ClusterCore.advertised_offset`) and does not run until it has this shard's data.
 
 A node that has only loaded a file since it started does not run either. If it won, the failed primary would return as its
-replica and discard every write since that file. The shard waits for the primary or for an operator instead. The exception is
-a primary that is running and has named it as its successor, because it has less data still (`restarts.py`). In a
+replica and discard every write since that file. The shard waits for the primary or for an operator instead. But a copy that
+outranks an electable one is electable: that of a sibling, or of a running primary that names it (`restarts.py`). In a
 synchronous shard, membership of the in-sync set replaces these conditions.
 """
 
@@ -126,7 +126,7 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     In a synchronous shard, the replica must be in the in-sync set. Otherwise, unless an operator asks for the failover,
     it must hold its shard's data, have been up to date at some time since it started, and have been so
     recently. `cluster-replica-validity-factor` defines "recently". A factor of 0 waives the last two conditions, and so
-    does being named as a restarted primary's successor.
+    does being named as a restarted primary's successor, or outranking a sibling that meets them.
     """
     if sync_queries.get_required_epoch(core, core.myself):
         if sync_queries.is_in_sync(core, core.myself):
@@ -137,7 +137,9 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     if core.manual_failover.can_start or (is_named and core.history.synced_with is None):
         return None
     obstacle = _find_staleness(core, now_ms)
-    return None if is_named and obstacle is not FailoverObstacle.NO_DATA else obstacle
+    if obstacle in (None, FailoverObstacle.NO_DATA):
+        return obstacle
+    return None if is_named or restarts.outranks_fit_sibling(core) else obstacle
 
 
 def is_fit(core: ClusterCore, now_ms: int) -> bool:

@@ -1,6 +1,6 @@
 """Decide which copy a shard keeps after its primary has restarted.
 
-A Redis primary serves whatever it has loaded after two seconds, even nothing, and its replicas copy that. Here four
+A Redis primary serves whatever it has loaded after two seconds, even nothing, and its replicas copy that. Here five
 invariants let the best copy win:
 
 1. **Copies are ranked by history, then by offset** (`copies.py`).
@@ -12,6 +12,8 @@ invariants let the best copy win:
 4. **There is one clock, the primary's.** It starts again whenever no election could succeed. A successor has one turn of
    `max_wait_ms`. `_should_wait_for_absent` says for how long a silent node is awaited, and `is_retrying_absent` ends that
    wait with a new connection attempt.
+5. **Unknown is not empty.** A node that is loading has no final copy yet, and is waited for. So is a replica that a majority
+   knows and this primary's nodes.conf lacks.
 
 `challenges.py` protects the replicas of primaries that make no such decision, and `succession.py` has the winner's wait.
 """
@@ -23,6 +25,7 @@ from hashslot.cluster.events import Level
 from hashslot.cluster.failover import copies, lease
 from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin
 from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip.copy_status import abbreviate_id
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import NOFAILOVER, Member
 from hashslot.gossip.messages import BusHeader, MessageFlag
@@ -50,8 +53,9 @@ def has_recovering_flag(member: Member) -> bool:
 
 
 def is_loading(member: Member) -> bool:
-    """Return whether the replica `member` is reachable and reports that it is still loading its data file."""
-    return has_recovering_flag(member) and not member.is_down
+    """Return whether `member` is reachable, and reports that it is still loading a file or a full sync."""
+    has_flag = member.is_replica and has_recovering_flag(member)
+    return (has_flag or (member.copy is not None and member.copy.is_loading)) and not member.is_down
 
 
 # The primary's view of its shard ---------------------------------------------------------------------------------------
@@ -66,6 +70,14 @@ def on_data_lost(core: ClusterCore) -> None:
     if may_lead:
         on_files_incomplete(core)
     core.outbox.mark_changed()
+
+
+def on_data_from_other_shard(core: ClusterCore) -> None:
+    """Record that this node, which has lost data, has only that of another shard, and so no copy of its own."""
+    if core.myself.is_replica:
+        core.history.set_origin(DataOrigin.FOREIGN)
+    else:
+        core.history.is_partial = False  # See `ClusterCore.has_outdated_files`.
 
 
 def on_files_incomplete(core: ClusterCore) -> None:
@@ -115,10 +127,30 @@ def _list_ahead(core: ClusterCore) -> list[Member]:
 
 
 def list_awaited_nodes(core: ClusterCore) -> list[Member]:
-    """Return the nodes that keep this primary undecided, because they have a better copy or have not answered."""
+    """Return the nodes that keep this primary undecided, because their copy is better or is not known yet."""
     if not is_undecided(core):
         return []
-    return [node for node in _list_candidates(core) if not node.has_answered] + _list_ahead(core)
+    unknown = [node for node in _list_candidates(core) if not node.has_answered] + _list_loading(core)
+    return unknown + [node for node in _list_ahead(core) if node not in unknown]
+
+
+def _list_loading(core: ClusterCore) -> list[Member]:
+    """Return the candidates whose copy is not final. An in-sync set protects the writes without them."""
+    return [] if _is_protected_by_in_sync_set(core) else [node for node in _list_candidates(core) if is_loading(node)]
+
+
+def _has_unknown_replica(core: ClusterCore) -> bool:
+    """Return whether this primary has yet to hear from a replica that only other nodes know of."""
+    members = list(core.gossip.members.others())
+    known = {abbreviate_id(each.id) for each in members if each.has_answered or each.primary is core.myself}
+    statuses = [member.copy for member in members if member.copy is not None and not member.is_down]
+    return not all(known.issuperset(status.receivers_replicas) for status in statuses)
+
+
+def _has_answers_of_majority(core: ClusterCore) -> bool:
+    """Return whether a majority of the voters has answered this node since its start, and is still reachable."""
+    answers = sum(voter is core.myself or (voter.has_answered and not voter.is_down) for voter in core.list_voters())
+    return answers >= quorum(core.voter_count)
 
 
 # The decision ---------------------------------------------------------------------------------------------------------
@@ -148,13 +180,16 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int, *, has_coverage: boo
     absent = [node for node in _list_candidates(core) if not node.has_answered]
     absent += [node for node in hopeful if not _is_present(node) and (best is None or copies.is_ahead(core, node, best))]
     is_waiting = _should_wait_for_absent(core, absent, best, now_ms)
+    is_recent = now_ms - recovery.since_ms <= max_wait_ms(core.settings.node_timeout_ms)
+    is_waiting = is_waiting or bool(_list_loading(core)) or (is_recent and _has_unknown_replica(core))
     is_estimate = best is not None and is_loading(best)  # Withdrawing a mistaken name would cost a whole lease.
     successor = None if is_waiting or is_estimate else best
     if successor is not None and successor.id != recovery.successor and is_retrying_absent(core):
         successor = None
     _name_successor(core, successor, now_ms)
     is_outside_set = recovery.lacks_data and not sync_queries.is_in_sync(core, core.myself)
-    return is_waiting or best is not None or now_ms < recovery.named_until_ms or is_outside_set
+    has_successor = best is not None or now_ms < recovery.named_until_ms
+    return is_waiting or has_successor or is_outside_set or not _has_answers_of_majority(core)
 
 
 def _is_present(node: Member) -> bool:
@@ -177,8 +212,7 @@ def _advance_clock(core: ClusterCore, now_ms: int) -> None:
     timeout_ms = core.settings.node_timeout_ms
     was_suspended = now_ms - recovery.checked_ms > max(timeout_ms, _SUSPENSION_MIN_MS)
     recovery.checked_ms = now_ms
-    answers = sum(voter is core.myself or (voter.has_answered and not voter.is_down) for voter in core.list_voters())
-    if core.loading or was_suspended or answers < quorum(core.voter_count):
+    if core.loading or was_suspended or not _has_answers_of_majority(core):
         recovery.since_ms = now_ms
         recovery.turn_since_ms = now_ms
         recovery.passed_over.clear()
@@ -360,6 +394,25 @@ def on_data_loaded(core: ClusterCore, shard: str) -> None:
     if core.myself.is_replica and not is_own_shard:
         core.history.set_origin(DataOrigin.FOREIGN)
     core.history.shard = core.shard_primary(core.myself).shard_id if is_own_shard else None
+
+
+def on_full_sync_loaded(core: ClusterCore) -> None:
+    """Record that this replica's data is now a copy of its primary's, even if no stream follows."""
+    history = core.history
+    if (primary := core.myself.primary) is not None:
+        history.shard = primary.shard_id
+        history.shared_end = None
+        if history.origin is DataOrigin.FOREIGN:
+            history.set_origin(DataOrigin.LIVE)
+
+
+def outranks_fit_sibling(core: ClusterCore) -> bool:
+    """Return whether this replica has a better copy than a running sibling that an ordinary failover would elect."""
+    primary = core.myself.primary
+    if primary is None or not can_stand(core):
+        return False
+    siblings = [node for node in primary.replicas if _is_fit(node) and not node.is_down and not node.flags & NOFAILOVER]
+    return any(copies.is_ahead(core, core.myself, sibling) for sibling in siblings)
 
 
 def on_stream_started(core: ClusterCore) -> None:

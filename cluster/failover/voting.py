@@ -444,12 +444,15 @@ def _stale_claim_reason(core: ClusterCore, candidate: Member, header: BusHeader)
 def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Member, now_ms: int) -> str:
     """Return a reason to deny `candidate` a vote if another live replica of `primary` has more data, and otherwise "".
 
-    The better replica may never win, so it counts only for `grace_period_ms` after `primary` has failed. If `primary` has
-    not failed but restarted with less data, it counts for that long after its own last request for votes.
+    The better replica may never win, so it counts only for `grace_period_ms` after `primary` has failed and the
+    replica has loaded its data. If `primary` has not failed but restarted with less data, it counts for that long after its
+    own last request for votes.
     """
     timeout_ms = core.settings.node_timeout_ms
     for sibling in primary.replicas:
         since_ms = primary.fail_since_ms if primary.is_failed else sibling.vote_requested_ms
+        if primary.is_failed and not sync_queries.get_required_epoch(core, primary):
+            since_ms = max(since_ms, sibling.loading_seen_ms)
         if not since_ms or now_ms - since_ms >= grace_period_ms(timeout_ms):
             continue
         is_live = not sibling.flags & (FAIL | PFAIL | NOFAILOVER) and now_ms - sibling.data_received_ms <= timeout_ms

@@ -96,7 +96,10 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
     has lost the slots before the PONG can renew its lease.
 
     A `sender` that is down may have missed a failover, so it also gets the claim of a random primary that it cannot reach.
+    One that has forgotten its own claim gets that first (`inquiry.shows_outdated_file`).
     """
+    if verification.predates_own_claim(sender, header):
+        _send_update(core, sender, sender, core.slotmap.bits(sender.id), link)
     if differs_from_slot_map(core, sender, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
     if core.ok and not header.cluster_ok and not sender.lacks_numbers:

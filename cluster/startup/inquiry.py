@@ -20,27 +20,33 @@ If all planned members are blank, a caller whose shard has slots is a *survivor*
 new. All planned members must reach the same verdict, although not all may have been called. So a node that knows of a
 survivor passes its nodes.conf on and founds no cluster. It acts on that file once all the others know of a survivor too,
 unless one of them has already founded the cluster.
+
+A nodes.conf that is older than the cluster's record of its node, as in a restored directory, is no better than a plan. Such
+a node begins an inquiry as soon as another member shows it that record.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from hashslot.cluster import roles
+from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, InquiryEnded, Level
-from hashslot.cluster.failover.failover_state import DataHistory
+from hashslot.cluster.failover import restarts
+from hashslot.cluster.failover.failover_state import DataHistory, RestartRecovery
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.startup import rebuilding, restoring, saving
 from hashslot.cluster.startup.inquiry_state import InquiryAnswer
 from hashslot.cluster.startup.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.startup.rebuilding import MemberReport, NodeOrigin
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState
+from hashslot.cluster.synchronous.sync_state import SyncState
+from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, ShardId, random_id
 from hashslot.gossip.inquiry_status import InquiryStatus
 from hashslot.gossip.members import FAIL, NOADDR, PFAIL, PRIMARY, Member
-from hashslot.gossip.messages import NO_SLOTS, BusHeader, NodeFlag
+from hashslot.gossip.messages import NO_SLOTS, BusHeader, NodeFlag, Update
 
 _CALLERS_MAX = 1000
 _LISTEN_MS = 300
@@ -54,6 +60,35 @@ def require_ended(core: ClusterCore) -> None:
             "ERR This node has started without its nodes.conf, and waits for the other members to say what its role is. "
             "Start them, or run `hashslot cluster check`"
         )
+
+
+def shows_outdated_file(core: ClusterCore, update: Update) -> bool:
+    """Return whether a trusted `update` shows that this node has claimed slots in an epoch which its nodes.conf lacks."""
+    myself = core.myself
+    has_forgotten = update.config_epoch > max(core.restored_epoch, myself.config_epoch)
+    return update.node == myself.id and has_forgotten and epochs.is_plausible(core, update.config_epoch)
+
+
+def begin(core: ClusterCore, now_ms: int) -> None:
+    """Stop relying on this node's outdated nodes.conf, and ask the members for its role."""
+    core.outbox.log(Level.WARNING, "This node's nodes.conf is older than the cluster's record of it, as after a restore.")
+    core.inquiry.data_shard = core.data_shard_name
+    if core.myself.is_replica:
+        roles.become_primary(core)
+    core.must_announce_role = False
+    core.history = DataHistory()
+    core.recovery = RestartRecovery()
+    core.sync = SyncState(is_in_use=core.sync.is_in_use, storage=core.sync.storage)
+    core.voters = VoterState()
+    core.slotmap.close_all_slots()
+    core.slotmap.imports.clear()
+    core.ok = core.is_confirmed = False
+    core.refresh_slot_tables()
+    restoring.draw_inquiry_token(core)
+    for link in list(core.gossip.links.values()):
+        core.gossip.drop_link(link)
+    core.started_ms = now_ms
+    core.outbox.mark_changed()
 
 
 def build_answer(core: ClusterCore, asker: NodeId) -> InquiryStatus:
@@ -252,6 +287,8 @@ def _take_known_role(core: ClusterCore, now_ms: int) -> None:
     core.myself.shard_id = own.shard_id or core.myself.shard_id
     core.started_ms = now_ms
     restoring.restore_state(core, state, own, now_ms)
+    if core.inquiry.data_shard not in ("", core.shard_name):
+        restarts.on_data_from_other_shard(core)
     core.sync.storage = storage
     core.sync.is_loaded = True  # The node holds no sync epoch that would have to be checked against its files.
     core.outbox.log(Level.WARNING, "This member has lost its nodes.conf, and has taken its role from the other members.")

@@ -33,3 +33,5 @@ class Inquiry(Struct):
     """See `InquiryStatus.founders`."""
     survivor_conf: bytes = b""
     """See `InquiryStatus.survivor_conf`."""
+    data_shard: str = ""
+    """If nodes.conf is outdated: the shard of the data that goes with it."""

@@ -46,7 +46,7 @@ def restore_state(core: ClusterCore, saved: SavedState, own: SavedNode, now_ms: 
         if primary in core.members:
             voting.restore_vote(core, core.members[primary], vote, now_ms)
     core.current_epoch = saved.current_epoch
-    core.current_epoch = epochs.max_known_epoch(core)
+    core.current_epoch = core.restored_epoch = epochs.max_known_epoch(core)
     core.last_vote_epoch = saved.last_vote_epoch
     core.catalog_stamp = saved.catalog_stamp
     core.custody = saved.custody
@@ -78,7 +78,7 @@ def restore_sync(core: ClusterCore, saved: SavedState, now_ms: int) -> None:
     if saved.storage == PARTIAL_STORAGE:
         restarts.on_data_lost(core)
     if saved.storage == UNKNOWN_STORAGE:
-        core.gossip.inquiry_token = 1 + int(core.random.random() * _INQUIRY_TOKENS)
+        draw_inquiry_token(core)
     if saved.sync is not None:
         sync.held = saved.sync.held
         sync.won = saved.sync.won
@@ -93,6 +93,11 @@ def restore_sync(core: ClusterCore, saved: SavedState, now_ms: int) -> None:
         voter_list.refresh(core)
         if core.myself.is_primary and sync_queries.needs_confirmation(core):
             sync.stage = SyncStage.PENDING  # No replica may copy from it before it has passed the fence.
+
+
+def draw_inquiry_token(core: ClusterCore) -> None:
+    """Make this node only ask the members for its role (`inquiry.py`)."""
+    core.gossip.inquiry_token = 1 + int(core.random.random() * _INQUIRY_TOKENS)
 
 
 def restore_node(core: ClusterCore, node: SavedNode, now_ms: int) -> None:

@@ -463,6 +463,8 @@ class Node:
 
     def _on_full_sync_loaded(self, records: RecordLoader) -> None:
         """Update the slot migrations after a full sync has loaded `records`, and schedule a retry of blocked clients."""
+        if self.cluster is not None:
+            self.cluster.on_full_sync_loaded()
         self.migrations.on_full_sync_loaded(records)
         self.io.call_later(0, self.blocking.retry_all)
 

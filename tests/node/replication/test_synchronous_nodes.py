@@ -11,7 +11,7 @@ from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.net.cluster_bus import bus
 from tests.support.fakes.machines import ME, B, C, D
-from tests.support.simulated.shards import PORTS, E, Shards
+from tests.support.simulated.shards import E, Shards
 
 KEY, OTHER_KEY = "b", "f"
 """Two keys in different slots of ME."""
@@ -48,12 +48,6 @@ class SyncShards(Shards):
     def serves(self, node_id) -> bool:
         cluster = self.nodes[node_id].node.cluster
         return cluster.ok and cluster.sync.stage is SyncStage.ACTIVE
-
-    def kill(self, node_id) -> None:
-        self.nodes[node_id].loop.close()
-
-    def start_again(self, node_id) -> None:
-        self.nodes[node_id] = self.node(PORTS[node_id], **self.nodes[node_id].settings)
 
     def fill_disks(self, *node_ids) -> None:
         self.full_directories = {self.nodes[node_id].settings["dir"] for node_id in node_ids}

@@ -70,6 +70,15 @@ class Shards(World):
             (directory / "nodes.conf").write_bytes(format_nodes_conf(state))
             self.nodes[own.id] = self.node(PORTS[own.id], dir=str(directory), **settings)
 
+    def kill(self, *node_ids: NodeId) -> None:
+        for node_id in node_ids:
+            self.nodes[node_id].loop.close()
+
+    def start_again(self, *node_ids: NodeId) -> None:
+        """Start each node with its `settings`, after killing it if it runs, and wait until it has loaded its files."""
+        for node_id in node_ids:
+            self.nodes[node_id] = self.node(PORTS[node_id], **self.nodes[node_id].settings)
+
     def make_unreachable(self, node_id: NodeId) -> None:
         """Break the connections to the node's client port, and refuse new ones until `network.unreachable` is cleared."""
         self.network.unreachable.add(PORTS[node_id])

@@ -6,6 +6,7 @@ import shutil
 import signal
 from collections.abc import Sequence
 from contextlib import ExitStack
+from pathlib import Path
 from random import Random
 
 from click.testing import CliRunner
@@ -14,6 +15,7 @@ from deploy.image import members, network
 from hashslot.cli.aof import aof as aof_command
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.aof_files import list_aof_files
+from tests.support.fakes.disk_model import write_files
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.platform import SimulatedPlatform
@@ -38,6 +40,8 @@ class Deployment:
         self.damaged: list[Host] = []
         """The hosts that have lost any data or their membership in this round."""
         self._without_copy: set[Host] = set()
+        self.old_copies: dict[Host, dict[Path, bytes]] = {}
+        """The snapshots of directories that the cluster can tell from the current ones."""
         self._partitions = ExitStack()
         self._founders = [world.create_host() for _ in range(world.features.shards * (1 + world.features.replicas))]
         addresses = platform.network.names
@@ -49,6 +53,8 @@ class Deployment:
     def begin_round(self, promises: RoundPromises) -> None:
         self.promises = promises
         self.damaged.clear()
+        self.old_copies.clear()
+        self._platform.load_delays_s.clear()
 
     def list_stopped(self) -> list[Host]:
         """Return the members that can be started."""
@@ -180,6 +186,24 @@ class Deployment:
         with self._platform.edit_files(host):
             shutil.rmtree(host.directory)
             host.directory.mkdir()
+
+    def copy_directory(self, host: Host) -> dict[Path, bytes]:
+        """Return a snapshot of the directory of `host`, as a file system can take it while the node runs."""
+        self._world.note(f"copy the directory of {host.name}")
+        files = [path for path in host.directory.rglob("*") if path.is_file()]
+        return {path.relative_to(host.directory): path.read_bytes() for path in files}
+
+    def restore_directories(self) -> bool:
+        """Kill each node that has an old copy of its directory, and bring that back."""
+        hosts = [host for host in self.old_copies if host.is_member]
+        for host in hosts:
+            self.stop([host])
+            self._world.note(f"restore the directory of {host.name}")
+            self._destroy_copy(host)
+            with self._platform.edit_files(host):
+                shutil.rmtree(host.directory)
+                write_files(host.directory, self.old_copies.pop(host))
+        return bool(hosts)
 
     def damage_and_repair_aof(self, host: Host, random: Random) -> bool:
         """Kill the node of `host`, damage a request in its AOF, and run `aof check --fix`. Return False if it has none."""

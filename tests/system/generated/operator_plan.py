@@ -13,7 +13,7 @@ OUTAGES = {
     "partition_primary": 1,
 }  # fmt: skip
 LOSSES = {"wipe_directory": 4, "repair_aof": 4, "lose_node": 2, "lose_shards": 1}
-STARTS = {"start_all_nodes": 1, "start_all_but_one_node": 2}
+STARTS = {"start_all_nodes": 1, "start_all_nodes_slowly": 1, "start_all_but_one_node": 2}
 CHANGES = {
     "add_primary": 1, "add_replica": 1, "replace_primaries": 1, "remove_shard": 1, "turn_mode_off": 2, "turn_mode_on": 2,
     "raise_and_lower_timeouts": 2, "forget_absent_nodes": 2, "wait_for_failover": 3, "add_whole_shard": 1,
@@ -23,6 +23,13 @@ _RESTARTS = {"kill_all_nodes": 1, "shut_down_all_nodes": 1}
 ROUNDS: dict[str, tuple[str | dict[str, int], ...]] = {
     "anything": (OUTAGES, CHANGES, LOSSES, STARTS, CHANGES, OUTAGES),
     "damage": (OUTAGES, LOSSES, STARTS),
+    "damaged successor": ("kill_primary", "wait_for_failover", "repair_aof_of_successor", "start_all_nodes_slowly"),
+    "restore": (
+        {"copy_and_promote_replica": 2, "copy_primary_and_add_replica": 1},
+        _RESTARTS | {"kill_shard": 1},
+        "restore_directories",
+        {"start_all_nodes": 1, "start_all_nodes_slowly": 1},
+    ),
     "disaster": (OUTAGES, "lose_shards", STARTS),
     "growth": (
         {"add_primary": 3, "add_replica": 1, "remove_shard": 1, "add_whole_shard": 1, "remove_whole_shard": 1},

@@ -198,6 +198,35 @@ class OperatorSteps:
                 self._deployment.lose(host)
         return True
 
+    def repair_aof_of_successor(self) -> bool:
+        """Kill the replica that has replaced the primary of the round's shard, and shorten its AOF."""
+        successors = [host for host in self._focus[1:] if host in self._list_owners() and len(self._list_intact()) > 1]
+        return any(self._deployment.damage_and_repair_aof(host, self._random) for host in successors)
+
+    def copy_and_promote_replica(self) -> bool:
+        """Copy the directory of a replica, and then let it take over."""
+        for host in self._choose([host for host in self._focus[1:] if host in self._deployment.list_reachable()]):
+            copy = self._deployment.copy_directory(host)
+            if self._try_tool("failover", host) and self._wait_for_service(self._focus_key, [host], 2):
+                self._deployment.old_copies[host] = copy
+                return True
+        return False
+
+    def copy_primary_and_add_replica(self) -> bool:
+        """Copy the directory of the primary of the round's shard, and then give it another replica."""
+        primary = self._focus[0]
+        if primary not in self._list_owners():
+            return False
+        copy = self._deployment.copy_directory(primary)
+        if self._add_node({}, "--replica-of", primary) is None:
+            return False
+        self._deployment.old_copies[primary] = copy
+        self._record_shards()
+        return True
+
+    def restore_directories(self) -> bool:
+        return self._deployment.restore_directories()
+
     # Starts -----------------------------------------------------------------------------------------------------------
 
     def _start(self, hosts: list[Host]) -> bool:
@@ -207,6 +236,13 @@ class OperatorSteps:
 
     def start_all_nodes(self) -> bool:
         return self._start(self._deployment.list_stopped())
+
+    def start_all_nodes_slowly(self) -> bool:
+        """Start the stopped nodes. Those that have their files need several node timeouts to load them."""
+        for host in self._deployment.list_stopped():
+            if host not in self._deployment.damaged:
+                self._world.platform.load_delays_s[host] = self._random.choice((1, 4, 4)) * self._world.node_timeout_s
+        return self.start_all_nodes()
 
     def start_all_but_one_node(self) -> bool:
         """Start the stopped nodes, except for one that has its files."""

@@ -35,6 +35,7 @@ from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.startup import inquiry, restoring
 from hashslot.cluster.synchronous import in_sync_set, shard_answers, slot_targets, sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list, voter_rounds
+from hashslot.gossip import verification
 from hashslot.gossip.machine import Gossip
 from tests.support.checked_world import CheckedWorld
 from tests.support.disabling import returning, unchecked, without
@@ -88,7 +89,10 @@ DISABLED = {
     "test_vote_binds_until_its_restarted_candidate_has_given_up_that_election": [
         without(voting, "record_lost_election", "header.current_epoch >= vote.epoch", "True")
     ],
-    "test_restarted_primary_keeps_the_delay_while_its_replica_loads": [returning(rejoining, "_can_revalidate", True)],
+    "test_restarted_primary_keeps_the_delay_while_its_replica_loads": [
+        returning(rejoining, "_can_revalidate", True),
+        returning(restarts, "_list_loading", []),
+    ],
     "test_restarted_primary_yields_to_a_replica_whose_offset_still_rises": [
         returning(rejoining, "_advance_second_round", True)
     ],
@@ -333,7 +337,8 @@ DISABLED = {
         without(restarts, "_list_candidates", "core.gossip.members.others()", "core.myself.replicas")
     ],
     "test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_loading": [
-        returning(restarts, "refuses_replica", False)
+        returning(restarts, "refuses_replica", False),
+        returning(restarts, "_list_loading", []),
     ],
     "test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway": [
         without(restarts, "should_wait_for_replica", "if not has_coverage:", "if False:")
@@ -349,7 +354,7 @@ DISABLED = {
         without(restarts, "is_named", "now_ms < primary.acked_ping_ms + primary.lease_ms", "True")
     ],
     "test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent": [
-        without(restarts, "_advance_clock", "answers < quorum(core.voter_count)", "False")
+        without(restarts, "_advance_clock", "not _has_answers_of_majority(core)", "False")
     ],
     "test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first": [
         returning(restarts, "_should_wait_for_absent", False)
@@ -373,7 +378,10 @@ DISABLED = {
     "test_planned_members_reach_one_verdict_whenever_a_survivor_calls": [
         without(inquiry, "_end_after_all_answers", "answer.may_found", "False")
     ],
-    "test_empty_node_does_not_take_its_role_from_one_outdated_member": [returning(inquiry, "_are_answers_current", True)],
+    "test_empty_node_does_not_take_its_role_from_one_outdated_member": [
+        returning(inquiry, "_are_answers_current", True),
+        returning(verification, "predates_own_claim", False),
+    ],
     "test_no_slot_moves_to_a_shard_that_would_not_keep_the_promise": [
         returning(slot_targets, "require_equal_promise", None)
     ],
