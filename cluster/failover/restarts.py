@@ -189,7 +189,8 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int, *, has_coverage: boo
     _name_successor(core, successor, now_ms)
     is_outside_set = recovery.lacks_data and not sync_queries.is_in_sync(core, core.myself)
     has_successor = best is not None or now_ms < recovery.named_until_ms
-    return is_waiting or has_successor or is_outside_set or not _has_answers_of_majority(core)
+    may_lack_members = not _list_candidates(core) and not _has_answers_of_majority(core)  # A replica would name them.
+    return is_waiting or has_successor or is_outside_set or may_lack_members
 
 
 def _is_present(node: Member) -> bool:

@@ -338,7 +338,7 @@ DISABLED = {
     ],
     "test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_loading": [
         returning(restarts, "refuses_replica", False),
-        returning(restarts, "_list_loading", []),
+        returning(restarts, "is_loading", False),
     ],
     "test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway": [
         without(restarts, "should_wait_for_replica", "if not has_coverage:", "if False:")
@@ -348,7 +348,7 @@ DISABLED = {
     ],
     "test_replica_that_has_lost_its_data_since_its_report_is_not_named": [returning(restarts, "_is_present", True)],
     "test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age": [
-        without(elections, "find_data_obstacle", "is_named and obstacle", "False and obstacle")
+        without(elections, "find_data_obstacle", "if is_named or", "if")
     ],
     "test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting": [
         without(restarts, "is_named", "now_ms < primary.acked_ping_ms + primary.lease_ms", "True")
@@ -381,6 +381,7 @@ DISABLED = {
     "test_empty_node_does_not_take_its_role_from_one_outdated_member": [
         returning(inquiry, "_are_answers_current", True),
         returning(verification, "predates_own_claim", False),
+        returning(inquiry, "shows_outdated_file", False),
     ],
     "test_no_slot_moves_to_a_shard_that_would_not_keep_the_promise": [
         returning(slot_targets, "require_equal_promise", None)
