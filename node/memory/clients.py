@@ -68,7 +68,8 @@ def count_condemned_bytes(core: NodeCore, clients: Iterable[Client]) -> int:
 def evict_clients(core: NodeCore, census: ClientCensus) -> None:
     """Close the clients that use the most memory until the total of all clients is below `maxmemory-clients`.
 
-    Replicas, the primary and clients with CLIENT NO-EVICT are never closed.
+    Replicas, the primary and clients with CLIENT NO-EVICT are never closed. Clients that are closing do not count, because
+    their memory is about to be freed.
     """
     limit = get_client_memory_limit(core)
     if not limit:
@@ -79,13 +80,13 @@ def evict_clients(core: NodeCore, census: ClientCensus) -> None:
     sizes = {
         client: estimate_client_memory(client)
         for client in core.clients.values()
-        if not (client.is_replica or client.is_primary)
+        if not (client.is_replica or client.is_primary or client.closing)
     }
     total = sum(sizes.values())
     if total < limit:
         return
     for client in sorted(sizes, key=lambda candidate: sizes[candidate].bit_length(), reverse=True):
-        if client.no_evict or client.closing:
+        if client.no_evict:
             continue
         _evict_client(core, client, sizes[client])
         total -= sizes[client]

@@ -202,6 +202,17 @@ def test_blocked_watched_and_subscribed_names_count_as_client_memory() -> None:
         assert estimate_client_memory(client) == before or request[0] != b"BLPOP"
 
 
+def test_idle_clients_stay_while_evicted_ones_are_still_closing() -> None:
+    redis = Harness(settings={"maxmemory-clients": "20mb"})
+    idle, slow = [redis.connect() for _ in range(20)], [redis.connect() for _ in range(60)]
+    for client in slow:
+        client.output_bytes = 9_000_000
+        client.close = lambda: None
+    for _ in range(2):
+        evict_clients(redis.node.core, redis.node.census)
+        assert (sum(client.closing for client in idle), sum(client.closing for client in slow)) == (0, 58)
+
+
 def test_clients_over_maxmemory_clients_are_closed() -> None:
     redis = Harness(settings={"maxmemory-clients": "1mb"})
     closed: list[int] = []
