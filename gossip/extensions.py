@@ -12,6 +12,7 @@ from struct import Struct
 from hashslot.gossip.copy_status import CopyStatus, decode_copy_status, encode_copy_status
 from hashslot.gossip.fields import (
     CodecError,
+    clean_nodename,
     decode_id,
     encode_id,
     expect_length,
@@ -71,9 +72,9 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     unknown: list[tuple[int, bytes]] = []
     for kind, data in _split_extensions(frame, count):
         if kind == ExtensionType.HOSTNAME:
-            hostname = _decode_name(data, is_hostname)
+            hostname = _decode_hostname(data)
         elif kind == ExtensionType.HUMAN_NODENAME:
-            human_nodename = _decode_name(data, is_human_nodename)
+            human_nodename = clean_nodename(data.partition(b"\0")[0]) or None
         elif kind == ExtensionType.FORGOTTEN_NODE:
             forgotten.append(_decode_forgotten_node(data))
         elif kind == ExtensionType.SHARD_ID:
@@ -139,18 +140,10 @@ def _is_port(data: bytes) -> bool:
     return len(data) == _PORT.size and not any(data[2:])
 
 
-def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
-    """Decode a NUL-terminated name, or return None if it is empty.
-
-    Raises: CodecError if the terminator is missing or `is_valid` rejects the name.
-    """
-    raw, end, _ = data.partition(b"\0")
-    if not end:
-        raise CodecError("a name extension is not terminated")
-    name = raw.decode("latin-1")
-    if not is_valid(name):
-        raise CodecError("a name extension contains invalid characters")
-    return name or None
+def _decode_hostname(data: bytes) -> str | None:
+    """Decode a NUL-padded hostname. Return None if it is empty or invalid, because the rest of the message still counts."""
+    name = data.partition(b"\0")[0].decode("latin-1")
+    return name if name and is_hostname(name) else None
 
 
 @lru_cache(maxsize=1024)
@@ -204,7 +197,7 @@ def _encode_name(kind: ExtensionType, name: str, is_valid: Callable[[str], bool]
     """
     if not is_valid(name):
         raise CodecError(f"{name!r} cannot be announced as a name")
-    return _encode_extension(kind, name.encode("ascii") + b"\0")
+    return _encode_extension(kind, name.encode() + b"\0")
 
 
 def _encode_client_address(address: ClientAddress) -> Iterator[bytes]:

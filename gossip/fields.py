@@ -19,8 +19,7 @@ _StatusT = TypeVar("_StatusT")
 # Addresses and names are written to nodes.conf unquoted, where space, comma, '=' and newline are separators.
 _IP = re.compile(r"[0-9A-Za-z.:_%\-]*")
 _HOSTNAME = re.compile(r"[0-9A-Za-z.\-]*")
-_NODENAME = re.compile(r"[!-~]*")
-_NODENAME_BANNED = frozenset(",=\"'\\")
+_NODENAME_BANNED = frozenset(" ,=\"'\\")
 
 
 class CodecError(ValueError):
@@ -99,12 +98,19 @@ def is_hostname(text: str) -> bool:
     return len(text) <= _MAX_NAME_BYTES and _HOSTNAME.fullmatch(text) is not None
 
 
-def is_human_nodename(text: str) -> bool:
-    """Return whether `text` may be announced as a human-readable node name.
+def clean_nodename(raw: bytes) -> str:
+    """Return the part of the human-readable node name `raw` that the bus, nodes.conf and the log can all hold.
 
-    That is at most 255 printable ASCII characters, excluding the separators and quotes of nodes.conf.
+    That is the printable UTF-8 in its first 255 bytes, without the separators and quotes of nodes.conf. Redis and Valkey
+    accept more, and a label is no reason to refuse a setting, a message or a file.
     """
-    return len(text) <= _MAX_NAME_BYTES and _NODENAME.fullmatch(text) is not None and not _NODENAME_BANNED & set(text)
+    text = raw[:_MAX_NAME_BYTES].decode("utf-8", "ignore")
+    return "".join(letter for letter in text if letter.isprintable() and letter not in _NODENAME_BANNED)
+
+
+def is_human_nodename(text: str) -> bool:
+    """Return whether `text` may be announced as a human-readable node name, as any result of `clean_nodename` may."""
+    return clean_nodename(text.encode("utf-8", "ignore")) == text
 
 
 def expect_length(frame: bytes, expected: int) -> None:

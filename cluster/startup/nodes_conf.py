@@ -21,7 +21,7 @@ from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bits_to_ranges, format_range, ranges_to_bitmap
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState, SavedSync, SavedVote
 from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
-from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
+from hashslot.gossip.fields import clean_nodename, is_hostname, is_ip, is_ip_of_version
 from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.members import HANDSHAKE, MYSELF
@@ -32,6 +32,8 @@ _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFla
 _NUMBER = re.compile(r"[0-9]{1,20}", re.ASCII)
 _SLOTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", re.ASCII)
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
+_LABEL = re.compile(rb",(?:nodename|availability-zone)=[^\0- ,]*")
+"""The auxiliary fields whose values need not be ASCII."""
 _HANDOVERS = "handovers"
 _PENDING = "pendingHandovers"
 _IMPORTS = "mirrored"
@@ -90,7 +92,7 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
     lines.append(
         f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}{_format_extra_vars(state)}\n"
     )
-    return "\n".join(lines).encode("ascii")
+    return "\n".join(lines).encode()
 
 
 def _format_extra_vars(state: SavedState) -> str:
@@ -297,14 +299,14 @@ def is_complete(data: bytes) -> bool:
 def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
     """Yield the number and text of each line that is not blank.
 
-    Raises: NodesConfError if a line contains anything but printable ASCII.
+    Raises: NodesConfError if a line contains anything but printable ASCII outside its labels.
     """
     lines = data.split(b"\n")
     for number, raw in enumerate(lines, 1):
         line = raw.removesuffix(b"\r")
-        if any(byte < 0x20 or byte > 0x7E for byte in line):
+        if any(byte < 0x20 or byte > 0x7E for byte in _LABEL.sub(b"", line)):
             raise NodesConfError(number, "contains bytes that are not printable ASCII")
-        text = line.decode("ascii").strip()
+        text = line.decode("ascii", "surrogateescape").strip()
         if text:
             yield number, text
 
@@ -467,7 +469,7 @@ def _parse_node(parsed: _ParsedNodesConf, line: int, fields: list[str]) -> None:
         address=address,
         flags=flags,
         hostname=hostname,
-        human_nodename=aux.get("nodename") or None,
+        human_nodename=clean_nodename(aux.get("nodename", "").encode("ascii", "surrogateescape")) or None,
         shard_id=ShardId(_parse_id(aux["shard-id"], "the shard id")) if "shard-id" in aux else None,
         client_address=ClientAddress(
             _parse_client_ip(aux, "client-ipv4", 4),
@@ -544,8 +546,6 @@ def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]
         if name in aux:
             raise _LineError(f"auxiliary field {name} appears twice")
         aux[name] = value
-    if not is_human_nodename(aux.get("nodename", "")):
-        raise _LineError(f"{aux['nodename']!r} is not a valid node name")
     # The writer's `tls-cluster` setting decides which name is used. Either way, it is the secondary port.
     secondary = _parse_number(aux.get("tls-port", aux.get("tcp-port", "0")), "the secondary port", 65535)
     return Address(ip, port, bus_port, secondary), hostname or None, aux

@@ -5,7 +5,6 @@ Each returns the reason why a value is invalid, or None if it is valid.
 
 from __future__ import annotations
 
-import ipaddress
 import string
 import sys
 from pathlib import PureWindowsPath
@@ -76,13 +75,16 @@ def check_human_nodename(name: str) -> str | None:
     return None
 
 
+def _is_client_ip(text: str, version: int) -> bool:
+    """Return whether the bus can carry `text` as an address of IP `version` for clients."""
+    from hashslot.gossip.fields import is_ip_of_version  # It imports msgspec too.
+
+    return is_ip_of_version(text, version)
+
+
 def check_ipv4(text: str) -> str | None:
     """Return an error message unless `text` is an IPv4 address or empty."""
-    try:
-        ipaddress.IPv4Address(text or "0.0.0.0")
-    except ValueError:
-        return "Invalid IPv4 address"
-    return None
+    return "Invalid IPv4 address" if text and not _is_client_ip(text, 4) else None
 
 
 def check_networks(text: str) -> str | None:
@@ -98,11 +100,7 @@ def check_networks(text: str) -> str | None:
 
 def check_ipv6(text: str) -> str | None:
     """Return an error message unless `text` is an IPv6 address or empty."""
-    try:
-        ipaddress.IPv6Address(text or "::")
-    except ValueError:
-        return "Invalid IPv6 address"
-    return None
+    return "Invalid IPv6 address" if text and not _is_client_ip(text, 6) else None
 
 
 def check_title_template(text: str) -> str | None:

@@ -68,7 +68,7 @@ SUPPORTED = {
     "cluster-announce-client-port": "Port announced to clients, if it differs from the one that nodes use.",
     "cluster-announce-client-tls-port": "TLS port announced to clients, if it differs from the one that nodes use.",
     "cluster-announce-hostname": "Hostname announced to clients and other nodes.",
-    "cluster-announce-human-nodename": "Name of this node in log lines and tools.",
+    "cluster-announce-human-nodename": "Name of this node in log lines and tools. Other nodes get its first 255 bytes.",
     "cluster-announce-ip": (
         "Address announced to other nodes and clients, for example behind NAT. Empty: the address that other nodes "
         "connect to."

@@ -121,8 +121,6 @@ def test_random_bodies_are_decoded_or_refused(body: bytes, kind: int, count: int
         (patched(NAMED, 2256, b"\0\0\0\x09"), "multiple of 8"),
         (patched(NAMED, 2256, b"\0\0\0\0"), "multiple of 8"),
         (patched(NAMED, 2256, b"\xff\xff\xff\xf8"), "extends past"),
-        (patched(NAMED, 2264, b"a\n"), "characters"),
-        (patched(NAMED, 2264, b"aaaaaaaa"), "not terminated"),
         (patched(NAMED, 2261, b"\3"), "shard id takes"),
         (patched(NAMED, 2261, b"\2"), "forgotten node takes"),
     ],
@@ -130,6 +128,21 @@ def test_random_bodies_are_decoded_or_refused(body: bytes, kind: int, count: int
 def test_refusals_say_which_rule_was_broken(frame: bytes, reason: str) -> None:
     with pytest.raises(CodecError, match=reason):
         decode(frame)
+
+
+@pytest.mark.parametrize(
+    ("label", "hostname", "nodename"),
+    [
+        (b"a\n\0", None, "a"),
+        (b"aaaaaaaa", "aaaaaaaa", "aaaaaaaa"),
+        ("münch\0".encode(), None, "münch"),
+        (b"a, ='\xffb\0", None, "ab"),
+        (b"\xc2\xa0\0", None, None),
+    ],
+)
+def test_label_never_invalidates_a_message(label: bytes, hostname: str | None, nodename: str | None) -> None:
+    extensions = decode(patched(patched(NAMED, 2264, label), 2280, label)).extensions
+    assert (extensions.hostname, extensions.human_nodename, extensions.forgotten) == (hostname, nodename, ((OTHER, 60),))
 
 
 def test_publish_lengths_that_overflow_are_refused() -> None:

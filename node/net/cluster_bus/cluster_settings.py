@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from hashslot.cluster.settings import MachineSettings
+from hashslot.gossip.fields import clean_nodename
 from hashslot.node.net.transport.transports import get_bus_port
 from hashslot.node.settings.config import Config
+from hashslot.node.settings.setting_types import to_bytes
 
 WATCHED_SETTINGS = (
     "port",
@@ -54,7 +56,7 @@ def build_cluster_settings(config: Config) -> MachineSettings:
         announce_tls_port=config.cluster_announce_tls_port,
         announce_bus_port=config.cluster_announce_bus_port,
         announce_hostname=config.cluster_announce_hostname,
-        announce_human_nodename=config.cluster_announce_human_nodename,
+        announce_human_nodename=clean_nodename(to_bytes(config.cluster_announce_human_nodename)),
         announce_client_ipv4=config.cluster_announce_client_ipv4,
         announce_client_ipv6=config.cluster_announce_client_ipv6,
         announce_client_port=config.cluster_announce_client_port,

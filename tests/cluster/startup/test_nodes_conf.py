@@ -193,7 +193,7 @@ def states(draw: st.DrawFn) -> SavedState:
                 | (NodeFlag.PRIMARY if is_primary else NodeFlag.REPLICA)
                 | (NodeFlag.NONE if index else NodeFlag.MYSELF),
                 hostname=draw(st.none() | st.text("ab.-9", min_size=1, max_size=20)),
-                human_nodename=draw(st.none() | st.text("ab_9", min_size=1, max_size=20)),
+                human_nodename=draw(st.none() | st.text("ab_9üà名", min_size=1, max_size=20)),
                 shard_id=draw(st.none() | ids.map(ShardId)),
                 primary=None if is_primary else draw(st.sampled_from(primaries)),
                 client_address=ClientAddress(
@@ -328,7 +328,7 @@ def test_file_without_a_complete_vars_line_is_accepted(end: str) -> None:
         (me(where="1.1.1.1:1@2,,client-ipv4=::1") + VARS, 1, "client-ipv4 is not an IPv4 address: '::1'"),
         (me(where="1.1.1.1:1@2,,client-ipv6=x") + VARS, 1, "client-ipv6 is not an IPv6 address: 'x'"),
         (me(where="1.1.1.1:1@2,,tls-port=x") + VARS, 1, "secondary port is not a number"),
-        (me(where="1.1.1.1:1@2,,nodename=a'b") + VARS, 1, "not a valid node name"),
+        (me(where="1.1.1.1:1@2,,nodename=a,shärd-id=b") + VARS, 1, "not printable ASCII"),
         (me(flags="myself,master,weird") + VARS, 1, "unknown flag 'weird'"),
         (me(flags="myself,master,slave") + VARS, 1, "marked master and slave"),
         (me(times="x 0 1") + VARS, 1, "time of the ping is not a number"),
@@ -380,3 +380,9 @@ def test_error_gives_the_line_and_the_reason(text: str, line: int, reason: str) 
     assert caught.value.line == line
     assert reason in caught.value.reason
     assert str(caught.value).startswith(f"nodes.conf line {line}: " if line else "nodes.conf: ")
+
+
+@pytest.mark.parametrize(("label", "name"), [("münchen-1", "münchen-1"), ("a'b\xa0", "ab"), ("ü" * 200, "ü" * 127)])
+def test_label_that_valkey_has_written_never_invalidates_the_file(label: str, name: str) -> None:
+    text = me(where=f"1.1.1.1:1@2,,availability-zone={label},nodename={label}") + VARS
+    assert parse_nodes_conf(text.encode()).nodes[0].human_nodename == name
