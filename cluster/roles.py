@@ -78,8 +78,12 @@ def _is_from_other_shard(replica: Member, primary: Member) -> bool:
     """Return whether `replica`, which starts replicating `primary`, comes from another shard and so has unrelated data.
 
     Redis before 7.2 has no shard IDs. Without them, a replica of a promoted primary is assumed to have replicated its
-    predecessor, and a node that was only just met is assumed to belong to the shard.
+    predecessor, and a node that was only just met is assumed to belong to the shard. The replicas of such a
+    primary each keep a shard ID of their own, so theirs do not show that one of them has replaced it.
     """
+    head = replica.primary or replica
+    if head.shard_id is None and not head.slot_count and (primary.primary is head or primary.former_primary == head.id):
+        return False
     if replica.shard_id is None or primary.shard_id is None:
         return not primary.was_promoted and (replica.verified_header is not None or bool(replica.flags & MYSELF))
     return replica.shard_id != primary.shard_id
@@ -182,6 +186,7 @@ def set_primary_role(core: ClusterCore, member: Member) -> None:
     if member.is_primary:
         return
     if member.primary is not None:
+        member.former_primary = member.primary.id
         core.gossip.members.set_primary(member, None)
         member.was_promoted = True
         if member is not core.myself:

@@ -160,6 +160,8 @@ class Member(Struct, eq=False):
     """It has sent a PONG since this process started."""
     was_promoted: bool = False
     """It was a replica before it became a primary."""
+    former_primary: NodeId | None = None
+    """The node that it replicated before that promotion."""
     meet_sent_ms: int = 0
     """When MEET was last sent to it. Reset to 0 once it has come to know this node, or has forgotten it."""
     forgotten_id: NodeId | None = None

@@ -21,6 +21,7 @@ from hashslot.cluster.events import (
     StateChanged,
     Tick,
 )
+from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import (
@@ -411,3 +412,21 @@ def test_primary_that_has_joined_a_redis_7_0_without_slots_serves_a_replica_that
     roles.update_role(follower, follower.members[D], header(D, 0, flags=NodeFlag.REPLICA, primary=STRANGER))
     assert follower.myself.primary.id == D
     assert not roles.has_left_shard(joining, roles.find_expected_shard(follower))
+
+
+@pytest.mark.parametrize("successor", ["sibling", "sibling, after the demotion", "replica of another shard"])
+def test_replica_of_a_redis_7_0_stays_in_its_shard_only_if_a_sibling_takes_over(successor: str) -> None:
+    """Such a primary has no shard ID to give to its replicas, so each has kept its own."""
+    own = replace(replica(ME, B, NodeFlag.MYSELF), shard_id=ShardId(ME))
+    other = replace(replica(D, C if successor == "replica of another shard" else B), shard_id=ShardId(D))
+    state = make_saved_state(own, other, replace(primary(B, 2), shard_id=None), primary(C, 3))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    cluster.history.set_origin(DataOrigin.LIVE)
+    if successor == "sibling, after the demotion":
+        OutboundPeer(cluster, B).send(
+            ping(header(B, 4, flags=NodeFlag.REPLICA, primary=D, current_epoch=4), kind=MessageType.PONG)
+        )
+    claim = header(D, 4, slots=header(B, 2).slots, current_epoch=4)
+    OutboundPeer(cluster, D).send(ping(claim, kind=MessageType.PONG, extensions=Extensions(shard_id=ShardId(D))))
+    assert cluster.myself.primary.id == D
+    assert (cluster.history.origin is DataOrigin.FOREIGN) == (successor == "replica of another shard")

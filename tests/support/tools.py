@@ -6,6 +6,7 @@ Debian provides redis-server 7.0. Newer servers come from conda-forge, each in i
     micromamba create -p .servers/valkey -c conda-forge valkey-server=9.1
 
 The servers in `OPTIONAL` are compared with `redis-version` or `valkey-version` if they are installed in the same way.
+The tests of migration and of backups need Redis 6.2.
 """
 
 from __future__ import annotations

@@ -292,3 +292,25 @@ def test_every_node_is_replaced_under_load_and_back(machine: ShellSandbox) -> No
             assert content(cluster) == expected
             load.assert_all_is_there(cluster)
         print(f"{len(load.values)} values, {sum(load.counts.values())} increments, {load.reads} reads")
+
+
+@pytest.mark.parametrize("kind", ["redis-6.2", "redis"])
+def test_migration_from_redis_without_shard_ids_discards_nothing(kind: str, machine: ShellSandbox) -> None:
+    first = find_free_port_block()
+    old, new = (str((first + decade * STEP) // 10) for decade in range(2))
+    addresses = [f"127.0.0.1:{first + number}" for number in range(6)]
+    for port in range(first, first + 6):
+        options = f"--port {port} --dir {port} --bind 127.0.0.1 --cluster-enabled yes --repl-diskless-sync-delay 0"
+        machine.run(f"mkdir {port}; {program(kind)[0]} {options} --daemonize yes --logfile log")
+        with redis.Redis(port=port) as client:
+            until(client.ping, "started")
+    machine.run(f"hashslot cluster create --replicas 1 {' '.join(addresses)} --yes")
+    with connect_cluster(first) as cluster:
+        for number in range(60):
+            cluster.set(f"key:{number}", number)
+    commands = documented_commands().replace("701", "NEW").replace("700", old).replace("NEW", new)
+    output = machine.run(commands.replace("valkey-server", "hashslot node"))
+    assert output.endswith("No problem found.\n"), output
+    assert not list(machine.directory.glob("*/discarded"))
+    with connect_cluster(first + STEP) as cluster:
+        assert [int(cluster.get(f"key:{number}")) for number in range(60)] == list(range(60))

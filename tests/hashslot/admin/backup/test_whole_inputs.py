@@ -14,7 +14,6 @@ from hashslot.admin.backup import commands
 from hashslot.admin.restoring import payloads, writer
 from hashslot.cli.main import main
 from hashslot.client.options import ConnectOptions
-from tests.support import tools
 from tests.support.admin_tool import run
 from tests.support.processes.polling import until
 from tests.support.processes.servers import start
@@ -150,8 +149,6 @@ def test_type_that_the_emulated_server_lacks_is_named_before_any_change(single, 
 
 
 def test_refusal_of_redis_6_2_names_the_minimum_version(single, back_up):
-    if tools.find("redis-6.2") is None:
-        pytest.skip(f"redis-6.2 is missing: {tools.INSTALL['redis-6.2']}")
     source = single()
     source.client.rpush("list", 1)
     with start("redis-6.2", None) as target:
