@@ -21,6 +21,10 @@ from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord, RdbRecord
 
 _KEY_SHOWN_MAX = 60
+_RESCUE_ADVICE = (
+    "`hashslot rdb json` prints the keys before the error. If only some values are invalid, "
+    "`hashslot cluster restore --skip-unsupported` loads all others."
+)
 
 
 class UnreadableRdbFileError(Exception):
@@ -64,6 +68,7 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
                 update_progress()
         reader.close()
     except RdbError as error:
+        yield from reader.records_before_error
         position = f" at byte {error.offset}" if error.offset is not None else ""
         position += f" of the decompressed {file.compression} data" if file.compression else ""
         raise UnreadableRdbFileError(f"{name} is corrupt{position}: {error.reason}") from error
@@ -88,9 +93,9 @@ def rdb() -> None:
     """
 
 
-def _fail(error: UnreadableRdbFileError) -> None:
-    """Print `error` to stderr and exit with status 1."""
-    click.echo(f"hashslot rdb: {error}", err=True)
+def _fail(error: UnreadableRdbFileError, advice: str = "") -> None:
+    """Print `error` and the line `advice` to stderr, and exit with status 1."""
+    click.echo(f"hashslot rdb: {error}\n{advice}".rstrip(), err=True)
     sys.exit(1)
 
 
@@ -102,7 +107,7 @@ def _summarize_file(file: Path, biggest: int = 0) -> RdbSummary:
             summary.add(record)
     except UnreadableRdbFileError as error:
         click.echo(f"{summary.count:,} keys were read before the error.", err=True)
-        _fail(error)
+        _fail(error, _RESCUE_ADVICE)
     return summary
 
 

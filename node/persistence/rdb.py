@@ -149,6 +149,8 @@ class RdbReader:
         self.version = 0
         self.finished = False
         self.leftover = b""
+        self.records_before_error: list[RdbRecord] = []
+        """The records that the call of `feed` which raised an error had completed."""
         self.empty_keys = 0
         self.offset = 0
         """The number of bytes fully consumed since the start of the RDB."""
@@ -199,7 +201,7 @@ class RdbReader:
         except RdbError as error:
             if error.offset is None:
                 error.offset = self.offset + cursor.pos
-            self._error = error
+            self._error, self.records_before_error = error, records
             self._chunks.clear()
             raise
         else:

@@ -116,6 +116,17 @@ def test_any_damage_is_reported_with_its_offset(tmp_path: Path) -> None:
         json.loads(result.stdout_bytes)
 
 
+def test_keys_before_an_error_are_counted_and_exported(tmp_path: Path) -> None:
+    redis = Harness()
+    for number in range(57):
+        redis.run("SET", number, "value")
+    path = tmp_path / "dump.rdb"
+    path.write_bytes(save_to_bytes(redis, SaveOptions())[:-9] + b"\x12\x01k\x01\x02\x03bad" + bytes(20))
+    result = run("check", path)
+    assert "57 keys were read before the error" in result.stderr and "restore --skip-unsupported" in result.stderr
+    assert len(json.loads(run("json", path).stdout_bytes)) == 57
+
+
 def test_input_that_is_not_rdb_is_rejected(tmp_path: Path) -> None:
     assert run("check", tmp_path / "missing").exit_code == 2
     assert "neither REDIS nor VALKEY" in run("check", "-", stdin=b"*2\r\n$6\r\nSELECT\r\n").stderr
