@@ -1,12 +1,13 @@
 """The lifecycle of a node's AOF: enabling, appending, rewriting and disabling. Performs I/O at startup and shutdown.
 
 The AOF records the replication stream (`Replication.recorder`), so commands are encoded once, and the replicas and the
-file get the same bytes. Two kinds of annotation are added, which Redis and Valkey skip:
+file get the same bytes. These annotations are added, which Redis and Valkey skip:
 
     #AT:<replication id>:<offset>:<shard>    replication position of the next command; a restarted node resumes there
     #TS:<unix time>                          written if aof-timestamp-enabled is set
+    #HISTORY:<number>                        in place of the command that begins a history (`replication/history.py`)
 
-The one exception is a transaction in which a script has used `redis.set_repl`. The file then gets its own version of it,
+The other exception is a transaction in which a script has used `redis.set_repl`. The file then gets its own version of it,
 with an `#AT` line before the EXEC, so that the commands and the position are either both loaded or both truncated.
 """
 
@@ -27,6 +28,8 @@ from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_stora
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import AOF_DISABLED, CommandError
 from hashslot.node.replication.compatibility import CommandGroup
+from hashslot.node.replication.discarded import keep_files
+from hashslot.node.replication.history import convert_to_annotation
 from hashslot.node.replication.state import Replication
 from hashslot.node.replies.reply_tracker import UNLIMITED
 from hashslot.node.state.client import SlowPathFlags
@@ -75,6 +78,10 @@ class AppendOnlyFile:
         self.current_rewrite: AofRewrite | None = None
         self.rewrite_scheduled = False
         """Whether a rewrite was requested but could not start yet."""
+        self._script_calls = 0
+        """How many times an old primary has sent a script's call, instead of its writes, since the base was taken."""
+        self._script_calls_in_rewrite = 0
+        """How many of those the base of the current rewrite covers."""
         self.last_rewrite_ok = True
         self.last_rewrite_duration_s = -1
         self.rewrites = 0
@@ -96,6 +103,7 @@ class AppendOnlyFile:
         for name in ("appendfsync", "no-appendfsync-on-rewrite", "aof-timestamp-enabled", "latency-monitor-threshold"):
             core.config.on_change(name, self._update_fsync_policy)
         core.config.on_change("appendonly", self._on_appendonly_changed)
+        core.config.after_change(("dir",), self._on_directory_changed)
         rdb_saver.watch_saved_changes(self._on_changes_saved)
 
     # Recording the replication stream (`StreamRecorder`) --------------------------------------------------------------
@@ -108,6 +116,9 @@ class AppendOnlyFile:
         """
         if self._can_record():
             replication = self._replication
+            if annotation := convert_to_annotation(data):
+                self._append(annotation + self._position_annotation(replication.offset))
+                return
             start_offset = replication.offset - len(data)
             if (self._recorded_id, self.writer.appended_offset) != (replication.id, start_offset):
                 self.writer.append(self._position_annotation(start_offset), replication.offset)
@@ -128,6 +139,11 @@ class AppendOnlyFile:
             parts.append(resp.encode_request(args))
         parts += encode_select(replication.stream_database), self._position_annotation(replication.offset - len(_EXEC))
         self._append(b"".join([*parts, _EXEC]))
+
+    def on_script_recorded(self) -> None:
+        """Arrange to rewrite the AOF, because it gets the call of a script, which may do something else at each load."""
+        self._script_calls += 1
+        self.schedule_rewrite()
 
     def _can_record(self) -> bool:
         """Return whether writes are being appended to the AOF.
@@ -270,6 +286,7 @@ class AppendOnlyFile:
         if is_new:
             self._create_first_base()
         else:
+            self._keep_shortened_files()
             directory.sync_found_files()
             directory.accept_shortened_files()
         increments = directory.manifest.increments
@@ -283,6 +300,17 @@ class AppendOnlyFile:
         self._append_preamble(increment)
         self._is_complete = self.writer.gates_replies = True
         self._measure_size()
+
+    def _keep_shortened_files(self) -> None:
+        """Set an AOF aside that has been shortened, perhaps on purpose, if another node's copy may come to replace it.
+
+        The kept files are hard links, so later writes go to a new file. A resync would otherwise append what was cut off.
+
+        Raises: OSError if that file cannot be created.
+        """
+        if (self._core.clustered or self._replication.is_replica) and self.directory.has_shortened_file():
+            keep_files(self._core.config, "Another node's data may replace this node's shortened append-only file.")
+            self.directory.add_increment().close()
 
     def _detect_earlier_failure(self, increment: IncrementFile) -> None:
         """Check whether an AOF fsync failed before this process started, and if so, require an AOF rewrite.
@@ -368,6 +396,11 @@ class AppendOnlyFile:
             log.log(NOTICE, "Append-only file disabled; its files are kept on disk")
         return None
 
+    def _on_directory_changed(self) -> None:
+        """Write the AOF again in the new `dir`, where the next start will look for it."""
+        if self.is_enabled:
+            self.schedule_rewrite()
+
     def _on_changes_saved(self, started_ms: int) -> None:
         """Make a later start prefer the snapshot that was begun at `started_ms`, if the AOF was off by then."""
         if not self.is_enabled and started_ms >= self._disabled_ms:
@@ -376,7 +409,7 @@ class AppendOnlyFile:
     def flush_on_shutdown(self) -> None:
         """Write and fsync all pending AOF data before the node exits, blocking until done.
 
-        If the files do not hold the whole dataset, a new base file is written instead.
+        If the files do not hold the whole dataset, or call scripts, a new base file is written instead.
 
         Raises: OSError if the disk fails.
         """
@@ -386,7 +419,7 @@ class AppendOnlyFile:
         rewrite, self.current_rewrite = self.current_rewrite, None
         if rewrite is not None:
             rewrite.abort()
-        if self._is_loadable:
+        if self._is_loadable and not self._script_calls:
             self.writer.flush_blocking()
             self._record_length()
         else:
@@ -466,6 +499,7 @@ class AppendOnlyFile:
         """Start a background AOF rewrite, which replaces the AOF's files with a snapshot of the data, and return at once."""
         self.rewrite_scheduled = False
         self.rewrites += 1
+        self._script_calls_in_rewrite = self._script_calls
         self._was_repair = self.writer.needs_new_base
         from_scratch = not self._is_complete or bool(self.writer.error)
         self.directory.ensure_manifest_read()
@@ -511,6 +545,7 @@ class AppendOnlyFile:
             self._on_writer_changed()
             return
         self.consecutive_failures = 0
+        self._script_calls -= self._script_calls_in_rewrite
         if self.is_enabled and rewrite.from_scratch and not self.writer.has_fsync_failed:
             self._is_complete = self.writer.gates_replies = True
             self.lacks_synced_data = False
@@ -573,7 +608,7 @@ class AppendOnlyFile:
     def _is_rewrite_due(self, monotonic_ms: int) -> bool:
         """Return whether to start an automatic AOF rewrite at `monotonic_ms`.
 
-        True if the files lack part of the dataset, a rewrite is scheduled, or the AOF has outgrown
+        True if the files lack part of the dataset or call scripts, a rewrite is scheduled, or the AOF has outgrown
         `auto-aof-rewrite-percentage` and `auto-aof-rewrite-min-size`. False while the data cannot be saved, or during
         the delay after a rewrite that has failed, or whose repair has not lasted because the disk still fails.
         """
@@ -584,6 +619,8 @@ class AppendOnlyFile:
         was_in_vain = self.consecutive_failures > 0 or (self._was_repair and self.writer.needs_new_base)
         if was_in_vain and monotonic_ms - self._last_attempt_ms < backoff_ms:
             return False
+        if self._script_calls and not needs_base:  # The calls may keep coming.
+            return monotonic_ms - self._last_attempt_ms >= _RETRY_MS
         if self.rewrite_scheduled or needs_base:
             return True
         config = self._core.config

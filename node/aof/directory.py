@@ -229,6 +229,13 @@ class AofDirectory:
         except OSError:
             return False
 
+    def has_unsaved_writes(self) -> bool:
+        """Return whether an AOF, or the single file of Redis before 7, may have writes that the snapshot lacks."""
+        snapshot, legacy = (Path(self._config.dir, name) for name in (self._config.dbfilename, self._base_name))
+        if self.manifest_path.exists():
+            return self.is_newer_than(snapshot) and not self._is_outdated()
+        return legacy.is_file() and (not snapshot.exists() or legacy.stat().st_mtime_ns > snapshot.stat().st_mtime_ns)
+
     def mark_as_covered_by(self, snapshot: Path) -> None:
         """Make `is_newer_than` false for the RDB file `snapshot`, which has all data of the AOF. Errors leave it true.
 

@@ -42,7 +42,7 @@ from hashslot.node.loading.rdb_loader import CHUNK_BYTES, LoadProgressLogger, lo
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, ProtocolError
-from hashslot.node.replication.history import find_highest_marker, parse_marker, read_aux_history
+from hashslot.node.replication.history import find_highest_marker, parse_annotation, parse_marker, read_aux_history
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.state import Replication
 from hashslot.node.replication.stream_parser import StreamParser
@@ -365,6 +365,7 @@ class AofLoader:
             self._file_offset += len(raw)
             if (position := parse_position(raw)) is not None:
                 self._position, self._bytes_since_position, self._is_foreign = position, 0, False
+            self._history = parse_annotation(raw) or self._history
             self._count_applied_bytes(0)
             return True
         if raw[:1] != b"*" or not args:

@@ -80,9 +80,9 @@ class DiscardDirectory:
     def measure_room(self, size_max: int) -> tuple[int, str]:
         """Return how many bytes a new set of discarded keys may take, and the error message for exceeding that.
 
-        `size_max` is the limit for all sets together.
+        `size_max` is the limit for all sets together, or -1 for none.
         """
-        room = size_max - sum(each.size for each in self.sets.values())
+        room = LLONG_MAX if size_max < 0 else size_max - sum(each.size for each in self.sets.values())
         if (disk_room := _measure_disk_room(self.path, 0)) < room:
             return disk_room, DISK_IS_FULL
         return room, "cluster-discarded-max-size is reached"

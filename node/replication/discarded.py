@@ -1,7 +1,8 @@
-"""Set a node's files aside before a full sync replaces writes that no other node may have. Performs I/O: files.
+"""Set a node's files aside before a sync replaces data that no other node may have. Performs I/O: files.
 
-The copy is a directory of hard links, so it costs no time. Only the latest copy is kept. It shares `discarded/` with
-the sets of keys that nodes have saved (`migration/discard_files.py`), which it leaves alone.
+The copy consists of hard links, so it costs no time. The latest one is in `discarded/` itself, and those before it are in
+its subdirectories `earlier-1`, `earlier-2` and so on. Each may be the only copy of some writes, so the node deletes none.
+`discarded/` also has the sets of keys that nodes have saved (`migration/discard_files.py`).
 """
 
 from __future__ import annotations
@@ -10,16 +11,24 @@ import os
 import shutil
 from pathlib import Path
 
+from hashslot.node.base.files import fsync_directory, sync_path
 from hashslot.node.base.logs import log
 from hashslot.node.settings.config import Config
 
 DIRECTORY_NAME = "discarded"
 SETS_SUFFIX = ".slots"
 """Ends the names of the subdirectories that hold discarded sets."""
+_EARLIER_PREFIX = "earlier-"
 
 
 def set_files_aside(config: Config, offset: int) -> None:
     """Warn that the data up to the replication `offset` is about to be discarded, and keep its AOF and RDB files."""
+    reason = f"A full sync will replace this node's data (offset {offset}), which may have writes that its primary lacks."
+    keep_files(config, reason)
+
+
+def keep_files(config: Config, reason: str) -> None:
+    """Keep the node's AOF and RDB files in `discarded/`, and log that after the sentence `reason`."""
     directory = Path(config.dir)
     copy, unfinished = directory / DIRECTORY_NAME, directory / f"{DIRECTORY_NAME}.tmp"
     aof_files = sorted((directory / config.appenddirname).glob(f"{config.appendfilename}.*"))
@@ -29,39 +38,55 @@ def set_files_aside(config: Config, offset: int) -> None:
         if files:
             shutil.rmtree(unfinished, ignore_errors=True)
             for path in files:
-                link = unfinished / path.relative_to(directory)
-                link.parent.mkdir(parents=True, exist_ok=True)
-                os.link(path, link)
-            _replace_copy(copy, unfinished)
+                _link_or_copy(path, unfinished / path.relative_to(directory))
+            _make_way(config, copy)
+            _move_entries(list(unfinished.iterdir()), copy)
+            unfinished.rmdir()
             outcome = f"Its files are kept in {copy.absolute()}: start a standalone node on a copy of that to read them."
     except OSError as error:
         outcome = f"Its files cannot be kept in {copy.absolute()}: {error.strerror}."
-    log.warning(
-        "A full sync will replace this node's data (offset %d), which may have writes that its primary lacks. %s",
-        offset,
-        outcome,
-    )
+    log.warning("%s %s", reason, outcome)
 
 
 def has_files_set_aside(config: Config) -> bool:
-    """Return whether `set_files_aside` has kept files that have not been deleted since."""
-    copy = os.path.join(config.dir, DIRECTORY_NAME)
-    return any(os.path.exists(os.path.join(copy, name)) for name in (config.dbfilename, config.appenddirname))
+    """Return whether `keep_files` has kept files that have not been deleted since."""
+    copy = Path(config.dir, DIRECTORY_NAME)
+    return os.path.isdir(copy) and any(_list_data_files(config, each) for each in (copy, *_list_earlier_copies(copy)))
 
 
-def _replace_copy(copy: Path, unfinished: Path) -> None:
-    """Replace the contents of the directory `copy` with those of `unfinished`, and remove `unfinished`.
+def _list_data_files(config: Config, copy: Path) -> list[Path]:
+    """Return those of the RDB file and the AOF's directory that exist in the directory `copy`."""
+    return [copy / name for name in (config.dbfilename, config.appenddirname) if os.path.exists(copy / name)]
 
-    Subdirectories of `copy` whose names end in `SETS_SUFFIX` are kept.
 
-    Raises: OSError if a file cannot be moved or deleted.
-    """
-    copy.mkdir(exist_ok=True)
-    for path in list(copy.iterdir()):
-        if not path.is_dir():
-            path.unlink()
-        elif not path.name.endswith(SETS_SUFFIX):
-            shutil.rmtree(path)
-    for path in list(unfinished.iterdir()):
-        path.rename(copy / path.name)
-    unfinished.rmdir()
+def _list_earlier_copies(copy: Path) -> list[Path]:
+    """Return the subdirectories of `copy` that hold earlier copies."""
+    return [path for path in copy.glob(f"{_EARLIER_PREFIX}*") if path.name.removeprefix(_EARLIER_PREFIX).isdecimal()]
+
+
+def _link_or_copy(path: Path, link: Path) -> None:
+    """Make `link` a hard link to the file `path` or, on a file system without those, a copy. Raises: OSError."""
+    link.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        os.link(path, link)
+    except OSError:
+        shutil.copy(path, link)
+        sync_path(link)
+
+
+def _make_way(config: Config, copy: Path) -> None:
+    """Move the data files in the directory `copy`, if any, to a subdirectory with the next number. Raises: OSError."""
+    if latest := _list_data_files(config, copy):
+        numbers = [int(path.name.removeprefix(_EARLIER_PREFIX)) for path in _list_earlier_copies(copy)]
+        _move_entries(latest, copy / f"{_EARLIER_PREFIX}{max(numbers, default=0) + 1}")
+
+
+def _move_entries(paths: list[Path], directory: Path) -> None:
+    """Durably move the files and directories at `paths` into `directory`, which need not exist. Raises: OSError."""
+    directory.mkdir(exist_ok=True)
+    for path in paths:
+        if path.is_dir():
+            fsync_directory(path)
+        path.rename(directory / path.name)
+    fsync_directory(directory)
+    fsync_directory(directory.parent)

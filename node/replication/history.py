@@ -1,7 +1,8 @@
 """The formats of a history number (`cluster/failover/copies.py`) in the replication stream and in RDB data. No I/O.
 
-A primary begins its history with the *marker* `REPLCONF GETACK * HISTORY number`, which the AOF records like any command.
-Other servers and older versions see a plain GETACK. RDB files, AOF bases and full syncs have the number in an aux field.
+A primary begins its history with the *marker* `REPLCONF GETACK * HISTORY number`. Other servers and older versions see a
+plain GETACK. That gets no reply, so the AOF has the annotation `#HISTORY:number` in its place, except in version 0.7.
+RDB files, AOF bases and full syncs have the number in an aux field.
 """
 
 from __future__ import annotations
@@ -10,12 +11,14 @@ import re
 from collections.abc import Iterable, Mapping
 
 from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import encode_request
 
 HISTORY_AUX_FIELD = b"hashslot-history"
 _MARKER = [b"REPLCONF", b"GETACK", b"*", b"HISTORY"]
 _NUMBER = re.compile(rb"\d{1,38}")
 """Any such number fits the ping extension."""
-_ENCODED_MARKER = re.compile(rb"GETACK\r\n\$1\r\n\*\r\n\$7\r\nHISTORY\r\n\$\d\d?\r\n(\d{1,38})\r\n")
+_ENCODED_MARKER = re.compile(re.escape(b"*5" + encode_request(_MARKER)[2:]) + rb"\$\d\d?\r\n(\d{1,38})\r\n")
+_ANNOTATION = re.compile(rb"#HISTORY:(\d{1,38})\r\n")
 _MAX_MARKER_BYTES = 128
 
 
@@ -30,13 +33,25 @@ def parse_marker(args: Args) -> int:
     return _parse_number(args[-1]) if is_marker else 0
 
 
+def convert_to_annotation(data: bytes) -> bytes | None:
+    """Return the AOF's annotation for the part `data` of the stream, or None unless that is exactly one marker."""
+    match = _ENCODED_MARKER.fullmatch(data)
+    return b"#HISTORY:%b\r\n" % match[1] if match else None
+
+
+def parse_annotation(line: bytes) -> int:
+    """Return the number of the history that the AOF's comment `line` begins, or 0 if it is another comment."""
+    match = _ANNOTATION.fullmatch(line)
+    return int(match[1]) if match else 0
+
+
 def find_highest_marker(chunks: Iterable[bytes]) -> int:
-    """Return the highest history number in the `chunks` of a stream, or 0. A value that looks like a marker counts too."""
+    """Return the highest history number in the `chunks` of an AOF, or 0. A value that looks like a marker counts too."""
     highest = 0
     window = b""
     for chunk in chunks:
         window = window[-_MAX_MARKER_BYTES:] + chunk
-        highest = max([highest, *map(int, _ENCODED_MARKER.findall(window))])
+        highest = max([highest, *map(int, _ENCODED_MARKER.findall(window) + _ANNOTATION.findall(window))])
     return highest
 
 

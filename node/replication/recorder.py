@@ -34,6 +34,9 @@ class StreamRecorder(Protocol):
         `group` replaces the stream's unrecorded bytes. The two differ when a script has used `redis.set_repl`.
         """
 
+    def on_script_recorded(self) -> None:
+        """Arrange to rewrite the AOF, because it gets the call of a script, which may do something else at each load."""
+
     def request_fsync(self) -> int:
         """Start an fsync of the AOF, and return the AOF's current end position, to be passed to `is_awaiting_fsync`."""
 

@@ -33,7 +33,7 @@ from hashslot.node.replication.compatibility import (
 )
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.failover import StandaloneFailover
-from hashslot.node.replication.history import HISTORY_AUX_FIELD, build_marker
+from hashslot.node.replication.history import HISTORY_AUX_FIELD, build_marker, parse_marker
 from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.replica_side import ReplicaSide
@@ -56,6 +56,8 @@ _OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 _GETACK = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
 _GETACK_FSYNC = resp.encode_request([b"REPLCONF", b"GETACK", b"FSYNC"])
 _PING = resp.encode_request([b"PING"])
+_SCRIPT_CALLS = (b"eval", b"evalsha")
+"""Redis before 7.0 may send these instead of a script's writes."""
 _TICK_MS = 950
 """The period of the work that is done once a second. An idle node's ticks are a second apart, and may be a little early."""
 
@@ -106,9 +108,9 @@ class Replication(ReplicationFields):
         self._skips_recorder = False
         """Whether the stream's newest bytes are kept from the AOF, which gets other commands in their place."""
         self.held_replies = HeldReplies()
+        """The replies that wait until the stream has reached the replicas or the disk."""
         self._control_span = 0, 0
         """The start and the end of this primary's latest run of commands that change no data."""
-        """The replies that wait until the stream has reached the replicas or the disk."""
         self.synchronous = None if core.cluster is None else SynchronousReplication(core, self, core.cluster)
         self.primary_side = PrimarySide(core, self)
         """Manages this node's replicas."""
@@ -316,7 +318,12 @@ class Replication(ReplicationFields):
         This advances the replication offset. `commands` is `parts` in parsed form (one command, or a whole transaction);
         if given, sub-replicas that do not support those commands are disconnected.
         """
+        if commands and parse_marker(commands[0]):
+            self._append_marker(parts[0])
+            return
         if commands:
+            if self.recorder is not None and any(args[0].lower() in _SCRIPT_CALLS for args in commands):
+                self.recorder.on_script_recorded()
             level, command = highest_required_level(commands)
             if level > FeatureLevel.FIELD_EXPIRY:
                 self._require_level(level, command, self.stream_database, sum(map(len, parts)))
@@ -402,8 +409,18 @@ class Replication(ReplicationFields):
         self.history = number
         self.offset_is_meaningful = True
         if self.is_feeding:
-            self.feed_control(build_marker(number))
+            data_end, marker = self.data_end, resp.encode_request(build_marker(number))
+            self._select(max(self.selected_database, 0))
+            self._control_span = data_end, self.offset + len(marker)
+            self._append_marker(marker)
             self.flush()
+
+    def _append_marker(self, data: bytes) -> None:
+        """Append the history marker `data` to the stream in a batch of its own, by which the AOF recognizes it."""
+        self._dispatch_pending()
+        self._append(data)
+        self._dispatch_pending()
+        self.pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
 
     def set_history(self, number: int) -> None:
         """Record that the data belongs to the history `number` from here on, or to none if it is 0."""

@@ -60,11 +60,12 @@ def read_config(arguments: Sequence[str]) -> Config:
     defaults_loader.load_text(os.environ.get(DEFAULT_SETTINGS_VARIABLE, ""))
     loader = ConfigLoader(config, REDIS_VERSION, lambda name: _find_command(name.encode()) is not None, _validate_user)
     load_command_line(arguments, config, loader, STDIN)
+    config.given_names = defaults_loader.loaded_names | loader.loaded_names
     if config.target:
         from hashslot.node.settings.target_file import TargetError, apply_target
 
         try:
-            apply_target(config, defaults_loader.loaded_names | loader.loaded_names, _find_command)
+            apply_target(config, config.given_names, _find_command)
         except TargetError as error:
             raise ConfigFileError(str(error)) from None
     loader.check_loaded_config()

@@ -19,14 +19,14 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
-from typing import IO
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.startup.nodes_conf import NodesConfError, is_complete, parse_nodes_conf
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.access.file import AclFileError
-from hashslot.node.aof.locking import lock_aof
+from hashslot.node.aof.directory import AofDirectory
+from hashslot.node.aof.locking import is_aof_locked, lock_aof
 from hashslot.node.base import logs
 from hashslot.node.base.cpu_affinity import set_cpu_affinity
 from hashslot.node.base.files import LockHeldError, acquire_lock
@@ -93,7 +93,7 @@ def run_node(
     pidfile = _get_pidfile_path(config)
     exclude_imports()
     try:
-        server, _nodes_conf_lock = _create_server(config, arguments, early_sockets)
+        server = _create_server(config, arguments, early_sockets)
         if config.aclfile:
             server.node.users.load()
     except (StartError, ListenError, AclFileError, OSError) as error:
@@ -181,13 +181,10 @@ def _change_directory(directory: str) -> str | None:
     return None
 
 
-def _create_server(
-    config: Config, arguments: Sequence[str], early_sockets: ClientSockets | None
-) -> tuple[NodeServer, IO[str] | None]:
-    """Create the node's server, and complete `early_sockets`. Return it and the nodes.conf lock (None if standalone).
+def _create_server(config: Config, arguments: Sequence[str], early_sockets: ClientSockets | None) -> NodeServer:
+    """Create and return the node's server, and complete `early_sockets`. `arguments` is the node's command line.
 
-    This also locks the AOF, raises the open-file limit and loads nodes.conf. `arguments` is the
-    node's command line. The caller must keep a reference to the lock for as long as the node runs.
+    This also locks the AOF and nodes.conf for as long as `config` lives, raises the open-file limit and loads nodes.conf.
 
     Raises: StartError if the node cannot start with this configuration. ListenError if a port is unavailable.
     """
@@ -199,7 +196,7 @@ def _create_server(
         log.warning("%s", warning)
     _log_target(config)
     set_cpu_affinity(config.server_cpulist)
-    _warn_about_unused_aof(config)
+    _check_unused_aof(config)
     # Ports come before locks. Of two servers that start together, one could otherwise get each, and both would exit.
     if early_sockets is not None:
         open_missing_ports(config, early_sockets)
@@ -218,7 +215,7 @@ def _create_server(
     loop = new_event_loop()
     asyncio.set_event_loop(loop)
     if not config.cluster_enabled:
-        return NodeServer(config, loop, seeded, identity=identity), None
+        return NodeServer(config, loop, seeded, identity=identity)
     if get_bus_port(config) > 65_535:
         raise StartError("Redis port number too high for cluster mode: port + 10000 must be below 65536. Set cluster-port.")
     if problem := validate_bus_protection(config):
@@ -227,9 +224,9 @@ def _create_server(
     for name in ("sync-eligible", "appendonly"):
         config.on_change(name, lambda _: _warn_about_sync_without_aof(config))
     path = Path(config.cluster_config_file)
-    lock_file = _lock_nodes_conf(path)
+    _hold_lock(config, ("dir",), lambda: Path(config.dir, path), _lock_nodes_conf)
     cluster = _load_cluster(config, path, seeded)
-    return NodeServer(config, loop, seeded, cluster=cluster, identity=identity, nodes_conf=path), lock_file
+    return NodeServer(config, loop, seeded, cluster=cluster, identity=identity, nodes_conf=path)
 
 
 def _log_target(config: Config) -> None:
@@ -255,8 +252,19 @@ def _warn_about_sync_without_aof(config: Config) -> None:
         )
 
 
-def _warn_about_unused_aof(config: Config) -> None:
-    """Log a warning if AOF files exist while `appendonly` is off, because they may hold newer data than the RDB file."""
+def _check_unused_aof(config: Config) -> None:
+    """Log a warning if AOF files exist while `appendonly` is off, because they may hold newer data than the RDB file.
+
+    Raises: StartError if they are newer, and `appendonly` is off only by default. Redis starts without their keys, but this
+        node's next snapshot would also make later starts ignore them (`AofDirectory.mark_as_outdated`).
+    """
+    directory = AofDirectory(config)
+    is_forgotten = not config.appendonly and "appendonly" not in config.given_names
+    if is_forgotten and directory.has_unsaved_writes() and not is_aof_locked(directory.path, config.appendfilename):
+        raise StartError(
+            f"The append-only file in {Path(config.dir).absolute()} may have writes that {config.dbfilename} lacks, but "
+            "appendonly is not set. Pass --appendonly yes to load it, or --appendonly no to start without those writes."
+        )
     for name in () if config.appendonly else (config.appenddirname, config.appendfilename):
         if Path(name).exists():
             text = (
@@ -265,33 +273,55 @@ def _warn_about_unused_aof(config: Config) -> None:
             log.warning(text, Path(name).absolute(), config.dbfilename)
 
 
-def _lock_aof(config: Config) -> None:
-    """Lock the AOF so that no second server can append to it and corrupt it.
+def _hold_lock(
+    config: Config, names: Sequence[str], find_path: Callable[[], Path | None], lock: Callable[[Path], ExitStack]
+) -> None:
+    """Hold `lock` on the path that `find_path` returns, if any, and move it when CONFIG SET of one of `names` changes that.
 
-    Locks now if `appendonly` is on, otherwise when CONFIG SET enables it. Call this before registering other
-    `appendonly` listeners.
+    CONFIG SET fails if the new path cannot be locked. Call this before registering other listeners of those settings.
+
+    Raises: StartError if the first path cannot be locked.
+    """
+    held: dict[Path, ExitStack] = {}
+
+    def move_lock(_value: object = None) -> str | None:
+        """Lock the current path, and release the previous one. Return an error message on failure, else None."""
+        if (path := find_path()) is None or path.resolve() in held:
+            return None
+        try:
+            new_lock = lock(path)
+        except StartError as error:
+            return str(error)
+        except OSError as error:
+            return f"{error.filename or path} cannot be written: {error.strerror}"
+        while held:
+            held.popitem()[1].close()
+        held[path.resolve()] = new_lock
+        return None
+
+    for name in names:
+        config.on_change(name, move_lock)
+    if problem := move_lock():
+        raise StartError(problem[0].upper() + problem[1:])
+
+
+def _lock_aof(config: Config) -> None:
+    """Lock the AOF, once `appendonly` is on, so that no second server can append to it and corrupt it.
 
     Raises: StartError if `appendonly` is on and another server holds the lock, or the lock file cannot be opened.
     """
-    locks: list[ExitStack] = []
 
-    def on_appendonly_change(enabled: bool) -> str | None:
-        """Lock the AOF against other servers when `appendonly` is `enabled`. Return an error message on
-        failure, else None.
-        """
-        directory = Path(config.dir).absolute()
+    def lock(path: Path) -> ExitStack:
+        """Lock the AOF in the directory `path`. Raises: StartError if another server holds the lock; OSError."""
         try:
-            if enabled and not locks:
-                locks.append(lock_aof(directory / config.appenddirname, config.appendfilename))
+            return lock_aof(path, config.appendfilename)
         except LockHeldError:
-            return f"another server is writing the append-only file in {directory}; choose another dir for this server"
-        except OSError as error:
-            return f"{error.filename or directory} cannot be written: {error.strerror}"
-        return None
+            raise StartError(
+                f"another server is writing the append-only file in {path.parent}; choose another dir for this server"
+            ) from None
 
-    config.on_change("appendonly", on_appendonly_change)
-    if problem := on_appendonly_change(config.appendonly):
-        raise StartError(problem[0].upper() + problem[1:])
+    directory = AofDirectory(config)
+    _hold_lock(config, ("appendonly", "dir"), lambda: directory.path.absolute() if config.appendonly else None, lock)
 
 
 def _fit_maxclients_to_file_limit(config: Config) -> None:
@@ -312,18 +342,20 @@ def _fit_maxclients_to_file_limit(config: Config) -> None:
         config.load("maxclients", [str(possible)])
 
 
-def _lock_nodes_conf(path: Path) -> IO[str]:
-    """Lock the nodes.conf at `path` and return the open lock file.
+def _lock_nodes_conf(path: Path) -> ExitStack:
+    """Lock the nodes.conf at `path`, until the result is closed.
 
-    Raises: StartError if another node holds the lock.
+    Raises: StartError if another node holds the lock; OSError.
     """
+    lock = ExitStack()
     try:
-        return acquire_lock(path.with_name(path.name + ".lock"))
+        lock.enter_context(acquire_lock(path.with_name(path.name + ".lock")))
     except LockHeldError:
         raise StartError(
             f"Sorry, the cluster configuration file {path.absolute()} is already used by a different node. Please make "
             "sure that different nodes use different directories (dir) or cluster configuration files."
         ) from None
+    return lock
 
 
 def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterMachine:

@@ -29,7 +29,7 @@ class ClusterModeSettings:
     cluster_announce_client_ipv6 = Text(check=checks.check_ipv6)
     cluster_announce_client_port = Int(0, high=65535)
     cluster_announce_client_tls_port = Int(0, high=65535)
-    cluster_discarded_max_size = MemorySize(1024 * MB)
+    cluster_discarded_max_size = SignedMemorySize(-1, low=-1)
     cluster_dynamic_addresses = Bool(False)
     cluster_internal_networks = Text(check=checks.check_networks)
     cluster_preferred_endpoint_type = Choice("ip", "ip hostname unknown-endpoint")

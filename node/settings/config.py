@@ -70,6 +70,8 @@ class Config(
         """The `loadmodule` lines that were skipped, or those of their arguments that are no settings."""
         self.included_settings: set[str] = set()
         """The names of the settings that an included file has a line for."""
+        self.given_names: set[str] = set()
+        """The names of the settings that the node's files or command line have set, even if to their defaults."""
         self.included_users: set[str] = set()
         self.has_relative_options = False
         """Whether the command line has a relative `dir` or `include`, whose meaning depends on the file's `dir`."""

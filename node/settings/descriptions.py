@@ -80,7 +80,7 @@ SUPPORTED = {
     "cluster-config-file": "File in `dir` where the node stores the cluster's state. The node maintains it; do not edit it.",
     "cluster-discarded-max-size": (
         "Disk space for the keys that a node saves before it drops them because of another node's claim. Keys that do "
-        "not fit are dropped unsaved, which is logged and reported. 0: save none."
+        "not fit are dropped unsaved, which is logged and reported. 0: save none. -1: only the disk limits them."
     ),
     "cluster-dynamic-addresses": (
         "Expect IP addresses to change and be reused: look up the announced hostname of an unreachable node, and check the "

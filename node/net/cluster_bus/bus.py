@@ -82,7 +82,9 @@ class ClusterBus:
         self._driver = ClusterDriver(node.cluster, NodeHostState(node.replication, node.flags))
         self._transports = transports
         self._loop = transports.loop
-        self._nodes_conf = nodes_conf.absolute()
+        self._nodes_conf = nodes_conf
+        """It may be relative to `dir`, and then follows CONFIG SET dir."""
+        node.config.after_change(("dir",), self._persist_if_possible)
         self.faults, self.python_entries = node.fault_injection, node.python_entries
         directory = self.faults.directory
         self._needs_fsync = directory is None or not directory.is_temporary
@@ -540,7 +542,7 @@ class ClusterBus:
         except OSError as error:
             log.critical(
                 "Can't update cluster config file %s: %s. This node neither votes nor accepts writes until it can.",
-                self._nodes_conf,
+                self._nodes_conf.absolute(),
                 error.strerror,
             )
             self.save_error = error

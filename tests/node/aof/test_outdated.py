@@ -1,9 +1,13 @@
 """A node loads its snapshot instead of an AOF that it knows to lack the snapshot's writes, and only then."""
 
+import os
 import shutil
 
 import pytest
 
+from hashslot.node.aof.locking import lock_aof
+from hashslot.node.runtime.configuration import read_config
+from hashslot.node.runtime.process import StartError, _check_unused_aof
 from tests.support.fakes.aof_nodes import list_aof_directory, rewrite, start
 
 
@@ -80,3 +84,26 @@ def test_aof_is_loaded_if_the_later_snapshot_is_not_there(tmp_path, has_other_na
         (tmp_path / "dump.rdb").unlink()
     assert start(tmp_path).run("GET", "k") == b"old"
     assert "outdated.appendonly.aof.manifest" not in list_aof_directory(tmp_path)
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+def test_start_that_forgets_appendonly_is_refused_beside_a_newer_aof(tmp_path, is_legacy):
+    if is_legacy:
+        (tmp_path / "appendonly.aof").write_bytes(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
+    else:
+        start_with_old_value(tmp_path)
+    with pytest.raises(StartError, match="Pass --appendonly yes to load it, or --appendonly no"):
+        _check_unused_aof(read_config(["--dir", str(tmp_path)]))
+    for value in ("yes", "no"):
+        _check_unused_aof(read_config(["--dir", str(tmp_path), "--appendonly", value]))
+
+
+def test_start_needs_no_option_beside_an_aof_that_is_outdated_or_in_use(tmp_path):
+    server = start_with_old_value(tmp_path)
+    with lock_aof(tmp_path / "appendonlydir", "appendonly.aof"):
+        _check_unused_aof(read_config(["--dir", str(tmp_path)]))
+    server.run("CONFIG", "SET", "appendonly", "no")
+    server.run("SET", "k", "new")
+    save(server, "SAVE")
+    os.utime(tmp_path / "dump.rdb", (1, 1))  # As a copy may.
+    _check_unused_aof(read_config(["--dir", str(tmp_path)]))

@@ -188,3 +188,28 @@ def test_promoted_replica_appends_its_own_writes(tmp_path: Path) -> None:
     replica.run("SET", "mine", 1)
     restarted = start(tmp_path / "replica")
     assert restarted.run("GET", "mine") == b"1" and dataset(restarted) == dataset(replica)
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("ending", ["crash", "shutdown"])
+def test_script_from_an_old_primary_does_not_run_again_at_a_restart(
+    tmp_path: Path, ending: str, in_transaction: bool
+) -> None:
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    call = [b"EVAL", b"redis.call('SET', KEYS[1], table.concat(redis.call('TIME')))", b"1", b"first"]
+    primary.node.replication.feed_atomic([(0, call)] * (2 if in_transaction else 1))
+    primary.run("SET", "behind", 1)
+    world.settle()
+    replica.run("REPLICAOF", "NO", "ONE")
+    if ending == "crash":
+        world.advance(7000)
+    else:
+        replica.node.aof.flush_on_shutdown()
+    later = World()
+    later.advance(60_000)
+    assert start(tmp_path / "replica", later).run("GET", "first") == replica.run("GET", "first") is not None
+    rewrites = replica.node.aof.rewrites
+    world.advance(20_000)
+    assert ending == "shutdown" or replica.node.aof.rewrites == rewrites

@@ -127,3 +127,15 @@ def test_disabling_releases_clients_when_the_final_flush_fails(tmp_path: Path) -
         assert replies == []
         tick(server)
         assert replies == ["OK"]
+
+
+def test_aof_follows_config_set_dir(tmp_path: Path) -> None:
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    server = start(tmp_path / "old", enable_protected_configs="yes", appendfsync="always")
+    server.run("SET", "before", 1)
+    server.run("CONFIG", "SET", "dir", str(tmp_path / "new"))
+    server.world.advance(1000)
+    server.run("SET", "after", 1)
+    server.world.advance(2)
+    assert start(tmp_path / "new").run("EXISTS", "before", "after") == 2

@@ -7,6 +7,7 @@ import os
 import shutil
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -15,10 +16,12 @@ from hashslot.cluster.discarded_keys import FOOTER_BYTES, DiscardedSet
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.migration import discard_saver, slot_cleaner
+from hashslot.node.migration.discard_files import DiscardDirectory
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.replication.discarded import set_files_aside
+from hashslot.node.replication.discarded import has_files_set_aside, set_files_aside
+from hashslot.node.settings.config import Config
 from tests.support.fakes.disk_model import DiskModel
 from tests.support.fakes.machines import ME, SLOTS, B, C, D
 from tests.support.generators.value_shapes import SHAPES
@@ -525,7 +528,7 @@ def test_loss_is_reported_if_the_directory_cannot_be_created(slots):
 # The files ------------------------------------------------------------------------------------------------------------
 
 
-def test_files_set_aside_before_a_full_sync_replace_each_other_and_spare_the_sets():
+def test_files_set_aside_before_a_full_sync_spare_the_earlier_ones_and_the_sets():
     world = start_shards(**AOF)
     override(world)
     world.advance(3000)
@@ -535,8 +538,27 @@ def test_files_set_aside_before_a_full_sync_replace_each_other_and_spare_the_set
     assert {path.name for path in discarded.iterdir()} == {"appendonlydir", "dump.rdb", "nodes.conf.slots"}
     shutil.rmtree(discarded.parent / "appendonlydir")
     set_files_aside(config, 2)
-    assert {path.name for path in discarded.iterdir()} == {"dump.rdb", "nodes.conf.slots"}
+    set_files_aside(config, 3)
+    assert {path.name for path in discarded.iterdir()} == {"dump.rdb", "earlier-1", "earlier-2", "nodes.conf.slots"}
+    assert {path.name for path in (discarded / "earlier-1").iterdir()} == {"appendonlydir", "dump.rdb"}
     assert len(read_keys(world, ME)) == len(KEYS)
+    (discarded / "dump.rdb").unlink()
+    assert has_files_set_aside(config)
+
+
+def test_files_are_set_aside_on_a_file_system_without_hard_links(monkeypatch):
+    world = start_shards()
+    world.query(ME, "SAVE")
+    config = world.nodes[ME].node.config
+    monkeypatch.setattr(os, "link", Mock(side_effect=PermissionError))
+    set_files_aside(config, 1)
+    assert Path(config.dir, "discarded", "dump.rdb").read_bytes() == Path(config.dir, "dump.rdb").read_bytes()
+
+
+def test_only_the_disk_limits_the_sets_by_default(monkeypatch, tmp_path):
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: Mock(free=100 << 30))
+    config = Config(str(tmp_path))
+    assert DiscardDirectory(config).measure_room(config.cluster_discarded_max_size)[0] > 49 << 30
 
 
 def test_file_with_a_damaged_record_is_still_listed_and_can_be_deleted():

@@ -1,5 +1,6 @@
 """A copy keeps its history number in memory, in the replication stream, in its RDB file and in its AOF."""
 
+import re
 import shutil
 from pathlib import Path
 
@@ -53,6 +54,41 @@ def test_replica_knows_its_history_before_it_has_loaded_its_files(storage):
     shards.advance(2000)
     shards.nodes[D].loop.close()
     assert restart(shards, ME) == [history, history]
+
+
+def get_increment(member):
+    return max(Path(member.settings["dir"], "appendonlydir").glob("*.incr.aof"))
+
+
+def test_aof_has_an_annotation_in_place_of_the_marker_which_would_get_no_reply():
+    shards = start_shards(appendonly="yes", appendfsync="always")
+    history = fail_over(shards)
+    shards.advance(100)
+    for node_id in (ME, D):
+        data = get_increment(shards.nodes[node_id]).read_bytes()
+        assert b"#HISTORY:%d\r\n" % history in data and b"\r\nHISTORY\r\n" not in data
+    full_syncs = shards.nodes[D].node.stats.sync_full
+    assert restart(shards, ME) == [history, history]
+    shards.settle()
+    assert shards.nodes[D].node.stats.sync_full == full_syncs
+
+
+def test_aof_of_version_0_7_keeps_its_history_and_its_offset():
+    shards = start_shards(appendonly="yes", appendfsync="always")
+    history = fail_over(shards)
+    shards.advance(100)
+    for member in shards.nodes.values():
+        member.loop.close()
+    path, offset = get_increment(shards.nodes[ME]), shards.nodes[ME].node.replication.offset
+
+    def restore_marker(match):
+        marker = encode_request(build_marker(int(match[1])))
+        return b"#AT:%b:%d:%b\r\n%b" % (match[2], int(match[3]) - len(marker), match[4], marker)
+
+    data, count = re.subn(rb"#HISTORY:(\d+)\r\n#AT:(\w+):(\d+):(\w+)\r\n", restore_marker, path.read_bytes())
+    path.write_bytes(data)
+    assert count and restart(shards, ME) == [history, history]
+    assert shards.nodes[ME].node.replication.offset == offset
 
 
 def test_value_that_looks_like_a_marker_does_not_change_the_loaded_history():
@@ -144,6 +180,26 @@ def test_files_of_a_late_copy_are_set_aside_and_reported():
     assert b"cluster_files_set_aside:0" in shards.pipeline(D, "INFO cluster")[0]
 
 
+@pytest.mark.parametrize("node_id", [ME, D])
+def test_aof_that_was_shortened_to_undo_flushall_is_kept(node_id):
+    shards = start_shards(appendonly="yes", appendfsync="always")
+    shards.query(ME, "FLUSHALL")
+    shards.settle()
+    for each in (ME, D):
+        shards.nodes[each].node.aof.flush_on_shutdown()
+        shards.nodes[each].loop.close()
+    path = get_increment(shards.nodes[node_id])
+    path.write_bytes(path.read_bytes().partition(encode_request([b"FLUSHALL"]))[0])
+    restart(shards, ME)
+    restart(shards, D)
+    shards.advance(10_000)
+    assert shards.nodes[node_id].run("DBSIZE") == 0, "the longer file wins"
+    assert b"cluster_files_set_aside:1" in shards.pipeline(node_id, "INFO cluster")[0]
+    kept = Path(shards.nodes[node_id].settings["dir"], "discarded")
+    copy = shutil.copytree(kept, shards.create_directory() / "copy")
+    assert shards.node(7100, dir=str(copy), appendonly="yes").run("GET", KEY) == b"1"
+
+
 def test_replica_that_is_only_behind_its_restarted_primary_sets_no_files_aside():
     shards = start_shards(appendonly="no")
     shards.nodes[D].run("SAVE")
@@ -157,8 +213,9 @@ def test_replica_that_is_only_behind_its_restarted_primary_sets_no_files_aside()
     assert b"cluster_files_set_aside:0" in shards.pipeline(D, "INFO cluster")[0]
 
 
-def test_marker_is_found_wherever_the_stream_is_cut_into_chunks():
-    stream = b"x" * 200 + encode_request(build_marker(10**37)) + encode_request(build_marker(7))
+@pytest.mark.parametrize("marker", [encode_request(build_marker(10**37)), b"#HISTORY:%d\r\n" % 10**37])
+def test_marker_is_found_wherever_the_stream_is_cut_into_chunks(marker):
+    stream = b"x" * 200 + marker + encode_request(build_marker(7))
     assert {find_highest_marker([stream[:cut], stream[cut:]]) for cut in range(len(stream))} == {10**37}
 
 

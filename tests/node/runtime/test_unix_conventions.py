@@ -148,6 +148,34 @@ def test_relative_paths_follow_config_set_dir(kind, tmp_path):
         assert not (old / "n.pid").exists() and not (old / "n.sock").exists()
 
 
+@both_servers
+def test_node_keeps_its_identity_after_config_set_dir(kind, tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    for directory in (old, new):
+        directory.mkdir()
+    options = ["--cluster-enabled", "yes", "--enable-protected-configs", "yes"]
+    with start(kind, old, *options, in_place=True) as server:
+        node_id = server.execute("CLUSTER", "MYID")
+        server.client.config_set("dir", str(new))
+        server.execute("CLUSTER", "SAVECONFIG")
+    with start(kind, new, *options, in_place=True) as server:
+        assert server.execute("CLUSTER", "MYID") == node_id
+
+
+@pytest.mark.parametrize("setting", ["--cluster-enabled", "--appendonly"])
+def test_locks_move_with_config_set_dir(setting, tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    for directory in (old, new):
+        directory.mkdir()
+    options = [setting, "yes", "--enable-protected-configs", "yes"]
+    with start("hashslot", old, *options, in_place=True) as first:
+        first.client.config_set("dir", str(new))
+        with start("hashslot", old, *options, in_place=True) as second:
+            with pytest.raises(redis.ResponseError, match=r"different node|another server"):
+                second.client.config_set("dir", str(new))
+            assert second.client.config_get("dir") == {"dir": str(old)}
+
+
 def test_cluster_finds_input_files_from_where_it_was_started(tmp_path, monkeypatch):
     ensure_certificates(tmp_path / "tls", ["127.0.0.1"])
     (tmp_path / "more.conf").write_text("maxclients 77\n")

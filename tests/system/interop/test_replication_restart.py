@@ -254,3 +254,24 @@ def test_a_primary_that_restarts_empty_waits_for_its_replica_that_has_a_file(tmp
     finally:
         primary.stop()
         replica.stop()
+
+
+def test_script_that_redis_6_has_replicated_keeps_its_result_after_a_restart(tmp_path: Path) -> None:
+    (directory := tmp_path / "replica").mkdir()
+    options = ("--appendonly", "yes")
+    with start("redis-6.2", tmp_path, "--lua-replicate-commands", "no") as primary:
+        primary.client.sadd("tags", *(f"t{number}" for number in range(2000)))
+        with start("hashslot", directory, *options, in_place=True) as replica:
+            replica.client.replicaof("127.0.0.1", primary.port)
+            replica.until_caught_up(primary)
+            for _ in range(3):  # The first call of a script takes another path than later ones.
+                replica.until(lambda: not replica.info("persistence")["aof_rewrite_in_progress"], "rewritten")
+                replica.client.bgrewriteaof()
+                primary.client.eval("redis.call('SET', KEYS[2], redis.call('SMEMBERS', KEYS[1])[1])", 2, "tags", "first")
+                replica.until_caught_up(primary)
+                assert replica.info("persistence")["aof_rewrite_scheduled"]
+            replica.client.replicaof("NO", "ONE")
+            first = replica.client.get("first")
+            replica.kill(signal.SIGTERM)
+    with start("hashslot", directory, *options, in_place=True) as restarted:
+        assert restarted.client.get("first") == first is not None
