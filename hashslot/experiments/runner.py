@@ -169,7 +169,9 @@ class _RunMeasurement:
         write_rate = parameters["writes"] * self._plan.shard_counts[0]
         stop_writing = asyncio.Event()
         if write_rate:
-            self._tasks.create_task(self._lab.writes.write(write_rate, parameters["wait"], stop_writing))
+            lab = self._lab
+            writing = lab.writes.write(write_rate, parameters["wait"], stop_writing, lambda: lab.monitor.sample.owners)
+            self._tasks.create_task(writing)
         try:
             events = await self._run_schedule(start_s)
         except asyncio.CancelledError:

@@ -5,7 +5,8 @@ thing at a time, so each of its reads is the *final read* that the checker needs
 lost in a later failover, so a writer rereads its last two lists every two seconds, and after every failure.
 
 Memory and CPU use are bounded because older lists are deleted. A write is checked for at least a minute.
-`hashslot experiment` instead keeps all lists of its short run, and reads them once at the end.
+`hashslot experiment` instead keeps all lists of its short run, and reads them once at the end. It also adds a writer
+for each shard that has none.
 
 An evicted list looks like a lost one. So the writers pause while nodes evict keys, and then begin new lists.
 """
@@ -17,7 +18,7 @@ import random
 import secrets
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from itertools import count
 
 from msgspec import Struct
@@ -153,11 +154,15 @@ class LostWriteCounter:
         """
         self._addresses: list[Address] = []
         self._lost_in_abandoned_lists = 0
-        run_id = secrets.token_hex(4)  # Another lab may use the same cluster.
-        self._writers = [
-            CheckedWriter(RoutingClient(self._addresses, access, random.Random()), f"{prefix}check:{{{tag}}}:{run_id}:")
-            for tag in choose_hash_tags()
-        ]
+        self._access, self._prefix = access, prefix
+        self._run_id = secrets.token_hex(4)  # Another lab may use the same cluster.
+        self._tags = choose_hash_tags()
+        self._writers = list(map(self._create_writer, self._tags))
+
+    def _create_writer(self, tag: int) -> CheckedWriter:
+        """Return a writer for the slot of the hash tag `tag`."""
+        client = RoutingClient(self._addresses, self._access, random.Random())
+        return CheckedWriter(client, f"{self._prefix}check:{{{tag}}}:{self._run_id}:")
 
     @property
     def lost(self) -> int:
@@ -195,9 +200,11 @@ class LostWriteCounter:
         """Detect lost writes by appending values and reading them back while `is_enabled()` is true, until cancelled."""
         await asyncio.gather(*(self._run_writer(writer, is_enabled) for writer in self._writers))
 
-    async def write(self, rate: float, wait: int, stop: asyncio.Event) -> None:
-        """Append up to `rate` values per second until `stop` is set, and read none back. `wait` is as for `append`."""
-        interval_s = len(self._writers) / rate
+    async def write(self, rate: float, wait: int, stop: asyncio.Event, get_owners: Callable[[], Sequence[str]]) -> None:
+        """Append up to `rate` values per second until `stop` is set, and read none back. `wait` is as for `append`.
+
+        `get_owners` returns the current owner of each slot. Each of those gets a writer.
+        """
 
         async def write_steadily(writer: CheckedWriter, due_s: float) -> None:
             """Make `writer` append from `due_s` on. It does not make up for the time that it has waited for a reply."""
@@ -206,11 +213,21 @@ class LostWriteCounter:
                     await asyncio.sleep(min(wait_s, _WRITE_INTERVAL_S))
                     continue
                 await writer.append(wait=wait, keeps_all=True)
-                due_s = max(due_s + interval_s, time.monotonic())
+                due_s = max(due_s + len(self._writers) / rate, time.monotonic())
 
-        # In the order of their slots, the writers of a shard would write in bursts.
-        writers = enumerate(random.sample(self._writers, len(self._writers)))
-        await asyncio.gather(*(write_steadily(writer, time.monotonic() + index / rate) for index, writer in writers))
+        started = 0
+        owners: Sequence[str] = ()
+        async with asyncio.TaskGroup() as tasks:
+            while not stop.is_set():
+                if get_owners() is not owners:
+                    owners = get_owners()
+                    self._tags += choose_missing_tags(self._tags, owners)
+                    self._writers += map(self._create_writer, self._tags[len(self._writers) :])
+                new, started = self._writers[started:], len(self._writers)
+                random.shuffle(new)  # In the order of their slots, the writers of a shard would write in bursts.
+                for index, writer in enumerate(new):
+                    tasks.create_task(write_steadily(writer, time.monotonic() + index / rate))
+                await asyncio.sleep(_WRITE_INTERVAL_S)
 
     async def check(self, since_s: float) -> bool:
         """Read back the lists that have not been read since the time `since_s`, and return whether that succeeded."""
@@ -255,3 +272,9 @@ def choose_hash_tags() -> list[int]:
     """Return one hash tag for each of `HASH_TAGS` equal parts of the slots, so that every large shard gets a writer."""
     part_size = SLOT_COUNT // HASH_TAGS
     return [next(tag for tag in count() if key_slot(b"%d" % tag) // part_size == part) for part in range(HASH_TAGS)]
+
+
+def choose_missing_tags(tags: Collection[int], owners: Sequence[str]) -> list[int]:
+    """Return a hash tag for each of the slots' `owners` that has none of `tags`. A slot without an owner has ""."""
+    missing = set(owners) - {owners[key_slot(b"%d" % tag)] for tag in tags} - {""}
+    return [next(tag for tag in count() if owners[key_slot(b"%d" % tag)] == owner) for owner in sorted(missing)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import key_slot
 from hashslot.lab import lost_writes
 from hashslot.lab.lost_writes import LIST_LENGTH, RETAINED_LISTS, CheckedWriter, choose_hash_tags
@@ -85,3 +86,20 @@ def test_list_that_may_have_expired_is_not_checked(monkeypatch):
 
 def test_every_sixteenth_of_the_slots_has_a_writer():
     assert [key_slot(b"lab:{%d}:1" % tag) // 1024 for tag in choose_hash_tags()] == list(range(16))
+
+
+def test_each_shard_gets_checked_writes_also_if_it_is_small_or_added_later(monkeypatch):
+    shard, stop = FakeShard(), asyncio.Event()
+    monkeypatch.setattr(lost_writes, "RoutingClient", lambda *_: shard)
+    monkeypatch.setattr(lost_writes, "_WRITE_INTERVAL_S", 0)
+    first = [f"shard {slot * 40 // 16384}" for slot in range(16384)]
+    layouts = [first, [*first[:-2], "", "new"]]
+
+    def get_owners():
+        if set(layouts[0]) - {""} <= {layouts[0][key_slot(key.encode())] for key in {key for key, _ in shard.log}}:
+            layouts.pop(0) if layouts[1:] else stop.set()
+        return layouts[0]
+
+    writing = lost_writes.LostWriteCounter(ConnectOptions()).write(10_000, 0, stop, get_owners)
+    asyncio.run(asyncio.wait_for(writing, 60))
+    assert len({key.partition("}")[0] for key, _ in shard.log}) == 41
