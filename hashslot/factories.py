@@ -66,6 +66,7 @@ OPTIONS = {
         "port": "Port of that node.  [default: 7000]",
         "password": "Password of the existing cluster.",
         "load": "Function that receives a client and writes data before each test, as package.module:name.",
+        "flush": "Use the existing cluster even if it has keys, and delete them.",
     },
     "redis_node": {"port": "Port of the standalone server.  [default: a free port]", **_COMMON_OPTIONS},
     "redis_sentinel": {
@@ -75,7 +76,7 @@ OPTIONS = {
     },
 }
 """Help text of each option, by fixture. `nodes` becomes `--hashslot-cluster-nodes 9` and `hashslot_cluster_nodes = 9`."""
-SWITCHES = ("tls", "sync", "follow_time", "no_isolation")
+SWITCHES = ("tls", "sync", "follow_time", "no_isolation", "flush")
 """The options that are on or off."""
 RELEASED_OPTIONS = {
     "redis_cluster": ("nodes", "replicas", "port", "load", "settings"),
@@ -253,17 +254,24 @@ def redis_cluster_proc(
 
 
 def redis_cluster_noproc(
-    host: str | None = None, port: int | None = None, password: str | None = None, load: DataLoader | None = None
+    host: str | None = None,
+    port: int | None = None,
+    password: str | None = None,
+    load: DataLoader | None = None,
+    *,
+    flush: bool | None = None,
 ) -> Fixture[ExternalCluster]:
     """Create a session-scoped fixture for a cluster that is already running, to be passed by name to `redis_cluster`.
 
-    Client fixtures built on it run FLUSHALL once before each test, so never point it at data that you want to keep.
+    Client fixtures built on it run FLUSHALL once before each test. They therefore refuse a cluster that has keys when the
+    session starts, and leave it empty at the end.
 
     Args:
         host: The address of any node (default 127.0.0.1).
         port: That node's port (default 7000).
         password: The cluster's password.
         load: A function that receives a client and writes data before each test.
+        flush: Whether to use a cluster that has keys, and delete them.
 
     Example:
         staging_proc = factories.redis_cluster_noproc(port=7100)
@@ -276,7 +284,7 @@ def redis_cluster_noproc(
         from hashslot.testing.external import ExternalCluster
 
         options = _resolve_options(
-            request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load
+            request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load, flush=flush
         )
         cluster = ExternalCluster(**options)
         yield cluster

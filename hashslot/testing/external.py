@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any
 
+from hashslot.formats.quantities import format_count
 from hashslot.testing.endpoints import ClusterEndpoint
 
 if TYPE_CHECKING:
@@ -14,17 +15,24 @@ if TYPE_CHECKING:
 class ExternalCluster(ClusterEndpoint):
     """An already running cluster, reached through the node at `host`:`port`.
 
-    `reset` runs FLUSHALL, so never point this at data that you want to keep.
+    `reset` runs FLUSHALL, so it refuses a cluster that had keys before. For the next session, `close` then flushes too.
 
     Args:
         host: The address of any node.
         port: That node's port.
         password: The cluster's password, or "" for none.
         load: A function that receives a client and writes data after each flush.
+        flush: Whether `reset` may also delete the keys that the cluster had before.
     """
 
     def __init__(
-        self, host: str = "127.0.0.1", port: int = 7000, password: str = "", load: DataLoader | None = None
+        self,
+        host: str = "127.0.0.1",
+        port: int = 7000,
+        password: str = "",
+        load: DataLoader | None = None,
+        *,
+        flush: bool = False,
     ) -> None:
         """Connect to an already running cluster through the node at `host`:`port`, for use by the test fixtures.
 
@@ -36,6 +44,14 @@ class ExternalCluster(ClusterEndpoint):
         self.starts = 1
         self.closing = ExitStack()
         self._client: Any = self.get_client()
+        self._may_flush_old_keys = flush
+        self._old_keys = 0 if flush else self._count_keys()
+        self._has_flushed = False
+
+    def _count_keys(self) -> int:
+        """Return the number of keys on all primaries, in all databases."""
+        sections = [self._client.info("keyspace", target_nodes=node) for node in self._client.get_primaries()]
+        return sum(database["keys"] for section in sections for database in section.values())
 
     def _get_entry_address(self) -> tuple[str, int]:
         """Return the host and port that were given to the constructor, which new clients connect to."""
@@ -47,12 +63,24 @@ class ExternalCluster(ClusterEndpoint):
         return [node.port for node in self._client.get_nodes()]
 
     def reset(self) -> None:
-        """Flush all primaries, then call the `load` function if there is one."""
+        """Flush all primaries, then call the `load` function if there is one.
+
+        Raises: RuntimeError if the cluster had keys before, unless `flush` is set.
+        """
+        if self._old_keys:
+            host, port = self._address
+            raise RuntimeError(
+                f"The cluster at {host}:{port} has {format_count(self._old_keys, 'key')}, which the tests would delete. "
+                "Use another cluster, or allow that with --hashslot-cluster-noproc-flush or flush=True."
+            )
         self._client.flushall(target_nodes=self._client.PRIMARIES)
+        self._has_flushed = True
         if self._load is not None:
             self._load(self._client)
 
     def close(self) -> None:
-        """Close the clients. The cluster keeps running."""
+        """Close the clients. The cluster keeps running, and is left empty if it was found so."""
         self.closing.close()
-        self._client.close()
+        with closing(self._client):
+            if self._has_flushed and not self._may_flush_old_keys:
+                self._client.flushall(target_nodes=self._client.PRIMARIES)

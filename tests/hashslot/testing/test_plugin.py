@@ -198,7 +198,16 @@ def test_noproc_fixture_uses_an_existing_cluster(run: pytest.Pytester, running: 
         """
     )
     flags = ("--redis-cluster-noproc-port", str(running.port), "--redis-cluster-noproc-password", "secret")
-    run.runpytest_inprocess("-p", "no:cacheprovider", *flags).assert_outcomes(passed=2)
+    running.reset()
+    for _ in range(2):  # A session leaves no keys that would stop the next one.
+        run.runpytest_inprocess("-p", "no:cacheprovider", *flags).assert_outcomes(passed=2)
+    client = running.get_client()
+    client.set("precious", 1)
+    refused = run.runpytest_inprocess("-p", "no:cacheprovider", *flags)
+    refused.assert_outcomes(errors=2)
+    assert "has 1 key, which the tests would delete" in refused.stdout.str() and client.get("precious") == b"1"
+    run.runpytest_inprocess("-p", "no:cacheprovider", *flags, "--hashslot-cluster-noproc-flush").assert_outcomes(passed=2)
+    assert client.get("precious") is None
 
 
 def test_standalone_server_fixtures(run: pytest.Pytester) -> None:
