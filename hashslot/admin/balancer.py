@@ -21,9 +21,9 @@ from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import to_command_line_args
 from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.resharding import check_moves
 from hashslot.admin.results import require_moved
 from hashslot.admin.slot_mover import MoveOptions, SlotMover
-from hashslot.admin.synchronous import require_synchronous_targets
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
@@ -230,11 +230,9 @@ class Balancer:
             f"{'Would move' if self._dry_run else 'Moving'} {format_slots(slots)}, "
             f"which leaves the busiest node {after:.1%}."
         )
-        require_synchronous_targets(cluster, plan.moves)
-        for move in plan.moves:
-            cluster.check_transfer(move.source, move.target, move.slots)
+        check_moves(cluster, plan.moves, self._move_options)
         overflows = predict_overflows(cluster, plan.moves)
-        require_room(cluster, overflows)
+        require_room(cluster, overflows, allows_eviction=self._move_options.allows_eviction)
         event = BalanceEvent(
             "moving", text, tuple(slots), advice=describe_overflows(cluster, overflows), before=before, after=after
         )

@@ -63,17 +63,20 @@ class ClassicMove:
         migrate_options: MigrateOptions,
         progress: ProgressReporter,
         interrupt: InterruptHandler,
+        *,
+        allows_eviction: bool,
     ) -> None:
         """Prepare to move the slots of `move` key by key, with SETSLOT and MIGRATE. Nothing is sent until `run`.
 
         `progress` is notified of the slots and keys moved. A Ctrl-C seen by `interrupt` stops the move after the
-        current batches.
+        current batches. With `allows_eviction`, a target that can evict keys needs no room.
         """
         self.cluster = cluster
         self.move = move
         self.transfer = migrate_options
         self.errors: list[AdminError] = []
         self.is_memory_tight = False
+        self._allows_eviction = allows_eviction
         self._progress = progress
         self._interrupt = interrupt
         self._lock = threading.Lock()
@@ -88,7 +91,7 @@ class ClassicMove:
         Raises: AdminError if the move fails or is aborted by a second Ctrl-C.
         """
         overflows = predict_overflows(self.cluster, [self.move], _TIGHT_MARGIN)
-        self.is_memory_tight = any(overflow.memory.refuses_writes_when_full for overflow in overflows)
+        self.is_memory_tight = any(overflow.stops_move(allows_eviction=self._allows_eviction) for overflow in overflows)
         worker_count = 1 if self.is_memory_tight else MAX_WORKERS
         workers = [_BatchWorker(self) for _ in range(min(worker_count, len(self._pending_batches)))]
         failure = ""

@@ -26,6 +26,7 @@ from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
 
 if TYPE_CHECKING:
+    from hashslot.admin.slot_mover import MoveOptions
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
 
@@ -111,7 +112,8 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     resharding, nodes that are down or do not know each other, broken replication links, replicas that lack a database,
     epoch conflicts, availability zones that the cluster could not survive losing, keys that a node has dropped
     because of another node's claim, files that a node cannot write, primaries that refuse writes, and nodes that differ
-    in a setting that protects the data. Says why each node does not serve, and which steps end that.
+    in a setting that protects the data. Also reports an unfinished restore, and synchronous nodes that could not restart
+    unaided after a power loss. Says why each node does not serve, and which steps end that.
     Exits with status 1 if it finds an error.
 
     \b
@@ -152,8 +154,12 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
 # Moving slots ---------------------------------------------------------------------------------------------------------
 
 _CONFLICT_CHOICES = ("stop", "source", "target")
+_EVICTION_OPTION = click.option(
+    "--allow-eviction", is_flag=True, help="Move keys even to a node that must evict others to stay below its maxmemory."
+)
 _MOVE_OPTIONS = combine_options(
     METHOD_OPTION,
+    _EVICTION_OPTION,
     click.option(
         "--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command (classic only)."
     ),
@@ -166,6 +172,14 @@ _MOVE_OPTIONS = combine_options(
     ),
     click.option("--replace", is_flag=True, help="Overwrite keys that already exist on the target (classic only)."),
 )
+
+
+def _build_move_options(options: dict[str, Any]) -> MoveOptions:
+    """Bundle the values of `_MOVE_OPTIONS` among a command's `options`."""
+    from hashslot.admin.resharding import build_move_options
+
+    names = ("method", "pipeline", "migrate_timeout", "replace", "allow_eviction")
+    return build_move_options(**{name: options[name] for name in names})
 
 
 def _plan_and_move(
@@ -182,14 +196,12 @@ def _plan_and_move(
 
     The cluster must be healthy. `plan` is called with the observed cluster and returns the moves. `yes` skips the
     question, and `dry_run` only prints. `is_repeatable` is as for `resharding.run_moves`. `more_options` holds the values
-    of --method, --pipeline, --migrate-timeout and --replace.
+    of `_MOVE_OPTIONS`.
     """
     from hashslot.admin import display, resharding
     from hashslot.admin.remote_cluster import RemoteCluster
 
-    move_options = resharding.build_move_options(
-        more_options["method"], more_options["pipeline"], more_options["migrate_timeout"], more_options["replace"]
-    )
+    move_options = _build_move_options(more_options)
     with RemoteCluster(entry, connect_options) as remote:
         resharding.require_healthy(remote)
         moves = plan(remote.observed)
@@ -391,7 +403,6 @@ def _rebalance_by_load(
     `options` holds the other command-line options. Those that are None get their defaults.
     """
     from hashslot.admin.rebalance_by_load import run_rebalance_by_load
-    from hashslot.admin.resharding import build_move_options
     from hashslot.placement.watch_policy import WatchSettings
 
     given = {name: options[name] for name in ("threshold", *_WATCH_ONLY_OPTIONS) if options[name] is not None}
@@ -400,7 +411,7 @@ def _rebalance_by_load(
         connect_options,
         by,
         WatchSettings(use_empty=use_empty, **given),
-        build_move_options(options["method"], options["pipeline"], options["migrate_timeout"], options["replace"]),
+        _build_move_options(options),
         named_weights=named_weights,
         sample_s=options["sample_s"] or 10.0,
         watch=options["watch"],
@@ -428,6 +439,7 @@ def _rebalance_by_load(
     show_default=True,
     help="If a stray key differs from the owner's copy: stop, keep the stray (source) or keep the owner's (target).",
 )
+@_EVICTION_OPTION
 @click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command.")
 @click.option(
     "--migrate-timeout",

@@ -6,6 +6,7 @@ one, whereas a node that loses a slot deletes its keys in all of them.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count, takewhile
 from typing import Any
@@ -15,6 +16,10 @@ from hashslot.client.replies import parse_info_fields
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem, Severity
 from hashslot.health.observed import ObservedNode
+
+FIELD_TTL_ADVICE = "remove those TTLs with HPERSIST, or use at least Redis 7.4 or Valkey 9"
+_EXPIRING_HASHES = re.compile(rb"(subexpiry|keys_with_volatile_items)=[1-9]")
+"""How INFO keyspace of Redis and of Valkey shows that some hash fields have a TTL."""
 
 
 def parse_keyspace(reply: Any) -> dict[int, int]:
@@ -87,7 +92,7 @@ def check_replica_databases(
 ) -> Iterator[Problem]:
     """Yield an error for each of `replicas` that lacks a database in which `primary` has keys.
 
-    If a query fails, yield a warning that the check was not possible. `connect` returns the connection to a node.
+    Yield a warning for each that lacks its field TTLs, and one if a query fails. `connect` returns the connection to a node.
     """
     try:
         databases = list_other_databases(connect(primary.id))
@@ -100,9 +105,27 @@ def check_replica_databases(
                     "or use a Valkey replica with the primary's cluster-databases",
                     nodes=(replica.id, primary.id),
                 )
+            if text := describe_lost_field_ttls(connect(primary.id), connect(replica.id)):
+                nodes = (replica.id, primary.id)
+                yield Problem("field-ttls", f"{text} in a failover", FIELD_TTL_ADVICE, Severity.WARNING, nodes=nodes)
     except AdminError as error:
         text = f"cannot check that the replicas of {primary.name} have all its databases: {error}"
         yield Problem("unchecked-databases", text, "", Severity.WARNING, nodes=(primary.id,))
+
+
+def describe_lost_field_ttls(primary: AdminConnection, replica: AdminConnection) -> str:
+    """Return why a promotion of `replica` would drop the TTLs of hash fields on `primary`, or "" if it would not.
+
+    Raises: NodeUnreachable if a node does not answer.
+    """
+    (keyspace,) = primary.execute_many([("INFO", "keyspace")])
+    if not isinstance(keyspace, bytes) or not _EXPIRING_HASHES.search(keyspace):
+        return ""
+    server, command = replica.execute_many([("INFO", "server"), ("COMMAND", "INFO", "HPEXPIREAT")])
+    # A hashslot node keeps them even while it emulates an older version.
+    if command != [None] or (isinstance(server, bytes) and "hashslot_version" in parse_info_fields(server)):
+        return ""
+    return f"{replica.host} has no expiry for hash fields, so those that have a TTL on {primary.host} would lose it"
 
 
 def require_databases(holder: str, databases: Sequence[int], receivers: Iterable[AdminConnection]) -> None:

@@ -15,7 +15,9 @@ from hashslot.formats.quantities import format_count
 
 if TYPE_CHECKING:
     from hashslot.admin.discarded_restore import SetRestorer
+    from hashslot.admin.primaries import Primaries
     from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.admin.restoring.inspector import KeySurvey
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
     from hashslot.health.discarded import DiscardedListing, StoredSet
@@ -68,17 +70,22 @@ def restore_discarded(
     from hashslot.admin import display
     from hashslot.admin.connection import AdminError
     from hashslot.admin.discarded_sets import list_sets, select_sets
+    from hashslot.admin.primaries import Primaries
     from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.admin.restoring.copies import wait_for_copies
+    from hashslot.admin.restoring.inspector import KeySurvey
 
     with RemoteCluster(entry, connect_options) as remote:
         listing = list_sets(remote)
         chosen = select_sets(listing, names)
         _print_sets(remote, listing, chosen)
         _require_finished(chosen)
-        restorers = _check_sets(remote, chosen) if chosen else []
+        primaries, survey = Primaries(remote, connect_options), KeySurvey()
+        restorers = _check_sets(remote, primaries, chosen, survey) if chosen else []
         if chosen and not confirm_plan(yes, dry_run, "Restore the keys of these sets that do not exist now?"):
             return
         outcomes = [_restore_set(restorer) for restorer in restorers]
+        wait_for_copies(primaries, survey.needed_bytes)
         if not all(outcomes) or (listing.unlisted and not names):
             raise AdminError("some keys may still be missing; see above")
         if chosen:
@@ -140,18 +147,19 @@ def _require_finished(sets: Sequence[StoredSet]) -> None:
             raise AdminError(f"the set {record.name} is still being saved: try again when it is done")
 
 
-def _check_sets(remote: RemoteCluster, sets: Sequence[StoredSet]) -> list[SetRestorer]:
-    """Verify the files of the discarded key `sets`, and return a `SetRestorer` for each.
+def _check_sets(
+    remote: RemoteCluster, primaries: Primaries, sets: Sequence[StoredSet], survey: KeySurvey
+) -> list[SetRestorer]:
+    """Verify the files of the discarded key `sets`, add their keys to `survey`, and return a `SetRestorer` for each.
 
     Prints a warning for each primary that lacks the memory for the keys.
     """
     from hashslot.admin import display
     from hashslot.admin.discarded_restore import SetRestorer
-    from hashslot.admin.primaries import Primaries
-    from hashslot.admin.restoring.inspector import KeyInspector, KeySurvey
+    from hashslot.admin.restoring.inspector import KeyInspector
     from hashslot.admin.restoring.room import find_shortages
 
-    inspector, survey = KeyInspector(Primaries(remote, remote.connect_options)), KeySurvey()
+    inspector = KeyInspector(primaries)
     restorers = [SetRestorer(remote, stored, inspector) for stored in sets]
     for restorer in restorers:
         restorer.check(survey)

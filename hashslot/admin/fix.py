@@ -11,6 +11,7 @@ from hashslot.admin import display
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
+from hashslot.admin.memory_usage import predict_overflows, require_room
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.repairer import Repairer, introduce_nodes
 from hashslot.admin.results import report_evictions
@@ -20,6 +21,7 @@ from hashslot.gossip.detector import quorum
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import has_errors
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.moves import Move
 from hashslot.placement.repairs import (
     RepairPlan,
     describe_surviving_replica,
@@ -41,6 +43,7 @@ def fix_cluster(
     on_conflict: str,
     pipeline: int,
     migrate_timeout: float,
+    allow_eviction: bool = False,
 ) -> None:
     """Run `hashslot cluster fix`: print a repair plan for the cluster at `seed`, and apply it if the user confirms.
 
@@ -50,7 +53,7 @@ def fix_cluster(
     `confirm` returns whether to apply the printed plan. `strays` searches all slots for keys on the wrong
     node. `unreachable` reassigns the slots of dead primaries, whose keys are lost. `on_conflict` says which value to
     keep if two nodes have the same key. `pipeline` is the number of keys per MIGRATE, and `migrate_timeout` its timeout
-    in seconds.
+    in seconds. `allow_eviction` lets a node evict keys to make room for those that it receives.
 
     Raises: AdminError if errors remain afterward.
     """
@@ -67,6 +70,8 @@ def fix_cluster(
         display.print_repairs(cluster.observed, plan)
         if unreachable:
             _warn_about_surviving_replicas(cluster.observed)
+        if not allow_eviction:
+            _require_no_eviction(cluster, plan)
         if not confirm(plan):
             return
         if plan.meetings:
@@ -122,6 +127,13 @@ def _build_plan(cluster: RemoteCluster, search_all_slots: bool, include_unreacha
         for source in repair.key_sources:
             cluster.check_transfer(source, repair.new_owner, repair.slots)
     return plan
+
+
+def _require_no_eviction(cluster: RemoteCluster, plan: RepairPlan) -> None:
+    """Raise AdminError if a node would evict keys for those that `plan` moves to it. Any other full node refuses them."""
+    moves = [Move(source, repair.new_owner, repair.slots) for repair in plan.slots for source in repair.key_sources]
+    overflows = [each for each in predict_overflows(cluster, moves) if not each.memory.refuses_writes_when_full]
+    require_room(cluster, overflows, allows_eviction=False)
 
 
 def _list_lost_primaries(observed: ObservedCluster) -> list[ObservedNode]:

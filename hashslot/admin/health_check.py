@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from hashslot.admin.backup.shard_file import MARKER_KEY
 from hashslot.admin.connection import AdminError
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
+from hashslot.health.checks import Problem
 from hashslot.health.discarded import DiscardedListing
-from hashslot.health.setting_differences import SAFETY_SETTINGS, find_setting_differences
+from hashslot.health.setting_differences import SAFETY_SETTINGS, find_setting_differences, find_weak_storage
 from hashslot.health.verdict import ClusterVerdict, judge_cluster
 
 
@@ -18,8 +23,24 @@ def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays
 
     Raises: AdminError if a primary does not answer that search.
     """
-    problems = [*cluster.find_problems(strays=strays), *find_setting_differences(cluster.observed, _fetch_settings(cluster))]
-    return judge_cluster(cluster.observed, problems, discarded)
+    observed, settings = cluster.observed, _fetch_settings(cluster)
+    problems = [
+        *cluster.find_problems(strays=strays),
+        *_find_unfinished_restore(cluster),
+        *find_setting_differences(observed, settings),
+        *find_weak_storage(observed, settings),
+    ]
+    return judge_cluster(observed, problems, discarded)
+
+
+def _find_unfinished_restore(cluster: RemoteCluster) -> Iterator[Problem]:
+    """Yield a problem if `cluster` has the key with which `restore` marks it until all keys are there."""
+    node = cluster.observed.owners[key_slot(MARKER_KEY)]
+    if node is None or not cluster.observed.members[node].is_serving or cluster.observed.members[node].may_hold_replies:
+        return
+    if cluster.execute_on_each([node], [("EXISTS", MARKER_KEY)])[node] == [1]:
+        advice = f"unless it is still running, repeat `restore`. To keep the data as it is, delete {MARKER_KEY.decode()}"
+        yield Problem("unfinished-restore", "a restore has not finished, so keys may be missing", advice)
 
 
 def _fetch_settings(cluster: RemoteCluster) -> dict[NodeId, dict[str, str]]:

@@ -8,9 +8,13 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.admin.restoring.payloads import is_payload_rejection
+from hashslot.admin.restoring.tally import quote_key
+from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
+from hashslot.health.observed import ObservedNode
 
 MIGRATE_TIMEOUT_S = 60.0
 _MAX_IDLE_ROUNDS = 50
@@ -36,6 +40,14 @@ class MigrateOptions:
     on_conflict: OnConflict = OnConflict.STOP
 
 
+def describe_unreadable_key(target: ObservedNode, key: bytes) -> str:
+    """Return the clause that says that `target` rejects the value of `key`."""
+    return (
+        f"{target.name} ({target.server}) cannot read the key {quote_key(key)} in slot {key_slot(key)}: "
+        "it lacks the module, type or RDB version of that value"
+    )
+
+
 class KeyMover:
     """Moves the keys of slots that are open on the source. Calls `on_keys` with the number of keys moved in each round."""
 
@@ -48,6 +60,7 @@ class KeyMover:
         self._options = options
         self._on_keys = on_keys
         self._connections: dict[NodeId, AdminConnection] = {}
+        self._ports: dict[tuple[NodeId, NodeId], int] = {}
 
     def close(self) -> None:
         """Close all connections of this mover."""
@@ -90,7 +103,7 @@ class KeyMover:
             if not keys:
                 return
             replies = connection.execute_many(
-                [self._build_migrate_command(target, batch, database) for batch in keys], database
+                [self._build_migrate_command(source, target, batch, database) for batch in keys], database
             )
             moved = 0
             for batch, reply in zip(keys, replies, strict=True):
@@ -106,13 +119,35 @@ class KeyMover:
             if idle_rounds:
                 time.sleep(_IDLE_PAUSE_S)  # Expired keys are still listed until the server deletes them.
 
-    def _build_migrate_command(self, target: NodeId, keys: Sequence[bytes], database: int) -> list[CommandArg]:
-        """Return the MIGRATE command that moves `keys` to `database` of `target`, with any REPLACE and credentials."""
+    def _find_port(self, source: NodeId, target: NodeId) -> int:
+        """Return the port of `target` for a MIGRATE from `source`, which uses TLS if it has `tls-cluster yes`.
+
+        CLUSTER NODES shows the kind of port that this tool uses, which may be the other one.
+        """
+        if (source, target) not in self._ports:
+            port = self._cluster.observed.members[target].own_address.port
+            tls_cluster = self._fetch_setting(source, "tls-cluster")
+            if tls_cluster and (tls_cluster == "yes") != self.connection_to(source).uses_tls:
+                name = "tls-port" if tls_cluster == "yes" else "port"
+                ports = (int(self._fetch_setting(target, each) or 0) for each in (f"cluster-announce-{name}", name))
+                port = next(filter(None, ports), port)
+            self._ports[source, target] = port
+        return self._ports[source, target]
+
+    def _fetch_setting(self, node: NodeId, name: str) -> str:
+        """Return the value of the setting `name` on `node`, or "" if that lacks it or refuses CONFIG GET."""
+        (reply,) = self.connection_to(node).execute_many([("CONFIG", "GET", name)])
+        return "" if isinstance(reply, ErrorReply) else reply_to_dict(reply).get(name, "")
+
+    def _build_migrate_command(
+        self, source: NodeId, target: NodeId, keys: Sequence[bytes], database: int
+    ) -> list[CommandArg]:
+        """Return the MIGRATE by which `source` moves `keys` to `database` of `target`, with any REPLACE and credentials."""
         member = self._cluster.observed.members[target]
         connect_options = self._cluster.connect_options
         timeout_ms = int(self._options.timeout_s * 1000)
         host = member.own_address.name or member.host.name
-        command: list[CommandArg] = ["MIGRATE", host, member.own_address.port, "", database, timeout_ms]
+        command: list[CommandArg] = ["MIGRATE", host, self._find_port(source, target), "", database, timeout_ms]
         if self._options.on_conflict is OnConflict.SOURCE:
             command.append("REPLACE")
         if credentials := connect_options.credentials:
@@ -126,19 +161,22 @@ class KeyMover:
     ) -> int:
         """Migrate `keys` one at a time after their joint MIGRATE failed with `error`. Return how many left `source`.
 
-        Only a BUSYKEY error is retried. A key that `target` already has is deleted from `source` instead of moved.
+        Only an error that concerns single keys is retried. A key that `target` already has is deleted from `source`
+        instead of moved.
 
         Raises: AdminError for any other error, or if a key has different values on the two nodes and --on-conflict does
             not say which to keep.
         """
-        if "BUSYKEY" not in error.text:
+        if "BUSYKEY" not in error.text and not is_payload_rejection(error):
             raise AdminError(self._explain_migrate_error(source, target, error.text))
         moved = 0
         for key in keys:
             reply = self.connection_to(source).execute_many(
-                [self._build_migrate_command(target, [key], database)], database
+                [self._build_migrate_command(source, target, [key], database)], database
             )[0]
             if isinstance(reply, ErrorReply):
+                if is_payload_rejection(reply):
+                    raise AdminError(self._explain_unreadable_key(source, target, key))
                 if "BUSYKEY" not in reply.text:
                     raise AdminError(self._explain_migrate_error(source, target, reply.text))
                 self._resolve_conflict(source, target, key, database)
@@ -167,13 +205,18 @@ class KeyMover:
         if isinstance(reply, ErrorReply):
             raise reply
 
+    def _explain_unreadable_key(self, source: NodeId, target: NodeId, key: bytes) -> str:
+        """Return a message that `target` cannot read `key`, with the two ways to close its slot."""
+        observed = self._cluster.observed
+        return (
+            f"{describe_unreadable_key(observed.members[target], key)}. Delete or replace that key. Or, to take the slot "
+            f"back, stop its clients and send `CLUSTER SETSLOT {key_slot(key)} STABLE` to {observed.display_name(source)}"
+        )
+
     def _explain_migrate_error(self, source: NodeId, target: NodeId, text: str) -> str:
         """Return a message that explains the MIGRATE error `text` and suggests a remedy."""
         name = self._cluster.observed.display_name
         prefix = f"{name(source)} cannot migrate keys to {name(target)}"
-        if "DUMP payload" in text or "Bad data format" in text:
-            server = self._cluster.observed.members[target].server
-            return f"{prefix}: {server} cannot read the source's DUMP format; use a target at least as new as the source"
         if "NOAUTH" in text or "WRONGPASS" in text:
             return f"{prefix}: the target rejects the given user or password"
         if "OOM" in text:

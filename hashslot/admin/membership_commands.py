@@ -71,7 +71,7 @@ def run_del_node(
     """Run `del-node`: remove `node` from the cluster at `seed` and reset it. With `evacuate`, move its slots first.
 
     Prints the plan and asks for confirmation first: `yes` skips the question, and `dry_run` stops after printing.
-    `move_args` holds the values of --method, --pipeline, --migrate-timeout and --replace.
+    `move_args` holds the values of --method, --pipeline, --migrate-timeout, --replace and --allow-eviction.
 
     Raises: AdminError if the node owns slots and `evacuate` is false, or if moving them fails.
     """

@@ -115,14 +115,15 @@ def describe_overflows(cluster: RemoteCluster, overflows: Sequence[Overflow]) ->
     return tuple(f"Warning: {each.describe(cluster.observed.display_name(each.node))}." for each in overflows)
 
 
-def require_room(cluster: RemoteCluster, overflows: Sequence[Overflow]) -> None:
-    """Refuse to move slots if a target would run out of memory and reject writes instead of evicting keys.
+def require_room(cluster: RemoteCluster, overflows: Sequence[Overflow], *, allows_eviction: bool) -> None:
+    """Refuse to move slots if a target would reject writes or, without `allows_eviction`, evict keys.
 
     `overflows` describes the targets whose `maxmemory` would be exceeded.
 
-    Raises: AdminError that names the first target that would reject writes.
+    Raises: AdminError that names the first such target.
     """
     for overflow in overflows:
-        if overflow.memory.refuses_writes_when_full:
+        if overflow.stops_move(allows_eviction=allows_eviction):
             name = cluster.observed.display_name(overflow.node)
-            raise AdminError(f"no slots are moved, because the keys will not fit on {name}. {MAKE_ROOM}")
+            option = "" if overflow.memory.refuses_writes_when_full else ". To let it evict keys, pass --allow-eviction"
+            raise AdminError(f"no slots are moved, because the keys will not fit on {name}. {MAKE_ROOM}{option}")

@@ -23,8 +23,10 @@ from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, NodeUnreachable
 from hashslot.admin.databases import (
+    FIELD_TTL_ADVICE,
     check_replica_databases,
     count_slot_keys,
+    describe_lost_field_ttls,
     list_other_databases,
     parse_keyspace,
     require_databases,
@@ -354,12 +356,14 @@ class RemoteCluster:
         return databases
 
     def check_replica(self, replica: HostPort, primary: ObservedNode) -> None:
-        """Check that the node at `replica` has every database in which `primary` has keys.
+        """Check that the node at `replica` has every database in which `primary` has keys, and keeps any field TTLs.
 
         Raises: AdminError if it does not.
         """
         databases = list_other_databases(self.connection_to(primary.id))
         require_databases(primary.name, databases, [self.connection_to_address(replica)])
+        if text := describe_lost_field_ttls(self.connection_to(primary.id), self.connection_to_address(replica)):
+            raise AdminError(f"{text}: {FIELD_TTL_ADVICE}")
 
     # Waiting ------------------------------------------------------------------------------------------------------
 

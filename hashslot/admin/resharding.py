@@ -11,9 +11,10 @@ from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.options import confirm_plan
+from hashslot.admin.readable_keys import require_readable_keys
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.results import report_evictions, require_moved
-from hashslot.admin.slot_mover import MoveOptions, SlotMover, choose_protocol
+from hashslot.admin.slot_mover import CLASSIC, MoveOptions, SlotMover, choose_protocol
 from hashslot.admin.synchronous import require_synchronous_targets
 from hashslot.cluster.slots import SlotError, format_range, parse_slot, slots_to_ranges
 from hashslot.formats.sentences import end_sentence
@@ -23,13 +24,15 @@ from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.placement.moves import Move, MoveError
 
 
-def build_move_options(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> MoveOptions:
-    """Bundle the command-line values of --method, --pipeline, --migrate-timeout and --replace as `MoveOptions`.
+def build_move_options(
+    method: str, pipeline: int, migrate_timeout: float, replace: bool, allow_eviction: bool
+) -> MoveOptions:
+    """Bundle the command-line values of --method, --pipeline, --migrate-timeout, --replace and --allow-eviction.
 
     With `replace`, a key that has another value on the target is overwritten; otherwise it stops the move.
     """
     conflict = OnConflict.SOURCE if replace else OnConflict.STOP
-    return MoveOptions(method, MigrateOptions(pipeline, migrate_timeout, conflict))
+    return MoveOptions(method, MigrateOptions(pipeline, migrate_timeout, conflict), allow_eviction)
 
 
 def require_healthy(cluster: RemoteCluster) -> None:
@@ -84,8 +87,7 @@ def confirm_and_move(
     `yes` skips the question; if the user declines, the process exits with status 1. Returns True if the moves were run,
     or False if `dry_run` only printed them. `is_repeatable` is as for `run_moves`.
 
-    Raises: AdminError if a target lacks a database of the keys or the settings of a synchronous source, if the keys will
-        not fit on a `noeviction` target, or if a move fails; Interrupted on Ctrl-C.
+    Raises: AdminError if `print_moves` refuses the plan, or a move fails; Interrupted on Ctrl-C.
     """
     keys = print_moves(cluster, moves, options, dry_run=dry_run)
     slot_count, key_count = _count_moved(moves, keys)
@@ -95,24 +97,37 @@ def confirm_and_move(
     return True
 
 
-def print_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, dry_run: bool) -> KeyCounts:
-    """Check and print the slot `moves`, and return the number of keys in their slots.
+def check_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions) -> list[str]:
+    """Check that the target of each of `moves` can hold its keys, apart from their size. Return the protocol of each.
 
-    Raises: AdminError if a target lacks a database of the keys or the settings of a synchronous source or, except in a
-        `dry_run`, if the keys will not fit on a `noeviction` target.
+    Raises: AdminError if a target lacks a database of the keys, the settings of a synchronous source or a suitable
+        protocol, or cannot read a key that would move key by key.
     """
     require_synchronous_targets(cluster, moves)
     for move in moves:
         cluster.check_transfer(move.source, move.target, move.slots)
-    keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     protocols = [choose_protocol(cluster, move, options.method) for move in moves]
+    for move, protocol in zip(moves, protocols, strict=True):
+        if protocol == CLASSIC:  # An atomic move rolls itself back.
+            require_readable_keys(cluster, move, options.transfer.pipeline)
+    return protocols
+
+
+def print_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, dry_run: bool) -> KeyCounts:
+    """Check and print the slot `moves`, and return the number of keys in their slots.
+
+    Raises: AdminError if `check_moves` does or, except in a `dry_run`, if the keys will not fit on a target that may not
+        evict others.
+    """
+    protocols = check_moves(cluster, moves, options)
+    keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     display.print_moves(cluster.observed, moves, protocols, keys)
     display.print_slot_counts(cluster.observed, moves)
     overflows = predict_overflows(cluster, moves)
     for line in describe_overflows(cluster, overflows):
         display.print_line(line)
     if not dry_run:
-        require_room(cluster, overflows)
+        require_room(cluster, overflows, allows_eviction=options.allows_eviction)
     return keys
 
 

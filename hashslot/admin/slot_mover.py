@@ -30,15 +30,17 @@ BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPO
 _POLL_S = 0.05
 _TAKE_OVER_TIMEOUT_S = 20.0
 _STALL_S = 30.0
+_FAILOVER_RISK = ", which loses the keys if the target fails before its replicas have them"
 _FAILED_STATES = ("failed", "cancelled", "canceled")
 
 
 @dataclass(frozen=True, slots=True)
 class MoveOptions:
-    """How to move slots. `method` is "auto", "atomic" or "classic"."""
+    """How to move slots. `method` is "auto", "atomic" or "classic". With `allows_eviction`, a target may evict keys."""
 
     method: str = "auto"
     transfer: MigrateOptions = field(default_factory=MigrateOptions)
+    allows_eviction: bool = False
 
 
 class _StallDetector:
@@ -62,9 +64,13 @@ class _AtomicMoveFailed(Exception):
 
 def find_atomic_protocol(cluster: RemoteCluster, move: Move) -> str | None:
     """Return BY_SOURCE (CLUSTER MIGRATESLOTS) or BY_TARGET (CLUSTER MIGRATION IMPORT) if both nodes of `move` support it."""
-    for protocol, subcommand in ((BY_SOURCE, "migrateslots"), (BY_TARGET, "migration")):
-        if all(cluster.supports_subcommand(node, subcommand) for node in (move.source, move.target)):
-            return protocol
+    nodes = move.source, move.target
+    if all(cluster.supports_subcommand(node, "migrateslots") for node in nodes):
+        return BY_SOURCE
+    if all(cluster.supports_subcommand(node, "migration") for node in nodes):
+        # hashslot has the commands of Redis, but speaks Valkey's protocol with the other node.
+        source_is_ours, target_is_ours = (cluster.observed.members[node].server.startswith("hashslot") for node in nodes)
+        return BY_TARGET if source_is_ours == target_is_ours else None
     return None
 
 
@@ -79,7 +85,7 @@ def has_running_migration(cluster: RemoteCluster, node: NodeId) -> bool:
 def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
     """Return the protocol with which to migrate the slots of `move`: BY_SOURCE, BY_TARGET or CLASSIC.
 
-    An atomic protocol is preferred. CLASSIC (SETSLOT with MIGRATE) is the fallback, and is forced if `method` is "classic".
+    CLASSIC (SETSLOT with MIGRATE) is only for nodes that share no atomic protocol, or if `method` is "classic".
 
     Raises: AdminError if the nodes share no atomic protocol, and `method` is "atomic" or one of them is synchronous.
     """
@@ -87,7 +93,8 @@ def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
         return CLASSIC
     if (protocol := find_atomic_protocol(cluster, move)) is not None:
         return protocol
-    if _may_fall_back(cluster, move, method):
+    # The promise of synchronous mode does not cover a MIGRATE that fails, or a failover that interrupts the move.
+    if method == "auto" and not _is_synchronous(cluster, move):
         return CLASSIC
     source, target = (cluster.observed.members[node] for node in (move.source, move.target))
     raise AdminError(
@@ -99,14 +106,6 @@ def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
 def _is_synchronous(cluster: RemoteCluster, move: Move) -> bool:
     """Return whether the source or the target of `move` replicates synchronously."""
     return any(cluster.observed.members[node].sync_state for node in (move.source, move.target))
-
-
-def _may_fall_back(cluster: RemoteCluster, move: Move, method: str) -> bool:
-    """Return whether `move` may be made key by key although the operator has not asked for that.
-
-    Not in synchronous mode, whose promise does not cover a MIGRATE that fails or a failover that interrupts the move.
-    """
-    return method == "auto" and not _is_synchronous(cluster, move)
 
 
 def _describe_classic_risk(cluster: RemoteCluster, move: Move) -> str:
@@ -135,21 +134,19 @@ class SlotMover:
         self._options = options
         self._progress = progress
         self._interrupt = interrupt
-        self._atomic_failed_pairs: set[tuple[NodeId, NodeId]] = set()
 
     def run(self, moves: Sequence[Move]) -> None:
         """Migrate the slots of each of `moves`, in order, from its source node to its target node.
 
-        With `--method auto`, an atomic migration that fails is retried key by key with MIGRATE, unless its target is full
-        or one of its nodes is synchronous.
+        An atomic migration that fails is not repeated key by key. It may have failed to protect the keys, as when a
+        replica of the target lacks them.
 
         Raises: AdminError if a move fails, or Interrupted on Ctrl-C.
         """
         for move in moves:
             self._stop_if_requested()
             protocol = choose_protocol(self._cluster, move, self._options.method)
-            has_failed = (move.source, move.target) in self._atomic_failed_pairs
-            if protocol == CLASSIC or (has_failed and _may_fall_back(self._cluster, move, self._options.method)):
+            if protocol == CLASSIC:
                 self._move_key_by_key(move)
                 continue
             try:
@@ -159,13 +156,13 @@ class SlotMover:
                     raise Interrupted("cancelled: the slots of this step were not moved") from None
                 if "OOM" in str(error):
                     raise AdminError(f"{error}; no slots were moved by it. {MAKE_ROOM}") from None
-                if not _may_fall_back(self._cluster, move, self._options.method):
-                    require_working(self._cluster.refresh(), [move.target], "was to receive slots")
-                    advice = f"Use `--method classic` to move key by key{_describe_classic_risk(self._cluster, move)}"
-                    raise AdminError(f"{error}; no slots were moved by it. {advice}") from None
-                self._progress.print_line(f"{error}; continuing with the classic method")
-                self._atomic_failed_pairs.add((move.source, move.target))
-                self._move_key_by_key(move)
+                require_working(self._cluster.refresh(), [move.target], "was to receive slots")
+                is_login_refused = "NOAUTH" in str(error) or "WRONGPASS" in str(error)
+                remedy = "Set masterauth and masteruser on the source" if is_login_refused else "Remove that cause"
+                raise AdminError(
+                    f"{str(error).rstrip()}; no slots were moved by it. {remedy}, and try again. `--method classic` moves "
+                    f"key by key instead{_describe_classic_risk(self._cluster, move) or _FAILOVER_RISK}"
+                ) from None
 
     def _stop_if_requested(self) -> None:
         """Raise Interrupted if the user has pressed Ctrl-C."""
@@ -177,7 +174,10 @@ class SlotMover:
 
         Raises: AdminError if the move fails, or Interrupted on Ctrl-C.
         """
-        classic_move = ClassicMove(self._cluster, move, self._options.transfer, self._progress, self._interrupt)
+        options = self._options
+        classic_move = ClassicMove(
+            self._cluster, move, options.transfer, self._progress, self._interrupt, allows_eviction=options.allows_eviction
+        )
         if not classic_move.run():
             self._stop_if_requested()
 

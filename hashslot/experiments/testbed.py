@@ -276,6 +276,8 @@ class ExperimentCluster:
         actions = self._lab.actions
         parameters = self._plan.parameters
         method = ["--method", parameters["method"].lower()]
+        if not self._plan.existing:  # The data is the experiment's own.
+            method.append("--allow-eviction")
         if "pipeline" in parameters:
             method += ["--pipeline", str(parameters["pipeline"])]
         async with self._moving:

@@ -30,6 +30,7 @@ _MANUAL_KINDS = frozenset(
         "stray-keys",
         "outsider",
         "missing-database",
+        "unfinished-restore",
     )
 )
 """The kinds of problems that need a person's judgement, or work outside the cluster. Each has its own advice."""

@@ -1,4 +1,4 @@
-"""Find nodes that differ in a setting on which the safety of the data depends.
+"""Find nodes that differ in a setting on which the safety of the data depends, or lack one that their mode needs.
 
 Any replica may become a primary, so a shard is only as safe as its weakest node. A difference may be intended, as during a
 rolling change, and is therefore a warning.
@@ -16,6 +16,7 @@ from hashslot.health.observed import ObservedCluster
 SAFETY_SETTINGS = {
     "appendonly": "which writes survive a restart",
     "appendfsync": "which writes survive a power loss",
+    "no-appendfsync-on-rewrite": "which writes survive a power loss",
     "sync-eligible": "whether acknowledged writes survive a failover",
     "min-sync-replicas": "how many copies an acknowledged write has",
     "target-sync-replicas": "how many copies an acknowledged write has",
@@ -26,6 +27,24 @@ SAFETY_SETTINGS = {
     "repl-ping-replica-period": "whether the replica of an idle primary counts as recent enough to replace it",
 }
 """The settings that are compared, each with what it decides."""
+_DURABLE_STORAGE = {"appendonly": "yes", "appendfsync": "always", "no-appendfsync-on-rewrite": "no"}
+"""With these settings, a synchronous node knows after any restart that its files have all acknowledged writes."""
+
+
+def find_weak_storage(observed: ObservedCluster, settings: Mapping[NodeId, Mapping[str, str]]) -> Iterator[Problem]:
+    """Yield a warning about the synchronous nodes that cannot restart unaided, given the `settings` by node."""
+    missing: dict[str, str] = {}
+    weak = []
+    for node, values in settings.items():
+        lacking = {name: value for name, value in _DURABLE_STORAGE.items() if values.get(name, value) != value}
+        if lacking and observed.members[node].sync_state:
+            missing |= lacking
+            weak.append(node)
+    if weak:
+        text = f"{', '.join(map(observed.display_name, weak))} cannot restart unaided after a power loss"
+        needed = " and ".join(f"{name} {value}" for name, value in missing.items())
+        advice = f"synchronous mode needs {needed} for that: use CONFIG SET, and change the nodes' configuration"
+        yield Problem("weak-storage", text, advice, Severity.WARNING, nodes=tuple(weak))
 
 
 def find_setting_differences(observed: ObservedCluster, settings: Mapping[NodeId, Mapping[str, str]]) -> Iterator[Problem]:

@@ -35,6 +35,10 @@ class Overflow(Struct, frozen=True):
     memory: NodeMemory
     peak_bytes: int
 
+    def stops_move(self, *, allows_eviction: bool) -> bool:
+        """Return whether the plan must not run: the node would refuse writes, or would evict keys without permission."""
+        return self.memory.refuses_writes_when_full or not allows_eviction
+
     def describe(self, name: str) -> str:
         """Return a message that the keys would exceed the `maxmemory` of the node `name`, and what the node would do.
 

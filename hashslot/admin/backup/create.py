@@ -22,6 +22,7 @@ from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.discarded_sets import list_sets
 from hashslot.admin.primaries import Primaries, find_unsettled_slots
+from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.quantities import format_bytes
@@ -83,12 +84,15 @@ class _ShardJob:
         )
 
 
-def create_backup(primaries: Primaries, directory: Path) -> None:
-    """Back up `primaries` into `directory`, and print the result. Raises: AdminError, after deleting what it has written."""
+def create_backup(primaries: Primaries, directory: Path, *, allows_incomplete: bool = False) -> None:
+    """Back up `primaries` into `directory`, and print the result. With `allows_incomplete`, they may be known to lack keys.
+
+    Raises: AdminError, after deleting what it has written.
+    """
     primaries.require_settled()
     owners = [owner for owner in dict.fromkeys(primaries.owners) if owner is not None]
     shards = [_ShardJob(primaries, owner, directory / f"shard-{number}.rdb") for number, owner in enumerate(owners, 1)]
-    _warn_about_missing_data(primaries)
+    _check_missing_data(primaries, allows_incomplete)
     try:
         with _fill_directory(directory) as created:
             positions = _receive_snapshots(primaries, shards, created)
@@ -111,18 +115,37 @@ def create_backup(primaries: Primaries, directory: Path) -> None:
     display.print_line(f"The backup in {directory} is complete: {keys:,} keys, {format_bytes(size)}.")
 
 
-def _warn_about_missing_data(primaries: Primaries) -> None:
-    """Print a warning for each reason why the servers themselves may lack keys. Raises: AdminError."""
-    warnings = []
+def _check_missing_data(primaries: Primaries, allows_incomplete: bool) -> None:
+    """Print a warning for each reason why the servers themselves may lack keys.
+
+    Raises: AdminError if they are known to lack some, unless `allows_incomplete` is set.
+    """
+    gaps = []
     if primaries.cluster is not None:
-        if list_sets(primaries.cluster).sets:
-            warnings.append("the cluster has discarded keys, which the backup will lack. See `list-discarded`")
+        if _has_discarded_keys(primaries.cluster):
+            gaps.append(
+                "the cluster has discarded keys, which the backup will lack. "
+                "See `list-discarded`, restore those that you need, and run `dismiss-discarded`"
+            )
     elif parse_info_fields(primaries.connections[0].execute("INFO", "replication")).get("role") != "master":
-        warnings.append("this server is a replica, so the backup will lack the writes that it has not yet received")
+        display.print_line(
+            "Warning: this server is a replica, so the backup will lack the writes that it has not yet received."
+        )
     if primaries.find_owner(MARKER_KEY).execute_many([("EXISTS", MARKER_KEY)]) == [1]:
-        warnings.append("a restore into these servers has not finished")
-    for warning in warnings:
-        display.print_line(f"Warning: {warning}.")
+        gaps.append("a restore into these servers has not finished. Repeat it")
+    if gaps and not allows_incomplete:
+        raise AdminError(f"{gaps[0]}. To back up only the keys that are served now, pass --allow-incomplete")
+    for gap in gaps:
+        display.print_line(f"Warning: {gap}.")
+
+
+def _has_discarded_keys(cluster: RemoteCluster) -> bool:
+    """Return whether a node that answers keeps discarded sets. INFO shows that to a user who may not list them."""
+    listing = list_sets(cluster)
+    unlisted = [node for node in listing.unlisted if cluster.observed.members[node].is_reachable]
+    reports = cluster.execute_on_each(unlisted, [("INFO", "cluster")]).values()
+    counts = [parse_info_fields(reply).get("cluster_discarded_sets", 0) for (reply,) in reports if isinstance(reply, bytes)]
+    return bool(listing.sets) or any(map(int, counts))
 
 
 @contextmanager

@@ -67,7 +67,9 @@ class SnapshotDownload:
             fields = parse_info_fields(connection.execute("INFO", "server"))
             name = get_server_name(fields)
             version = fields.get(f"{name}_version", "")
-            connection.execute("REPLCONF", "rdb-only", 1)
+            (reply,) = connection.execute_many([("REPLCONF", "rdb-only", 1)])
+            if isinstance(reply, ErrorReply) and not reply.text.startswith("Unrecognized"):  # Redis before 6.2 lacks it.
+                raise reply
             # Without a version, Valkey writes an older format. Redis does not know that option.
             connection.execute_many(
                 [("REPLCONF", "version", version), *[("REPLCONF", "capa", each) for each in _CAPABILITIES]]

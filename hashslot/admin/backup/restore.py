@@ -1,8 +1,8 @@
 """Load a backup or RDB files into a cluster or a standalone server. Performs I/O.
 
 The files are read twice: once to check them against the target, and once to write their keys. From the first write until
-the counts have been compared, the target has `MARKER_KEY`. That lets the same command continue after any interruption,
-although the target is no longer empty.
+the counts have been compared and the copies confirmed, the target has `MARKER_KEY`. That lets the same command continue
+after any interruption, although the target is no longer empty, and lets `hashslot cluster check` report it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from hashslot.admin.byte_progress import show_progress
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.databases import list_used_databases
 from hashslot.admin.primaries import Primaries
+from hashslot.admin.restoring.copies import wait_for_copies
 from hashslot.admin.restoring.inspector import KeyInspector, KeySurvey
 from hashslot.admin.restoring.payloads import UnsupportedKeyError, decode_value, read_module_name
 from hashslot.admin.restoring.room import find_shortages, require_room_for_large_values
@@ -47,10 +48,11 @@ class BackupRestorer:
         self._is_resuming = primaries.execute_for_key(MARKER_KEY, "GET", MARKER_KEY) == source.fingerprint.encode()
         self._expects_empty_target = existing == "refuse" and not self._is_resuming
 
-    def check(self) -> DefinitionRestorer:
+    def check(self, *, allows_incomplete: bool = False) -> DefinitionRestorer:
         """Check, without writing, that the target can take the whole source, and print the plan.
 
-        Returns the restorer of the libraries and indexes, to be passed to `run`.
+        Returns the restorer of the libraries and indexes, to be passed to `run`. With `allows_incomplete`, what
+        `_list_gaps` finds is only a warning.
         """
         source, survey, broken_rules = self._source, self._survey, KeyExamples()
         existing_keys = _count_keys(self._primaries).total()
@@ -64,11 +66,14 @@ class BackupRestorer:
                     _find_cross_slot_rules(records, broken_rules)
         definitions = DefinitionRestorer(source, self._primaries)
         self._print_plan(definitions, existing_keys)
-        self._print_warnings(broken_rules)
+        gaps = self._list_gaps(broken_rules)
+        self._print_warnings(gaps)
         if definitions.conflicts and self._expects_empty_target:
             raise AdminError(f"the target is not empty: it has {definitions.conflicts[0]}. {_EXISTING_ADVICE}")
         if (survey.refused.count or definitions.unsupported) and not self._skips_unsupported:
             raise AdminError("the target cannot take everything; see above. Pass --skip-unsupported to restore the rest")
+        if gaps and not allows_incomplete:
+            raise AdminError("the restored data would be incomplete; see above. Pass --allow-incomplete to accept that")
         if shortages := find_shortages(survey.needed_bytes, may_overlap=existing_keys > 0):
             raise AdminError(f"{shortages[0]}. Raise its maxmemory, or add shards")
         require_room_for_large_values(survey, may_overlap=existing_keys > 0)
@@ -96,16 +101,22 @@ class BackupRestorer:
         for text in (*definitions.unsupported, *survey.refused.describe()):
             display.print_line(f"Cannot restore {text}.")
 
-    def _print_warnings(self, broken_rules: KeyExamples) -> None:
-        """Print what may be wrong with the restored data, although every key can be restored."""
-        warnings = []
+    def _list_gaps(self, broken_rules: KeyExamples) -> list[str]:
+        """Return what the restored data would lack, although every key can be restored."""
+        gaps = []
         if broken_rules.count:
-            warnings.append(f"compaction rules do not work across slots, which affects {broken_rules.format_names()}")
+            gaps.append(f"compaction rules do not work across slots, which affects {broken_rules.format_names()}")
+        for file in self._source.files:
+            if self._source.manifest is None and file.is_aof_base:
+                gaps.append(f"{file.path} is the base file of an AOF, and lacks any later writes. {AOF_ADVICE}")
+        return gaps
+
+    def _print_warnings(self, gaps: list[str]) -> None:
+        """Print the `gaps`, and what else may be wrong with the restored data."""
+        warnings = list(gaps)
         for file in self._source.files:
             if self._source.manifest is None and not file.has_checksum:
                 warnings.append(f"{file.path} has no checksum, so damage to its values cannot be detected")
-            if self._source.manifest is None and file.is_aof_base:
-                warnings.append(f"{file.path} is the base file of an AOF, and lacks any later writes. {AOF_ADVICE}")
             if file.foreign_keys:
                 warnings.append(
                     f"{file.foreign_keys:,} keys of {file.path} are left out, because its server did not serve them"
@@ -146,6 +157,7 @@ class BackupRestorer:
             )
         found, expected = self._compare_counts(tally)
         _require_same_primaries(primaries, run_ids)
+        wait_for_copies(primaries, self._survey.needed_bytes)
         primaries.execute_for_key(MARKER_KEY, "DEL", MARKER_KEY)
         is_partial = tally.refused.count or definitions.unsupported
         outcome = "Everything that was not left out is restored" if is_partial else "The restore is complete"

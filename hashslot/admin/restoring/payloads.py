@@ -60,6 +60,11 @@ def build_scratch_key(key: bytes) -> bytes:
     return b"hashslot:restoring:{%d}%b" % (_find_hash_tag(key_slot(key)), hashlib.sha256(key).hexdigest()[:16].encode())
 
 
+def build_slot_key(slot: int) -> bytes:
+    """Return the name of a key in `slot` that exists at most for a moment."""
+    return b"hashslot:probe:{%d}" % _find_hash_tag(slot)
+
+
 @cache
 def _find_hash_tag(slot: int) -> int:
     """Return the lowest number whose digits hash to `slot`."""
@@ -103,7 +108,7 @@ def convert_value(encoded: bytes) -> Iterator[bytes]:
         yield dump(value, SaveOptions(version=version))
 
 
-def _get_encoding(payload: bytes) -> bytes:
+def get_encoding(payload: bytes) -> bytes:
     """Return the bytes of `payload` that identify its type, its encoding and its RDB version."""
     return payload[: _MODULE_PREFIX_BYTES if payload[0] == TAG_MODULE_2 else 1] + payload[_VERSION_IN_FOOTER]
 
@@ -152,7 +157,7 @@ class PayloadChooser:
         major = self._versions[owner].partition(".")[0]
         if major.isdecimal() and int(major) < 7:
             return f"is Redis {self._versions[owner]}, and this value needs at least Redis 7.0"
-        if (owner, _get_encoding(payload)) in self._verdicts:
+        if (owner, get_encoding(payload)) in self._verdicts:
             return f"does not support its type (RDB {tag})"
         return f"cannot read its value (RDB type {tag})"
 
@@ -161,7 +166,7 @@ class PayloadChooser:
 
         The server is asked with a RESTORE that stores nothing, until it accepts the encoding or rejects its RDB version.
         """
-        encoding = owner, _get_encoding(payload)
+        encoding = owner, get_encoding(payload)
         if encoding not in self._verdicts:
             try:
                 self._primaries.execute_for_key(key, "RESTORE", build_scratch_key(key) + b":probe", 1, payload, "ABSTTL")

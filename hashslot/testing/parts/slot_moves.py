@@ -186,7 +186,8 @@ class SlotMoves:
         if not all(find_atomic_protocol(remote, move) for move in moves):
             method = "classic"  # The test has chosen to emulate a version that has no other, even in synchronous mode.
         progress = _SilentProgress()
-        SlotMover(remote, MoveOptions(method), progress, InterruptHandler(progress.print_line)).run(moves)
+        options = MoveOptions(method, allows_eviction=True)
+        SlotMover(remote, options, progress, InterruptHandler(progress.print_line)).run(moves)
         self._wait_for_new_owners()
         self._topology.wait_for_replicas()
 

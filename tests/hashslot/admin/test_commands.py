@@ -190,7 +190,7 @@ def test_reshard_to_a_server_too_old_for_the_data_fails_cleanly(mixed: NamedPrim
     key = mixed.own_keys("v")[0]
     slot = key_slot(key.encode())
     refused = run("reshard", mixed.r, "--to", mixed.r, "--ranges", slot, "--yes", status=1)
-    assert "redis 7" in refused.stderr and "No slot is left open" in refused.stderr
+    assert "redis 7" in refused.stderr and "no slots are moved" in refused.stderr
     mixed.assert_healthy()
 
 

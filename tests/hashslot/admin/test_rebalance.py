@@ -271,7 +271,11 @@ def test_user_without_a_password_moves_keys(nodes):
     run("call", source.address, "ACL", "SETUSER", "ops", "on", "nopass", "+@all", "~*", "&*")
     run("call", "--user", "ops", source.address, "ACL", "SETUSER", "default", "off")
     try:
-        run("reshard", source.address, "--user", "ops", "--to", target.address, "--ranges", slot, "--yes")
+        command = ("reshard", source.address, "--user", "ops", "--to", target.address, "--ranges", slot, "--yes")
+        if source.kind != "redis8":  # Its nodes log in to each other with a secret of their own.
+            assert "Set masterauth" in run(*command, status=1).stderr
+            command += ("--method", "classic")
+        run(*command)
     finally:
         run("call", "--user", "ops", source.address, "ACL", "SETUSER", "default", "on")
     assert target.client.get(KEYS[slot]) == b"x"

@@ -83,8 +83,41 @@ def test_reshard_reports_evictions_that_the_plan_did_not_foresee(start_nodes, mo
         execute(target, "SET", f"{{{KEY_IN_SLOT_12182}}}{number}", os.urandom(100_000))
     limit = execute(target, "INFO", "memory")["used_memory"] + 2_000_000
     inject(monkeypatch, resharding, "confirm_plan", lambda: execute(target, "CONFIG", "SET", "maxmemory", limit))
-    output = run("reshard", source, "--to", target, "--ranges", 0, "--method", method, "--yes").output
-    assert f"{target} has evicted" in output and execute(target, "DBSIZE") < 80
+    command = ("reshard", source, "--to", target, "--ranges", 0, "--method", method, "--yes")
+    if method == "classic":  # It measures the room again before it opens a slot.
+        assert "will not fit" in run(*command, status=1).output and execute(target, "DBSIZE") == 40
+        command += ("--allow-eviction",)
+    assert f"{target} has evicted" in run(*command).output and execute(target, "DBSIZE") < 80
+
+
+@pytest.mark.parametrize("command", ["reshard", "fix"])
+def test_target_evicts_keys_for_a_move_only_on_request(start_nodes, command):
+    source, target = create(start_nodes(2, "--maxmemory-policy", "allkeys-lru"))
+    for number in range(40):
+        execute(source, "SET", f"{KEY_IN_SLOT_0}{number}", os.urandom(100_000))
+        execute(target, "SET", f"{{{KEY_IN_SLOT_12182}}}{number}", os.urandom(100_000))
+    if command == "fix":
+        execute(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", get_id(source))
+        execute(source, "CLUSTER", "SETSLOT", 0, "MIGRATING", get_id(target))
+        execute(source, "MIGRATE", "127.0.0.1", target, f"{KEY_IN_SLOT_0}0", 0, 5000)
+    execute(target, "CONFIG", "SET", "maxmemory", execute(target, "INFO", "memory")["used_memory"] + 2_000_000)
+    args = (command, source, "--yes", *(("--to", target, "--ranges", 0) if command == "reshard" else ()))
+    assert "pass --allow-eviction" in run(*args, status=1).output
+    assert execute(source, "DBSIZE") + execute(target, "DBSIZE") == 80
+    assert f"{target} has evicted" in run(*args, "--allow-eviction").output
+
+
+def test_reshard_stops_if_a_replica_of_the_target_lacks_the_keys(start_nodes):
+    source, target, replica = nodes = start_nodes(3, "--cluster-node-timeout", "600000")
+    create([source, target])
+    run("add-node", replica, source, "--replica-of", target, "--yes")
+    execute(source, "SET", KEY_IN_SLOT_0, "fsynced long ago")
+    execute(replica, "CONFIG", "SET", "masterauth", "wrong", "masteruser", "nobody")
+    execute(target, "CLIENT", "KILL", "TYPE", "replica")
+    until(lambda: not execute(target, "INFO", "replication")["connected_slaves"], "without its replica")
+    output = run("reshard", source, "--to", target, "--ranges", 0, "--yes", status=1).output
+    assert "no slots were moved" in output and "--method classic" in output
+    assert [execute(port, "DBSIZE") for port in nodes] == [1, 0, 0]
 
 
 def test_interrupted_rebalance_can_be_repeated(start_nodes, monkeypatch):

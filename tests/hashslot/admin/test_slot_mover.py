@@ -1,4 +1,4 @@
-"""The progress of an atomic move, and its fallback to the classic method."""
+"""The progress of an atomic move, and its failure."""
 
 from unittest.mock import Mock
 
@@ -16,14 +16,15 @@ def observe(*synchronous):
     return Mock(members={node: Mock(sync_state=state, has_aof_error=False) for node, state in states.items()})
 
 
-@pytest.mark.parametrize("synchronous", ["source", "target"])
-def test_failed_atomic_move_of_a_synchronous_shard_is_not_retried_key_by_key(synchronous, monkeypatch):
+@pytest.mark.parametrize("synchronous", ["source", "target", None])
+def test_failed_atomic_move_is_not_retried_key_by_key(synchronous, monkeypatch):
     failed = [[b"name", b"job", b"target_node", b"target", b"state", b"failed"]]
     cluster = Mock(execute=Mock(side_effect=[[], None, failed, failed]), observed=observe(synchronous))
     cluster.refresh.return_value = cluster.observed
     monkeypatch.setattr(slot_mover.SlotMover, "_move_key_by_key", move_key_by_key := Mock())
     mover = slot_mover.SlotMover(cluster, slot_mover.MoveOptions(), Mock(), Mock(stop_requested=False))
-    with pytest.raises(AdminError, match=r"no slots were moved.*--method classic.*can lose synchronous writes"):
+    risk = "can lose synchronous writes" if synchronous else "loses the keys if the target fails"
+    with pytest.raises(AdminError, match=rf"no slots were moved.*--method classic.*{risk}"):
         mover.run([MOVE])
     move_key_by_key.assert_not_called()
 
@@ -46,19 +47,34 @@ def test_synchronous_shard_without_an_atomic_protocol_moves_key_by_key_only_on_r
     assert slot_mover.choose_protocol(cluster, MOVE, "auto") == slot_mover.CLASSIC
 
 
-def test_classic_move_starts_only_after_the_target_has_cleaned_up_the_failed_import(monkeypatch):
+@pytest.mark.parametrize(
+    ("servers", "protocol"),
+    [
+        (("redis 8.8.0", "redis 8.4.0"), slot_mover.BY_TARGET),
+        (("hashslot 0.7.0", "hashslot 0.7.0"), slot_mover.BY_TARGET),
+        (("hashslot 0.7.0", "redis 8.8.0"), slot_mover.CLASSIC),
+        (("redis 8.8.0", "hashslot 0.7.0"), slot_mover.CLASSIC),
+    ],
+)
+def test_redis_and_hashslot_share_the_commands_of_an_import_but_no_protocol(servers, protocol):
+    cluster = Mock(supports_subcommand=lambda node, name: name == "migration", observed=observe())
+    cluster.observed.members["source"].server, cluster.observed.members["target"].server = servers
+    assert slot_mover.choose_protocol(cluster, MOVE, "auto") == protocol
+
+
+def test_failure_is_reported_only_after_the_target_has_cleaned_up_the_import():
     states = {"source": [None, b"failed"], "target": [b"cleaning-up", b"cleaning-up", b"failed"]}
-    unread_at_start = []
 
     def execute(node, *request):
         state = states[node].pop(0) if request[1] == "GETSLOTMIGRATIONS" else None
         return [[b"name", b"job", b"target_node", b"target", b"state", state]] if state else []
 
-    monkeypatch.setattr(slot_mover.SlotMover, "_move_key_by_key", lambda *_: unread_at_start.append(len(states["target"])))
     cluster = Mock(execute=execute, observed=observe())
+    cluster.refresh.return_value = cluster.observed
     mover = slot_mover.SlotMover(cluster, slot_mover.MoveOptions(), Mock(), Mock(stop_requested=False))
-    mover.run([MOVE])
-    assert unread_at_start == [0]
+    with pytest.raises(AdminError, match="no slots were moved"):
+        mover.run([MOVE])
+    assert not states["target"]
 
 
 def test_atomic_move_reports_the_keys_of_its_slots(monkeypatch):

@@ -6,7 +6,7 @@ from hashslot.formats.host_port import HostPort
 from hashslot.health.checks import find_problems
 from hashslot.health.discarded import DiscardedListing
 from hashslot.health.observed import ObservedCluster, build_observed_node, parse_nodes_reply
-from hashslot.health.setting_differences import find_setting_differences
+from hashslot.health.setting_differences import find_setting_differences, find_weak_storage
 from hashslot.health.verdict import judge_cluster
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
@@ -59,3 +59,12 @@ def test_node_with_an_unusual_setting_is_named_and_maxmemory_is_compared_within_
     settings[B] = settings[C]
     (problem,) = find_setting_differences(observe({}), settings)
     assert problem.text == "maxmemory is 2 on h:2, but 1 on h:1"
+
+
+def test_synchronous_nodes_that_cannot_restart_unaided_are_named():
+    durable = {"appendonly": "yes", "appendfsync": "always", "no-appendfsync-on-rewrite": "no"}
+    settings = {A: durable, B: durable | {"appendfsync": "everysec"}, C: {}}
+    assert not list(find_weak_storage(observe({}), settings))
+    (problem,) = find_weak_storage(observe({"sync_state": "active"}), settings)
+    assert (problem.text, problem.nodes) == ("h:2 cannot restart unaided after a power loss", (B,))
+    assert "needs appendfsync always for that" in problem.advice

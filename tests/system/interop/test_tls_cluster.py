@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 import redis
 
+from tests.support.admin_tool import run
 from tests.support.certificates import CertificateSet
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
@@ -147,3 +148,22 @@ def read_own_node_line(server: ServerProcess) -> bytes:
     """Return the part of the server's own CLUSTER NODES line that follows "myself"."""
     lines: list[bytes] = server.client.execute_command("CLUSTER", "NODES").splitlines()
     return next(line for line in lines if b"myself,slave" in line or b"myself,master" in line).partition(b"myself")[2]
+
+
+@pytest.mark.parametrize("tls_cluster", [True, False])
+@pytest.mark.parametrize("kind", ["hashslot", "redis8", "valkey"])
+def test_keys_move_through_the_port_that_suits_the_source(
+    kind: str, tls_cluster: bool, tmp_path: Path, good: CertificateSet
+) -> None:
+    """The tool uses the other kind of port."""
+    with ExitStack() as held:
+        servers, names = [], []
+        for tls_port in (free_port(), free_port()):
+            options = good.build_server_options(tls_port, auth_clients="optional", cluster=tls_cluster)
+            servers.append(held.enter_context(start(kind, tmp_path, *options, "--cluster-enabled", "yes")))
+            names.append(servers[-1].address if tls_cluster else f"127.0.0.1:{tls_port}")
+        run_tool = run if tls_cluster else partial(run_cluster_tool, good)
+        run_tool("create", *names, "--allow-few", "--yes")
+        servers[0].client.set("b", 1)
+        run_tool("reshard", names[0], "--to", names[1], "--ranges", "3300", "--method", "classic", "--yes")
+        assert servers[1].client.get("b") == b"1"

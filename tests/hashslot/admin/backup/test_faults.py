@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import shutil
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -288,3 +289,37 @@ def test_value_that_cannot_be_split_is_refused_above_the_request_limit(tmp_path,
     run("backup", source.address, tmp_path / "backup")
     assert "raise proto-max-bulk-len" in run("restore", target.address, tmp_path / "backup", "--yes", status=1).output
     assert not target.client.dbsize()
+
+
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_restore_is_complete_only_when_the_replicas_have_the_keys(backup, cluster, monkeypatch, kind):
+    primary, replica = cluster(kind, shards=1, replicas=1).servers
+    inject(monkeypatch, BackupRestorer, "run", lambda: replica.client.client_pause(600_000, all=False))
+    for _ in range(2):  # The second run writes no key.
+        output = run("restore", primary.address, backup, "--yes", "--timeout", "2s", status=1).output
+        assert "has not confirmed the restored keys" in output and "is complete" not in output
+    replica.client.client_unpause()
+    assert "The restore is complete" in run("restore", primary.address, backup, "--yes").output
+    assert replica.client.dbsize() >= 1500
+
+
+def test_restore_is_complete_only_when_the_aof_is_fsynced(backup, single):
+    target = single("redis8", "--rdb-key-save-delay", "10000000")
+    target.client.set("slow to save", 1)
+    target.client.config_set("appendonly", "yes")  # The AOF is not valid until its first rewrite has ended.
+    restore = ("restore", target.address, backup, "--yes", "--existing", "keep")
+    assert "has not fsynced the restored keys" in run(*restore, "--timeout", "1s", status=1).output
+    target.client.config_set("rdb-key-save-delay", 0, "appendonly", "no")
+    target.client.config_set("appendonly", "yes")
+    assert "The restore is complete" in run(*restore, "--timeout", "60s").output
+
+
+def test_terminated_restore_is_reported_until_it_is_finished(backup, cluster, monkeypatch, tmp_path):
+    address = cluster().servers[0].address
+    inject(monkeypatch, KeyWriter, "_write_whole_keys", lambda: signal.raise_signal(signal.SIGTERM), call=2)
+    assert "The restore is unfinished" in run("restore", address, backup, "--yes", status=130).output
+    assert "a restore has not finished" in run("check", address, status=1).output
+    assert "pass --allow-incomplete" in run("backup", address, tmp_path / "half", status=1).output
+    assert "has not finished" in run("backup", address, tmp_path / "half", "--allow-incomplete").output
+    run("restore", address, backup, "--yes")
+    run("check", address)

@@ -80,7 +80,9 @@ def test_base_file_does_not_pass_for_the_whole_aof(single, tmp_path, back_up, ki
     (tmp_path / "link.rdb").symlink_to(base)
     for path in (directory.parent, directory, base, tmp_path / "link.rdb"):
         assert "To load a whole AOF" in run("restore", target.address, path, "--yes", status=1).output
-    assert "lacks any later writes" in run("restore", target.address, shutil.copy(base, tmp_path), "--yes").output
+    restore_base = ("restore", target.address, shutil.copy(base, tmp_path), "--yes")
+    assert "Pass --allow-incomplete" in run(*restore_base, status=1).output
+    assert "lacks any later writes" in run(*restore_base, "--allow-incomplete").output
     shutil.copytree(directory, tmp_path / "copy/appendonlydir")
     advised = single("hashslot", "--appendonly", "yes", "--dir", str(tmp_path / "copy"))
     run("restore", target.address, back_up(advised), "--yes")
@@ -173,3 +175,16 @@ def test_large_value_is_restored_if_nothing_can_be_evicted_and_else_fails_the_dr
     server.client.config_set("maxmemory-policy", "volatile-lru")
     run(*restore, "--yes")
     assert server.client.xlen("stream") == 230
+
+
+def test_backup_needs_no_rdb_only_option_which_redis_5_lacks(single, back_up, monkeypatch):
+    execute_many = connection.AdminConnection.execute_many
+
+    def misspell_option(self, requests, *args):
+        renamed = [("REPLCONF", "unknown", 1) if "rdb-only" in request else request for request in requests]
+        return execute_many(self, renamed, *args)
+
+    monkeypatch.setattr(connection.AdminConnection, "execute_many", misspell_option)
+    source = single("redis")
+    source.client.set("acknowledged", 1)
+    assert b"acknowledged" in (back_up(source) / "shard-1.rdb").read_bytes()
