@@ -256,10 +256,11 @@ def _check_unused_aof(config: Config) -> None:
     """Log a warning if AOF files exist while `appendonly` is off, because they may hold newer data than the RDB file.
 
     Raises: StartError if they are newer, and `appendonly` is off only by default. Redis starts without their keys, but this
-        node's next snapshot would also make later starts ignore them (`AofDirectory.mark_as_outdated`).
+        node's next snapshot would also make later starts ignore them (`AofDirectory.mark_as_outdated`). A test's
+        server starts as Redis does, because the test may be about that loss.
     """
     directory = AofDirectory(config)
-    is_forgotten = not config.appendonly and "appendonly" not in config.given_names
+    is_forgotten = not config.appendonly and "appendonly" not in config.given_names and not config.rehearse_dir
     if is_forgotten and directory.has_unsaved_writes() and not is_aof_locked(directory.path, config.appendfilename):
         raise StartError(
             f"The append-only file in {Path(config.dir).absolute()} may have writes that {config.dbfilename} lacks, but "

@@ -94,8 +94,8 @@ def test_start_that_forgets_appendonly_is_refused_beside_a_newer_aof(tmp_path, i
         start_with_old_value(tmp_path)
     with pytest.raises(StartError, match="Pass --appendonly yes to load it, or --appendonly no"):
         _check_unused_aof(read_config(["--dir", str(tmp_path)]))
-    for value in ("yes", "no"):
-        _check_unused_aof(read_config(["--dir", str(tmp_path), "--appendonly", value]))
+    for option in (["--appendonly", "yes"], ["--appendonly", "no"], ["--rehearse-dir", str(tmp_path)]):
+        _check_unused_aof(read_config(["--dir", str(tmp_path), *option]))
 
 
 def test_start_needs_no_option_beside_an_aof_that_is_outdated_or_in_use(tmp_path):
