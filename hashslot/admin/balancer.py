@@ -240,8 +240,8 @@ class Balancer:
             self._report_state(event)
             return
         self._report(event)
-        began_s, log = time.monotonic(), _MoveLog(self._on_event)
-        mover = SlotMover(cluster, self._move_options, log, self.interrupt)
+        began_s, counter = time.monotonic(), _SlotCounter()
+        mover = SlotMover(cluster, self._move_options, counter, self.interrupt)
         try:
             for move in plan.moves:
                 if reason := find_failing_node(cluster.refresh()):
@@ -251,23 +251,16 @@ class Balancer:
                 mover.run([move])
             require_moved(cluster, plan.moves)
         finally:
-            self._policy.on_moved(log.slots_moved, time.monotonic())
+            self._policy.on_moved(counter.slots_moved, time.monotonic())
         text = f"Moved {format_count(len(slots), 'slot')} in {time.monotonic() - began_s:.1f} s."
         self._report(replace(event, kind="moved", text=text))
 
 
-class _MoveLog:
-    """The balancer's `ProgressReporter`: it passes the remarks of a move on as events."""
+class _SlotCounter:
+    """The balancer's `ProgressReporter`, which counts the slots that have moved."""
 
-    def __init__(self, on_event: Callable[[BalanceEvent], None]) -> None:
-        """Create a progress reporter for slot moves that counts the slots, and passes messages to `on_event`."""
-        self._on_event = on_event
-        self.slots_moved = 0
+    slots_moved = 0
 
     def advance(self, slots: int, keys: int) -> None:
         """Add `slots` to the number of slots that the balancer has moved. `keys` is ignored."""
         self.slots_moved += slots
-
-    def print_line(self, text: str) -> None:
-        """Pass the slot mover's message `text` to the balancer's listener as a "moving" event."""
-        self._on_event(BalanceEvent("moving", text))

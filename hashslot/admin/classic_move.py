@@ -49,9 +49,6 @@ class ProgressReporter(Protocol):
     def advance(self, slots: int, keys: int) -> None:
         """Report that `slots` more slots and `keys` more keys have been moved."""
 
-    def print_line(self, text: str) -> None:
-        """Show `text` to the user."""
-
 
 class ClassicMove:
     """Executes one `Move` key by key. Workers take batches until none is left, one fails, or the user interrupts."""

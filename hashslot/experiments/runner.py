@@ -123,7 +123,7 @@ class _RunMeasurement:
                     watcher.cancel()
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
-        self._notes += self._cluster.notes + self._describe_load()
+        self._notes += self._describe_load()
         if self._plan.existing:  # A write that is cut off could arrive after its key has been deleted.
             self._lab.generator.set_load(LoadSpec(rate=0))
             await self._lab.generator.wait_until_idle()

@@ -44,7 +44,6 @@ class ExperimentCluster:
         moved_slots: The slots that those steps have moved.
         key_counts: The number of keys that were written before the run to each slot.
         methods: How slots have moved: "atomic", "classic" or both.
-        notes: Sentences about the steps that the reader of the results must know.
     """
 
     def __init__(self, lab: LabParts, plan: ExperimentPlan) -> None:
@@ -64,7 +63,6 @@ class ExperimentCluster:
         self.moved_slots: list[int] = []
         self.key_counts = Counter[int]()
         self.methods: set[str] = set()
-        self.notes: list[str] = []
         self._written: set[str | bytes] = set()
 
     @property
@@ -301,9 +299,6 @@ class ExperimentCluster:
     def _note_methods(self, output: str) -> None:
         """Learn from the `output` of a command that has moved slots which methods it has used."""
         self.methods.update(re.findall(r"\| (atomic|classic)\b", output))
-        if "continuing with the classic method" in output:
-            self.methods.add("classic")
-            self.notes.append("An atomic move failed, and continued key by key. To see the error, use method=atomic.")
 
     async def _balance(self) -> None:
         """Run the lab's balancer until it has finished. Raises: ActionError if it fails or takes too long."""
@@ -317,7 +312,6 @@ class ExperimentCluster:
         await self._perform_action("balance", state="off")
         if balancer.moved_slot_count:
             self.methods.add("atomic" if self._plan.server.has_atomic_migration else "classic")
-            self._note_methods("\n".join(balancer.remarks))
 
     # Waiting ----------------------------------------------------------------------------------------------------------
 

@@ -21,7 +21,6 @@ class BalancerSwitch:
     Attributes:
         state: The kind of the balancer's latest event, such as "moving" or "balanced".
         text: The description of that event.
-        remarks: The messages of the running balancer's moves, such as that one has continued key by key.
         moved_slot_count: The number of slots that were moved since the lab started.
         first_share: The busiest node's share of the requests, as the running balancer first measured it; 0 until then.
         latest_share: That share in its latest measurement.
@@ -36,7 +35,6 @@ class BalancerSwitch:
         self._add_event = add_event
         self._balancer: Balancer | None = None
         self.state = self.text = ""
-        self.remarks: list[str] = []
         self.moved_slot_count = 0
         self.first_share = self.latest_share = 0.0
 
@@ -65,7 +63,6 @@ class BalancerSwitch:
                 loop.call_soon_threadsafe(self._on_event, event)
 
             self.state = self.text = ""
-            self.remarks = []
             self.first_share = self.latest_share = 0.0
             self._balancer = Balancer(HostPort(*entry), self._access, forward, by="requests", settings=_SETTINGS)
             self._balancer.start()
@@ -81,8 +78,6 @@ class BalancerSwitch:
         """Record the balancer's new state, and log it with any advice."""
         self.state, self.text = event.kind, event.text
         self.moved_slot_count += len(event.slots) if event.kind == "moved" else 0
-        if event.kind == "moving" and not event.slots:
-            self.remarks.append(event.text)
         if event.before:
             self.first_share, self.latest_share = self.first_share or event.before, event.before
         kind = {"error": "error", "moving": "balancing"}.get(event.kind, "balancer")

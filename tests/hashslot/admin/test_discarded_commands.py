@@ -140,6 +140,9 @@ def test_partial_set_is_restored_and_a_damaged_one_is_not(tmp_path):
         until_saved(loser)
         until_agreed(loser.address)
         assert "could not be saved, because cluster-discarded-max-size" in run("check", loser.address, status=1).output
+        backup = ("backup", loser.address, tmp_path / "backup")
+        assert "has discarded keys" in run(*backup, status=1).stderr and not (tmp_path / "backup").exists()
+        assert "which the backup will lack" in run(*backup, "--allow-incomplete").output
         [path] = nodes.directory_of(0).glob("discarded/nodes.conf.slots/*.rdb")
         intact = path.read_bytes()
         for damaged in (intact.replace(b"{b}", b"{c}", 1), intact[:-1]):

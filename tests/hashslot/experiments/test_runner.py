@@ -122,12 +122,11 @@ def test_report_says_that_auto_has_compared_two_methods():
     assert "different methods" in report.notes[0] and "(classic)" in report.svg()
 
 
-def test_report_says_that_an_atomic_move_has_continued_key_by_key():
+def test_run_fails_with_its_atomic_move_instead_of_measuring_another_method():
     forbid = {"at": 0, "command": "ACL SETUSER default -cluster|migrateslots", "to": "p1"}
     steps = [forbid, {"at": 300, "move-slot": "0-9", "to": "p2"}]
-    row = run_once(steps, server=find_server("valkey"), shards=2, replicas=0)
-    assert (row["method_used"], row["slots_moved"]) == ("atomic and classic", 10)
-    assert "An atomic move failed, and continued key by key" in row["notes"]
+    with pytest.raises(experiment.ScenarioError, match=r"NOPERM.*no slots were moved"):
+        run_once(steps, server=find_server("valkey"), shards=2, replicas=0)
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "valkey"])
