@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from hashslot.node.protocol.registry import Args
 from hashslot.node.replication.compatibility import CommandGroup
+
+
+def is_script_call(args: Args) -> bool:
+    """Return whether the command `args` runs a script. Redis before 7.0 may replicate that instead of its writes."""
+    return args[0].lower() in (b"eval", b"evalsha")
 
 
 class StreamRecorder(Protocol):

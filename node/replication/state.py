@@ -36,6 +36,7 @@ from hashslot.node.replication.failover import StandaloneFailover
 from hashslot.node.replication.history import HISTORY_AUX_FIELD, build_marker, parse_marker
 from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.primary_side import PrimarySide
+from hashslot.node.replication.recorder import StreamRecorder, is_script_call
 from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.replication.replica_waits import ReplicaWaits
 from hashslot.node.replication.synchronous import SynchronousReplication
@@ -46,7 +47,6 @@ from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.protocol.registry import Args
-    from hashslot.node.replication.recorder import StreamRecorder
     from hashslot.node.state.client import Client
 
 
@@ -56,8 +56,6 @@ _OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 _GETACK = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
 _GETACK_FSYNC = resp.encode_request([b"REPLCONF", b"GETACK", b"FSYNC"])
 _PING = resp.encode_request([b"PING"])
-_SCRIPT_CALLS = (b"eval", b"evalsha")
-"""Redis before 7.0 may send these instead of a script's writes."""
 _TICK_MS = 950
 """The period of the work that is done once a second. An idle node's ticks are a second apart, and may be a little early."""
 
@@ -322,7 +320,7 @@ class Replication(ReplicationFields):
             self._append_marker(parts[0])
             return
         if commands:
-            if self.recorder is not None and any(args[0].lower() in _SCRIPT_CALLS for args in commands):
+            if self.recorder is not None and any(map(is_script_call, commands)):
                 self.recorder.on_script_recorded()
             level, command = highest_required_level(commands)
             if level > FeatureLevel.FIELD_EXPIRY:

@@ -82,8 +82,7 @@ class ClusterBus:
         self._driver = ClusterDriver(node.cluster, NodeHostState(node.replication, node.flags))
         self._transports = transports
         self._loop = transports.loop
-        self._nodes_conf = nodes_conf
-        """It may be relative to `dir`, and then follows CONFIG SET dir."""
+        self._nodes_conf = nodes_conf  # A relative path follows CONFIG SET dir.
         node.config.after_change(("dir",), self._persist_if_possible)
         self.faults, self.python_entries = node.fault_injection, node.python_entries
         directory = self.faults.directory
