@@ -477,10 +477,10 @@ def test_setslot_reports_a_failure_to_save(monkeypatch: pytest.MonkeyPatch) -> N
     order = [b"CLUSTER", b"SETSLOT", b"%d" % slot, b"MIGRATING", B.encode()]
     reply = redis.node.executor.execute(redis.client, order)
 
-    def full(effects: object) -> None:
+    def full() -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(redis.io, "apply_effects", full)
+    monkeypatch.setattr(redis.io, "require_saved_cluster", full)
     while redis.io.pending_callbacks:
         redis.io.pending_callbacks.pop(0)()
     assert isinstance(reply, Deferred) and isinstance(reply.value, CommandError)
