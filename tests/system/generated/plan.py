@@ -185,7 +185,7 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
         tls=flip(0.25),
         acl=flip(0.3),
         appendfsync=random.choice(("", "", "everysec", "always")),
-        sync=flip() and not upgrade_from,
+        sync=flip(),
         maxmemory_policy=random.choice(("", "", "", "noeviction", "allkeys-lru", "volatile-lfu")),
         hostnames=flip(0.4) and not processes,
         resp3=flip(),
