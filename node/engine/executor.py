@@ -16,11 +16,7 @@ from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.logs import log
-from hashslot.node.engine.admission import (
-    SCRIPT_COMMANDS,
-    Admission,
-    is_slot_assignment,
-)
+from hashslot.node.engine.admission import SCRIPT_COMMANDS, Admission
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
 from hashslot.node.engine.failed_writes import repair_copies
 from hashslot.node.engine.metering import RequestMetering
@@ -28,6 +24,7 @@ from hashslot.node.engine.refusal_log import log_if_refused
 from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.side_effects import call_without_waiting_for_aof
 from hashslot.node.engine.target_checks import check_request, close_if_replica_write
+from hashslot.node.engine.transaction_labels import label_transaction
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError, make_internal_error
@@ -65,7 +62,6 @@ _TARGETED = int(SlowPathFlags.TARGETED)
 _RECEIVES_PUSHES = _TRACKED | int(SlowPathFlags.SUBSCRIBED)
 _WRITE = int(Flag.WRITE)
 _IMPLIES_ASKING = int(Flag.ASKING)
-_MAY_REPLICATE = int(Flag.MAY_REPLICATE)
 _NOT_MONITORED = int(Flag.SKIP_MONITOR | Flag.ADMIN)
 
 
@@ -241,8 +237,9 @@ class Executor:
         """
         if not self._replication.held_replies.is_synchronous or type(reply) is not bytes:
             return reply
-        has_run = client.transaction is not transaction and not reply.startswith(b"-")
-        return add_label(reply, get_transaction_label(transaction.queued or ()) if has_run else Reveals.NOTHING)
+        if client.transaction is transaction or reply.startswith(b"-"):
+            return add_label(reply, Reveals.NOTHING)
+        return label_transaction(self._replication.uncommitted, transaction.queued or (), reply)
 
     def _encode_internal_error(self, client: Client, args: Args, error: BaseException) -> bytes:
         """Log an unexpected exception from a handler and return a generic error reply. The node keeps running."""
@@ -768,17 +765,6 @@ class Executor:
         asking = bool(slow_path_flags & _ASKING or int(command.flags) & _IMPLIES_ASKING)
         writes = bool(self.admission.get_request_flags(client, command, args) & _WRITE)
         return find_redirect(self._node.core, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
-
-
-def get_transaction_label(queued: Sequence[tuple[Command, Args]]) -> Reveals:
-    """Return whether the reply to an EXEC of the `queued` commands counts as a write or as a read in synchronous mode.
-
-    Publishing a message counts as a write here. An assignment of slots counts as neither.
-    """
-    if is_slot_assignment(queued):
-        return Reveals.NOTHING
-    writes = any(command.reveals is Reveals.WRITE or command.flags & _MAY_REPLICATE for command, _ in queued)
-    return Reveals.WRITE if writes else Reveals.READ
 
 
 def _end_asking(client: Client) -> None:

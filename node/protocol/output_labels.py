@@ -2,7 +2,8 @@
 
 In a synchronous shard, output that reveals nothing waits for no commit and is never dropped. A label is attached where
 the output is produced, because the bytes do not show it: a script can return any error text, and a keyspace notification
-looks like any other message. Output without a label reveals a write.
+looks like any other message. Output without a label reveals a write. A read waits for no commit either if what it has read
+has no uncommitted writes (`node/replication/uncommitted.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +22,9 @@ UNCOMMITTED = (
 UNCONFIRMED_READ = b"-TRYAGAIN The in-sync replicas have not confirmed the data that this request has read\r\n"
 """The reply to a read of data that may be lost. After CLUSTERDOWN, a client may repeat the writes of its pipeline too."""
 
+ANY_SLOT = shared_constant("ANY_SLOT", -1)
+"""In place of the slot that a request has read: it may have read any of the data."""
+
 _INVALIDATION = b"\r\n$10\r\ninvalidate\r\n"
 
 
@@ -29,9 +33,11 @@ class Reveals(IntEnum):
 
     NOTHING = shared_constant("REVEALS_NOTHING", 0)
     """Nothing: the reply to PING, a refusal, or a message that was published outside a transaction or script."""
-    READ = shared_constant("REVEALS_READ", 1)
+    COMMITTED = shared_constant("REVEALS_COMMITTED", 1)
+    """What a request has read, which was committed. Only the lease limits the reply."""
+    READ = shared_constant("REVEALS_READ", 2)
     """What a request has read. Repeating the request is safe."""
-    WRITE = shared_constant("REVEALS_WRITE", 2)
+    WRITE = shared_constant("REVEALS_WRITE", 3)
     """That a write has run."""
 
 
@@ -42,6 +48,13 @@ class _NeutralOutput(bytes):
     reveals: ClassVar = Reveals.NOTHING
 
 
+class _CommittedOutput(bytes):
+    """Output that reveals only committed data."""
+
+    __slots__ = ()
+    reveals: ClassVar = Reveals.COMMITTED
+
+
 class _ReadOutput(bytes):
     """Output that reveals what a request has read."""
 
@@ -49,7 +62,7 @@ class _ReadOutput(bytes):
     reveals: ClassVar = Reveals.READ
 
 
-OUTPUT_TYPES = (_NeutralOutput, _ReadOutput, bytes)
+OUTPUT_TYPES = (_NeutralOutput, _CommittedOutput, _ReadOutput, bytes)
 
 
 def add_label(output: bytes, reveals: Reveals) -> bytes:

@@ -21,13 +21,14 @@ from typing import Any
 
 from msgspec import Struct
 
+from hashslot.cluster.slots import key_slot
 from hashslot.node.base.version import Version, is_later
 from hashslot.node.native.boundary import shared_slots
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.changes import Change
 from hashslot.node.protocol.errors import CommandError, arity_error
 from hashslot.node.protocol.histogram import LatencyHistogram
-from hashslot.node.protocol.output_labels import Reveals
+from hashslot.node.protocol.output_labels import ANY_SLOT, Reveals
 from hashslot.node.protocol.resp import Reply
 
 _CALLS = attrgetter("calls")
@@ -218,6 +219,8 @@ class Command:
     """The command is fast for any data size, so consecutive calls may be timed together."""
     reveals: Reveals = Reveals.WRITE
     """The most that its reply reveals about the data. Those of PING, PUBLISH, INFO and CLUSTER NODES reveal nothing."""
+    reads_one_slot: bool = False
+    """It is a read that sees only the slot of its keys. Scripts and CLUSTERSCAN can see others."""
 
     calls: int = 0
     native_calls: int = 0
@@ -243,6 +246,7 @@ class Command:
         if not self.keys and self.find_keys is None:
             return
         self.key_index = -1
+        self.reads_one_slot = self.reveals is Reveals.READ and self.group not in ("scripting", "cluster")
         if self.find_keys is None and len(self.keys) == 1:
             spec = self.keys[0]
             if spec.keyword or spec.count_at is not None or spec.incomplete or spec.limit > 1:
@@ -296,6 +300,11 @@ class Command:
         if self.key_slice is not None:
             return args[self.key_slice]
         return [args[index] for index in self.find_key_positions(args)]
+
+    def find_read_slot(self, args: Args) -> int:
+        """Return the only slot that the request `args` reads, or `ANY_SLOT`."""
+        keys = self.get_keys(args) if self.reads_one_slot and self.allows(args) else ()
+        return key_slot(keys[0]) if keys else ANY_SLOT
 
     def get_categories(self) -> list[str]:
         """Return the declared ACL categories and those implied by the flags, each with "@" as in COMMAND INFO."""
@@ -556,10 +565,20 @@ class CommandTable:
 
     def get_label(self, args: Args) -> Reveals:
         """Return whether the reply to `args` may expose a write, a read or no data. An unknown command counts as a write."""
+        command = self._find_as_sent(args)
+        return Reveals.WRITE if command is None else command.reveals
+
+    def find_read_slot(self, args: Args) -> int:
+        """Return the only slot that the request `args` reads, or `ANY_SLOT`."""
+        command = self._find_as_sent(args)
+        return ANY_SLOT if command is None else command.find_read_slot(args)
+
+    def _find_as_sent(self, args: Args) -> Command | None:
+        """Return the command or subcommand that a client's request names, after `rename-command`, or None."""
         command = self.spellings.get(args[0]) or self.by_name.get(args[0].lower())
         if command is not None and command.subcommands and len(args) > 1:
-            command = command.subcommands.get(args[1].lower())
-        return Reveals.WRITE if command is None else command.reveals
+            return command.subcommands.get(args[1].lower())
+        return command
 
     def find(self, name: bytes) -> Command | None:
         """Return the top-level command called `name` (case-insensitive, ignoring `rename-command`), or None.

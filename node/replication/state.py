@@ -40,6 +40,7 @@ from hashslot.node.replication.recorder import StreamRecorder, is_script_call
 from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.replication.replica_waits import ReplicaWaits
 from hashslot.node.replication.synchronous import SynchronousReplication
+from hashslot.node.replication.uncommitted import UncommittedWrites
 from hashslot.node.replication.writable_replica import WritableReplicaExpiry
 from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.node.state.client import SlowPathFlags
@@ -109,6 +110,7 @@ class Replication(ReplicationFields):
         """The replies that wait until the stream has reached the replicas or the disk."""
         self._control_span = 0, 0
         """The start and the end of this primary's latest run of commands that change no data."""
+        self.uncommitted = UncommittedWrites(self, core.commands)
         self.synchronous = None if core.cluster is None else SynchronousReplication(core, self, core.cluster)
         self.primary_side = PrimarySide(core, self)
         """Manages this node's replicas."""
@@ -269,6 +271,9 @@ class Replication(ReplicationFields):
         """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF,
         and clear the buffer.
         """
+        held = self.held_replies
+        if held.is_synchronous and self.backlog is not None and self.offset - held.tracker.offset > self.backlog.size:
+            self.uncommitted.update()
         data = self.pending[0] if len(self.pending) == 1 else b"".join(self.pending)
         self.pending.clear()
         self._pending_bytes = 0

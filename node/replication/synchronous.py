@@ -67,6 +67,7 @@ class SynchronousReplication(SynchronousFields):
             self.has_too_few_replicas = too_few
             self._replication.primary_side.refresh()
         committed = in_sync_set.get_committed_offset(cluster) if can_commit or cluster.myself.is_replica else 0
+        self._replication.uncommitted.before_commit(committed)
         held.set_committed(committed if is_synchronous else None)
         self.is_settled = is_synchronous and can_commit and in_sync_set.is_settled(cluster)
         is_asking = is_synchronous and cluster.myself.is_replica

@@ -30,7 +30,7 @@ class HeldReplies(HeldRepliesFields):
 
     Attributes:
         guard: The lease guard of a cluster node, or None on a standalone server.
-        is_synchronous: The shard replicates synchronously, so all output that reveals data waits for the commit.
+        is_synchronous: The shard replicates synchronously, so output that reveals uncommitted data waits for the commit.
         on_wait: Called when output starts to wait, if that is what makes the node ask for progress.
         unsent_since_ns: Since when part of the replication stream has not left this host, or 0 if all of it has.
         waiting: The held connections, each with its offset. The native engine adds and releases those that only wait

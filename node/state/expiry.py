@@ -19,6 +19,7 @@ MAX_FIELD_EXPIRIES_PER_ITERATION = 10_000
 """The maximum number of hash fields expired per event-loop iteration, which takes about ten milliseconds."""
 
 _WRITES_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY | SlowPathFlags.OFFSET_FROZEN)
+_AOF_FAILED = int(SlowPathFlags.AOF_FAILED)
 
 
 class ActiveExpiry(ExpiryFields):
@@ -56,8 +57,11 @@ class ActiveExpiry(ExpiryFields):
 
         False on a replica or in `import-mode`, where another server decides expiry. Also False while clients are
         paused, data is loading, a script is busy, a restarted primary waits for its replicas, or a migration has paused
-        the writes to the slot.
+        the writes to the slot. A synchronous node deletes none while its AOF fails: it could not commit the deletion, and
+        so could no longer answer reads of that slot.
         """
+        if self._flags.mask & _AOF_FAILED and self._config.sync_eligible:
+            return False
         paused = self._paused_slots
         is_slot_paused = paused and (self._databases[0].has_keys_in(paused) if slot is None else slot in paused)
         return not (self.is_external or self._flags.mask & _WRITES_BARRED or is_slot_paused)

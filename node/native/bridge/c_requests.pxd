@@ -20,7 +20,7 @@ cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
     int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_REFUSED_IN_PYTHON
     int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, MAY_REPLICATE
-    int READS_STATISTICS, CHANGES_OWN_CLIENT, IMPLIES_ASKING, IS_COPY
+    int READS_STATISTICS, CHANGES_OWN_CLIENT, IMPLIES_ASKING, IS_COPY, READS_ONE_SLOT
     int IS_PLAIN_IN_PYTHON, IS_STATEFUL_IN_PYTHON, WRITES_IN_PYTHON, COUNTS_AS_ACCESS
     int REPORTS_STORES_IN_PYTHON, REPORTS_MISSES_IN_PYTHON, REPORTS_FIELDS_IN_PYTHON
     ctypedef struct KeyRange:
@@ -51,11 +51,11 @@ cdef extern from "algorithms/glob.h":
     bint glob_match(const char *pattern, size_t pattern_size, const char *text, size_t text_size)
 
 cdef extern from "net/output_labels.h":
-    int REVEALS_NOTHING, REVEALS_WRITE
+    int REVEALS_NOTHING, REVEALS_READ, REVEALS_WRITE, ANY_SLOT
     ctypedef struct OutputLabel:
         size_t start, end
-        int reveals
-    void add_output_label(Buffer *labels, size_t start, size_t end, int reveals)
+        int reveals, slot
+    void add_output_label(Buffer *labels, size_t start, size_t end, int reveals, int slot)
 
 cdef extern from "net/engine.h":
     int REPLY_BYTES_MAX, BATCH_ARGS_MAX
@@ -154,7 +154,7 @@ cdef extern from "net/requests.h":
 
 cdef extern from "net/execute.h":
     int execute_batch(Engine *engine, int first, const char *chunk)
-    void label_output(Engine *engine, size_t start, int reveals)
+    void label_output(Engine *engine, size_t start, int reveals, int slot)
     int execute_retry(Engine *engine, Request *request)
     bint needs_slow_path(const Engine *engine, const Request *request)
     bint is_admitted(const Engine *engine, const Request *request)

@@ -209,6 +209,8 @@ cdef int find_traits(declared) except -1:
         traits |= WRITES_IN_PYTHON
     if declared.keys and counts_as_access(declared):
         traits |= COUNTS_AS_ACCESS
+    if declared.reads_one_slot:
+        traits |= READS_ONE_SLOT
     if flags & BLOCKING_FLAG:
         traits |= IS_BLOCKING
     if flags & READONLY_FLAG and declared.keys and not is_script:

@@ -113,7 +113,7 @@ cdef class NativeBlocking:
             if service.engine.costs.ns != NULL:
                 service.engine.costs.ns[request.table - service.engine.call.slots.tables] += <uint64_t>link.client.spent_ns
             self.unblock(link)
-            label_output(service.engine, reply_start, request.command.reveals)
+            label_output(service.engine, reply_start, request.command.reveals, ANY_SLOT)
             service.record_replies(link, reply_start)
         else:
             service.release_empty_output(link)

@@ -60,6 +60,7 @@ enum {
     REPORTS_FIELDS_IN_PYTHON = 1 << 19, /* h, with the names of the fields */
     IMPLIES_ASKING = 1 << 20,
     IS_COPY = 1 << 21,
+    READS_ONE_SLOT = 1 << 22,
 };
 
 /* Stands for a name that only Python can resolve or reject. */

@@ -119,6 +119,7 @@ struct Engine {
     Buffer *labels;      /* the labels of its output; NULL unless the shard is synchronous */
     size_t labels_start; /* the offset in `call.out` from which they count */
     int reveals;         /* what the reply to its latest request may reveal */
+    int read_slot;       /* the only slot that this request reads, or ANY_SLOT */
 
     /* Why execute_batch returned early. All refer to the last request that it executed. */
     int must_return;    /* set with each of the following, if the client's state has changed, or if the time is stale */

@@ -229,8 +229,10 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     do {
         Request *r = &batch->requests[index];
         size_t reply_start = engine->call.out->size;
+        engine->read_slot = find_read_slot(engine, r);
         int status = execute_top_level(engine, r, chunk);
         if (status == DECLINED) break;
+        label_output(engine, reply_start, engine->reveals, engine->read_slot);
         if (status == BLOCKED) { /* it counts as a call when it completes */
             engine->is_blocked = engine->must_return = 1;
             if (engine->costs.ns) engine->last_cost.ticks = ticks_now() - *start_ticks;
@@ -278,7 +280,7 @@ static inline int execute_step(Engine *engine, int from, const char *chunk, uint
     }
     if (engine->is_queueing && !(r->command->traits & ENDS_TRANSACTION)) {
         int is_queued = can_queue(engine, r) && make_room(engine) && engine->hooks.queue_request(engine, r);
-        label_output(engine, reply_start, engine->reveals = REVEALS_NOTHING);
+        label_output(engine, reply_start, engine->reveals = REVEALS_NOTHING, ANY_SLOT);
         return from + is_queued;
     }
     if (r->command->traits & IS_MULTI) {
@@ -291,7 +293,6 @@ static inline int execute_step(Engine *engine, int from, const char *chunk, uint
         engine->may_import = engine->hooks.is_importing(engine, r);
     int index = execute_timing_group(engine, from, chunk, start_ticks);
     engine->may_import = 0;
-    label_output(engine, reply_start, engine->reveals);
     if (is_asking) {
         if (index > from) engine->hooks.end_asking(engine);
         return index;

@@ -15,11 +15,16 @@
  * work from the caller. */
 int execute_batch(Engine *engine, int from, const char *chunk);
 
-/* Record what the current client's output from offset `start` on reveals. */
-static inline void label_output(Engine *engine, size_t start, int reveals) {
+/* Record what the current client's output from offset `start` on reveals, and of which slot. */
+static inline void label_output(Engine *engine, size_t start, int reveals, int slot) {
     if (engine->labels)
         add_output_label(engine->labels, start - engine->labels_start, engine->call.out->size - engine->labels_start,
-                         reveals);
+                         reveals, slot);
+}
+
+/* Return the only slot that a request reads, or ANY_SLOT, like `Command.find_read_slot`. */
+static inline int find_read_slot(const Engine *engine, const Request *r) {
+    return r->table && r->command->traits & READS_ONE_SLOT ? (int)(r->table - engine->call.slots->tables) : ANY_SLOT;
 }
 
 /* Return whether the state of the node and the client lets a request be executed or queued without Python's checks. */

@@ -30,7 +30,7 @@ cdef class ReplySender:
     def __cinit__(self, NativeService service, replication):
         from hashslot.node.replies.gate import GuardVerdict
         from hashslot.node.replies.held_replies import HoldReason
-        self.service, self.replication = service, replication
+        self.service, self.replication, self.uncommitted = service, replication, replication.uncommitted
         self.queue, self.tracker = replication.held_replies, replication.held_replies.tracker
         self.proceed_verdict, self.wait_verdict = GuardVerdict.PROCEED, GuardVerdict.WAIT
         self.policy_reason, self.limits = HoldReason.POLICY, self.tracker.limits
@@ -62,9 +62,9 @@ cdef class ReplySender:
         for link in links:
             if link.unbuffered or link.connection is None:  # the replication stream is never held
                 self.send(link)
-            elif link.may_reveal_data() if is_synchronous else disk_is_behind or link.needs_confirmation:
+            elif link.may_reveal_uncommitted(self.uncommitted) if is_synchronous else disk_is_behind or link.needs_confirmation:
                 revealing.append(link)
-            elif link.has_new_replies and not has_lease and not is_synchronous:
+            elif not has_lease and (link.may_reveal_data() if is_synchronous else link.has_new_replies):
                 others.append(link)
             else:
                 self.send(link)

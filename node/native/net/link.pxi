@@ -187,13 +187,23 @@ cdef class NativeTransport:
 
     cdef inline void label_output(self, size_t start, int reveals) noexcept:
         """Record what the output from offset `start` on reveals."""
-        add_output_label(&self.labels, start - self.released_end, self.out.size - self.released_end, reveals)
+        add_output_label(&self.labels, start - self.released_end, self.out.size - self.released_end, reveals, ANY_SLOT)
 
     cdef inline bint may_reveal_data(self) noexcept:
         """Return whether any output that has yet to pass the queue of held replies may depend on the data."""
         cdef const OutputLabel *first = <OutputLabel *>self.labels.data
         cdef size_t size = self.out.size - self.released_end
         return size and not (self.labels.size and first.reveals == REVEALS_NOTHING and first.end - first.start == size)
+
+    cdef bint may_reveal_uncommitted(self, uncommitted) except -1:
+        """Return whether that output may depend on one of the `UncommittedWrites`."""
+        cdef const OutputLabel *labels = <OutputLabel *>self.labels.data
+        cdef size_t i, end = 0
+        for i in range(self.labels.size // sizeof(OutputLabel)):
+            if labels[i].start > end or (labels[i].reveals == REVEALS_READ and uncommitted.affect(labels[i].slot)):
+                return True
+            end = labels[i].end
+        return self.released_end + end < self.out.size
 
     cdef list copy_output(self, size_t start, size_t end):
         """Return the output between two offsets, which are not before `released_end`, as a list of labelled parts."""

@@ -103,6 +103,11 @@ cdef class ReplicationFeed:
             return False
         if size and self.database_index != self.replication.selected_database:
             return False
+        cdef int64_t backlog_size = self.replication.backlog.size
+        if self.is_synchronous and self.replication.offset + <int64_t>size - service.sender.tracker.offset > backlog_size:
+            if <int64_t>size > backlog_size:  # only Python can index these writes before the backlog loses them
+                return False
+            service.sender.uncommitted.update()
         for link in replica_links:
             if not isinstance(link, NativeTransport) or not (<NativeTransport>link).can_take_stream():
                 return False

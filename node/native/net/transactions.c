@@ -35,6 +35,14 @@ static int get_transaction_label(const Request *requests, int count) {
     return REVEALS_READ;
 }
 
+/* Return the only slot that `count` requests read, or ANY_SLOT. All their keys are in one slot. */
+static int find_transaction_slot(const Engine *engine, const Request *requests, int count) {
+    int slot = ANY_SLOT;
+    for (const Request *r = requests; r < requests + count; r++)
+        if (r->command->reveals != REVEALS_NOTHING && (slot = find_read_slot(engine, r)) == ANY_SLOT) break;
+    return slot;
+}
+
 int run_transaction(Engine *engine, Request *requests, int count, const char *chunk) {
     Call *call = &engine->call;
     const Table *tables = call->slots->tables;
@@ -43,7 +51,9 @@ int run_transaction(Engine *engine, Request *requests, int count, const char *ch
     reply_bound.out = NULL; /* a transaction cannot decline once it has begun */
     if (!buffer_reserve(call->out, 24)) return DECLINED;
     if (engine->labels) engine->reveals = get_transaction_label(requests, count);
+    engine->read_slot = ANY_SLOT; /* a watched key can be in any slot */
     if (engine->has_transaction && engine->hooks.end_transaction(engine)) return reply_null_array(call);
+    if (engine->labels) engine->read_slot = find_transaction_slot(engine, requests, count);
     reply_array(call, count);
     size_t header_size = call->out->size - reply_start, stream_start = engine->propagated_bytes;
     ptrdiff_t slot = -1;
@@ -90,10 +100,10 @@ int execute_whole_transaction(Engine *engine, int from, const char *chunk) {
     reply_ok(call);
     for (int i = 0; i < count; i++) reply_raw(call, "+QUEUED\r\n", 9);
     count_calls(engine, multi->command, 1, 0);
-    label_output(engine, reply_start, REVEALS_NOTHING);
+    label_output(engine, reply_start, REVEALS_NOTHING, ANY_SLOT);
     reply_start = call->out->size;
     run_transaction(engine, multi + 1, count, chunk);
-    label_output(engine, reply_start, engine->reveals);
+    label_output(engine, reply_start, engine->reveals, engine->read_slot);
     engine->last_cost = (RequestCost){ticks_now() - start_ticks, 0, 0};
     engine->log_index = from + count + 1;
     count_calls(engine, exec->command, 1, engine->last_cost.ticks);

@@ -194,7 +194,7 @@ cdef class ReplySender:
     cdef ReplicationFields replication
     cdef HeldRepliesFields queue
     cdef ReplyTrackerFields tracker
-    cdef object proceed_verdict, wait_verdict, policy_reason
+    cdef object uncommitted, proceed_verdict, wait_verdict, policy_reason
     cdef list limits  # those of the tracker
 
     cdef int send_or_hold(self, list links) except -1
@@ -256,6 +256,7 @@ cdef class NativeTransport:
     cdef int append_output(self, data) except -1
     cdef inline void label_output(self, size_t start, int reveals) noexcept
     cdef inline bint may_reveal_data(self) noexcept
+    cdef bint may_reveal_uncommitted(self, uncommitted) except -1
     cdef list copy_output(self, size_t start, size_t end)
     cdef int send_output(self) except -1
     cdef int write_now(self, data) except -1

@@ -211,7 +211,7 @@ class Connection(asyncio.Protocol):
         if node.context.now_ms >= node.expiry.next_field_expiry_ms:
             node.expiry.expire_fields()
             if node.replication.has_unflushed_data:
-                self._delay_until_stream_sent()  # The chunk may hold no complete request, so `_serve` may not do this.
+                self._delay_until_stream_sent(reveals_writes=False)  # `_serve` does not flush without a whole request.
         stats = node.stats
         stats.net_input_bytes += len(data)
         self.client.received += len(data)
@@ -451,8 +451,8 @@ class Connection(asyncio.Protocol):
             node.command_log.record_large_replies(self.client, requests, replies)
         if data and self._held_replies.is_synchronous:
             parts = join_replies(self._node, requests, replies)
-            if len(parts) > 1:  # One of them waits, and all are sent in one write.
-                self._delay_until_stream_sent()
+            if len(parts) > 1:  # All are sent in one write.
+                self._delay_until_stream_sent(reveals_writes=False)
             for part in parts:
                 self._write_in_order(part)
         else:
@@ -588,8 +588,8 @@ class Connection(asyncio.Protocol):
         replication stream call this directly.
         """
         self._changed[self.client] = None
-        if self._held_replies.is_synchronous and not self.client.is_replica and get_label(data) is not Reveals.NOTHING:
-            self._delay_until_stream_sent()
+        if self._held_replies.is_synchronous and not self.client.is_replica and (label := get_label(data)):
+            self._delay_until_stream_sent(reveals_writes=label is not Reveals.COMMITTED)
         if self._delayed_output is not None:
             self._delayed_output.append(data)
         else:
@@ -621,8 +621,8 @@ class Connection(asyncio.Protocol):
         That is so if writes have yet to be sent to the replicas or the AOF, or this primary's lease has expired.
         """
         replication, guard = self._node.replication, self._guard
-        if replication.is_feeding and replication.has_unflushed_data:
-            self._delay_until_stream_sent()
+        if replication.is_feeding and replication.has_unflushed_data:  # In synchronous mode, the labels decide.
+            self._delay_until_stream_sent(reveals_writes=not self._held_replies.is_synchronous)
         elif guard is not None and clock.ticks_ns() >= guard.lease_end_ns:
             self._delay_until_stream_sent(reveals_writes=False)
 
