@@ -770,7 +770,6 @@ class ClusterMachine(ClusterCore):
             connected=is_self or member.link is not None,
             slots=tuple(self.slotmap.ranges_of(member.id)),
             offset=self.advertised_offset if is_self else member.offset,
-            in_sync_replicas=in_sync_set.list_in_sync_replicas(self, member) if self.sync.is_in_use else None,
         )
 
     def view(self) -> ClusterView:

@@ -94,8 +94,6 @@ class NodeView(Struct, frozen=True):
     """In ascending order."""
     offset: int = 0
     """The replication offset in bytes. A replica at 0 has received nothing, and is not offered to clients for reads."""
-    in_sync_replicas: tuple[str, ...] | None = None
-    """For a synchronous primary, the IDs of the replicas in its in-sync set. Otherwise None."""
 
 
 class ClusterView(Struct, frozen=True):
@@ -279,10 +277,6 @@ def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict
         members.sort(key=lambda node: (bool(node.flags & NodeFlag.REPLICA), node.id))
         ranges = sorted(slots for node in members for slots in node.slots)
         entries = [_build_shard_node(cluster, node, viewer) for node in members]
-        if (in_sync := members[0].in_sync_replicas) is not None:
-            for node, entry in zip(members, entries, strict=True):
-                alone = b"primary" if in_sync else b"only-copy"
-                entry[b"sync"] = alone if node is members[0] else b"in-sync" if node.id in in_sync else b"out-of-sync"
         replies.append({b"slots": [slot for slots in ranges for slot in slots], b"nodes": entries, b"id": shard.encode()})
     return replies
 

@@ -221,8 +221,6 @@ def slots(ctx: Context, args: Args) -> Reply:
 def shards(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SHARDS: reply with the slots and the nodes of each shard."""
     cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node.core, ctx.client)
-    if cluster.sync.is_in_use:  # The reply then has the in-sync sets.
-        return views.build_shards_reply(cluster.view(), viewer)
     offsets = [member.offset for member in cluster.members.values()], cluster.advertised_offset
     return build_cached(cluster, offsets, views.build_shards_reply, viewer)
 

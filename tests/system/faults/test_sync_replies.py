@@ -80,15 +80,13 @@ def is_waiting(nodes, connection, node=PRIMARY):
 def until_members(nodes, count):
     """Wait until the primary has `count` replicas in its in-sync set, and return them."""
     until(lambda: nodes.info(PRIMARY)["sync_replicas"] == count, f"left with {count} in-sync replicas")
-    return [node for node in nodes.all if nodes.ids[node] in str(nodes.info(PRIMARY)["sync_replica_ids"])]
+    return fetch_members(nodes, PRIMARY)
 
 
-def fetch_sync_fields(nodes, node):
-    """Return the `sync` field of each node in the CLUSTER SHARDS of `node`, or None where it has none."""
-    with nodes.client(node, 20, protocol=3) as client:
-        (shard,) = client.execute_command("CLUSTER", "SHARDS")
-    fields = {entry[b"id"].decode(): entry.get(b"sync") for entry in shard[b"nodes"]}
-    return [fields[node_id] for node_id in nodes.ids.values()]
+def fetch_members(nodes, node):
+    """Return the replicas that the INFO of `node` lists as the in-sync set."""
+    listed = str(nodes.info(node).get("sync_replica_ids"))
+    return [each for each in nodes.all if nodes.ids[each] in listed]
 
 
 # Waiting for the commit -----------------------------------------------------------------------------------------------
@@ -256,7 +254,7 @@ def test_target_of_one_waits_for_one_replica_and_replaces_it_with_the_other(node
 def test_config_set_turns_the_mode_off_and_on(nodes, connect, setting, off, on):
     configure(nodes, setting, off)
     until(lambda: nodes.info(PRIMARY).get("sync_state", "off") == "off", "off")
-    assert fetch_sync_fields(nodes, PRIMARY) == [None] * 3
+    assert fetch_members(nodes, PRIMARY) == []
     nodes.signal(REPLICA, signal.SIGSTOP)
     assert nodes.execute(PRIMARY, "SET", "k", "asynchronous")
     nodes.signal(REPLICA, signal.SIGCONT)
@@ -271,19 +269,18 @@ def test_config_set_turns_the_mode_off_and_on(nodes, connect, setting, off, on):
     assert writer.read_response() == b"OK"
 
 
-def test_info_and_cluster_shards_show_the_in_sync_set(nodes):
+def test_info_shows_the_in_sync_set(nodes):
     before = nodes.info(PRIMARY)
     assert (before["sync_state"], before["sync_replicas"], before["sync_warnings"]) == ("active", 2, "")
     assert sorted(before["sync_replica_ids"].split()) == sorted([nodes.ids[1], nodes.ids[2]])
     assert nodes.info(REPLICA)["sync_state"] == "in-sync"
-    assert fetch_sync_fields(nodes, PRIMARY) == [b"primary", b"in-sync", b"in-sync"]
 
     nodes.kill(SECOND_REPLICA)
-    until(lambda: fetch_sync_fields(nodes, REPLICA) == [b"primary", b"in-sync", b"out-of-sync"], "known to the replica")
+    until(lambda: fetch_members(nodes, REPLICA) == [REPLICA], "known to the replica")
     nodes.kill(REPLICA)
     assert nodes.execute(PRIMARY, "SET", "k", "alone")
     after = nodes.info(PRIMARY)
     assert (after["sync_state"], after["sync_replicas"], after["sync_warnings"]) == ("active", 0, "one-copy")
     assert after["sync_epoch"] > before["sync_epoch"]
-    assert fetch_sync_fields(nodes, PRIMARY) == [b"only-copy", b"out-of-sync", b"out-of-sync"]
+    assert fetch_members(nodes, PRIMARY) == []
     assert "this shard has one copy" in nodes.read_log(PRIMARY)
