@@ -7,7 +7,7 @@ yet safe are held: `safe_offset` is the limit of the policy "on disk" (`replies/
 With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
 safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: while an
 fsync is overdue, new writes wait before they run (`must_pause_writes`). Holding their replies instead would also hold every
-read, which might reveal them.
+read, which might reveal them. A second fsync for the writes since the first starts at once, so the pause lasts for one fsync.
 
 While nothing is queued or running, the native engine appends by itself (`DirectAppend`). With `always` it also fsyncs on the
 loop, as Redis does, for as long as the disk is quick.
@@ -166,6 +166,11 @@ class _DiskJob:
         self.error: OSError | None = None
         self.ended = Event()
         self.handled = False
+        self.has_returned = False
+        """Whether the event loop has learned that it has ended."""
+        self.target = (0, 0)
+        """For an fsync: the position and the replication offset that it makes durable."""
+        self.started_ms = 0
 
     def __call__(self) -> None:
         """Perform the write or fsync, and set `ended` when it is over. An OSError is stored in `error`, not raised."""
@@ -233,9 +238,8 @@ class AofWriter(AofWriterFields):
         """
         self.appended_offset = self._dequeued_offset = self.written_offset = 0
         self._write_job: _DiskJob | None = None
-        self._sync_job: _DiskJob | None = None
-        self._sync_target = (0, 0)
-        """The position and replication offset that the running fsync will make durable."""
+        self._sync_jobs: list[_DiskJob] = []
+        """The running fsyncs, oldest first. There are two only if writes would otherwise wait for both in turn."""
         self._sync_started_ms = 0
         self._overdue_until = 0
         """The end of what had been appended when an fsync last took too long."""
@@ -274,7 +278,7 @@ class AofWriter(AofWriterFields):
         makes the writer busy clears it again.
         """
         file, must_sync = self._file, self.policy == "always"
-        is_busy = self._queue or self._write_job or self._sync_job or self._is_overdue or self._is_flushing_blocking
+        is_busy = self._queue or self._write_job or self._sync_jobs or self._is_overdue or self._is_flushing_blocking
         if file is None or is_busy or self.error or self._base_is_missing or self._flush_sleep_us or not self.gates_replies:
             return
         if not must_sync or (self._is_fsync_quick and self.synced == self.written):
@@ -359,7 +363,7 @@ class AofWriter(AofWriterFields):
     @property
     def is_syncing(self) -> bool:
         """Whether an fsync is in progress."""
-        return self._sync_job is not None
+        return bool(self._sync_jobs)
 
     # Files --------------------------------------------------------------------------------------------------------
 
@@ -414,10 +418,11 @@ class AofWriter(AofWriterFields):
     def _close_files(self) -> None:
         """Close all files, drop the queue, and ignore the results of running thread jobs."""
         files = [self._file, *(item[0] for item in self._queue if isinstance(item, tuple))]
-        for job in (self._write_job, self._sync_job):
+        for job in (self._write_job, *self._sync_jobs):
             if job is not None:
                 job.handled = True
-        self._write_job = self._sync_job = self._file = self.direct = None
+        self._write_job = self._file = self.direct = None
+        self._sync_jobs.clear()
         self._queue.clear()
         for file in files:
             if file is not None:
@@ -438,9 +443,9 @@ class AofWriter(AofWriterFields):
             return
         while self._queue and self._write_job is None and not self.error and self._file is not None:
             if isinstance(self._queue[0], tuple):
-                self.start_sync()  # A file switch is next. It happens when this fsync completes.
+                self.start_sync(may_overlap=True)  # A file switch is next. It happens when this fsync completes.
                 return
-            if self._sync_job is not None:
+            if self._sync_jobs:
                 self._detect_overdue_fsync(self._io.monotonic_ms())
                 if self.policy != "always":  # With `always`, the next write and fsync cover all that arrives meanwhile.
                     self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
@@ -450,12 +455,9 @@ class AofWriter(AofWriterFields):
                 time.sleep(self._flush_sleep_us / 1e6)
             self._record_write(data, *self._file.write(data))
             self._record_latency("aof-write", self._io.monotonic_ms() - started_ms)
-        if (
-            (self.policy == "always" or self.synced < self._sync_requested_until)
-            and self.synced < self.written
-            and not self.error
-        ):
-            self.start_sync(on_loop=syncs_on_loop)
+        is_wanted = self.policy == "always" or self.synced < self._sync_requested_until
+        if is_wanted and self.synced < self.written and not self.error:
+            self.start_sync(on_loop=syncs_on_loop, may_overlap=self.synced < self._overdue_until <= self.written)
 
     def _dequeue_data(self) -> bytes:
         """Remove and return the queued data that belongs in the current AOF file. Data for a later file stays queued."""
@@ -520,35 +522,46 @@ class AofWriter(AofWriterFields):
         self._sync_requested_until = self.appended
         self.flush()
 
-    def start_sync(self, *, on_loop: bool = False) -> None:
-        """Fsync in a thread or `on_loop`, unless an fsync is running or the AOF must be rewritten (`needs_new_base`)."""
-        if self._sync_job is not None or self._file is None or self.needs_new_base or self._is_flushing_blocking:
+    def start_sync(self, *, on_loop: bool = False, may_overlap: bool = False) -> None:
+        """Fsync in a thread or `on_loop`, unless an fsync is running or the AOF must be rewritten (`needs_new_base`).
+
+        With `may_overlap`, it starts beside a single running fsync that does not cover all written data.
+        """
+        jobs = self._sync_jobs
+        if jobs and not (may_overlap and len(jobs) == 1 and jobs[0].target[0] < self.written):
             return
-        self._sync_started_ms = self._io.monotonic_ms()
-        self._sync_target = self.written, self.written_offset
+        if self._file is None or self.needs_new_base or self._is_flushing_blocking:
+            return
+        on_loop = on_loop and not jobs
+        target, self._sync_started_ms = (self.written, self.written_offset), self._io.monotonic_ms()
+        job = _DiskJob(self._file, None) if on_loop else self._start_job(None, self._on_sync_done)
+        job.target, job.started_ms = target, self._sync_started_ms
+        jobs.append(job)
         if on_loop:
-            job = _DiskJob(self._file, None)
             job()
             self._on_sync_done(job)
-        else:
-            self._sync_job = self._start_job(None, self._on_sync_done)
 
     def _on_sync_done(self, job: _DiskJob) -> None:
-        """Handle the end of the background fsync `job`: mark its data as durable, and release the replies that waited
-        for it.
+        """Handle the end of the fsync `job`, once any earlier one has ended too. The kernel reports an error to only one."""
+        job.has_returned = True
+        while self._sync_jobs and self._sync_jobs[0].has_returned:
+            self._record_sync(self._sync_jobs.pop(0))
+
+    def _record_sync(self, job: _DiskJob) -> None:
+        """Mark the data of the ended fsync `job` as durable, and release the replies that waited for it.
 
         Also completes a pending `switch_file`. If the fsync failed, the node refuses write commands until the AOF is
         rewritten.
         """
         job.handled = True
-        self._sync_job = None
-        self._last_fsync_ms = self._io.monotonic_ms() - self._sync_started_ms
+        self._last_fsync_ms = self._io.monotonic_ms() - job.started_ms
         if self.policy == "always":
             self._record_latency("aof-fsync-always", self._last_fsync_ms)
         if job.error is not None:
             self.record_failed_fsync(job.error)
+        if self.has_fsync_failed:
             return
-        self.synced, self.synced_offset = self._sync_target
+        self.synced, self.synced_offset = job.target
         if self._write_job is None and self.synced == self.written and self._queue and isinstance(self._queue[0], tuple):
             job.file.close()
             self._file = self._queue[0][0]
@@ -562,7 +575,7 @@ class AofWriter(AofWriterFields):
 
     def is_fsync_due(self, now_ms: int) -> bool:
         """Return whether it is time to start the once-a-second fsync of `everysec`."""
-        if self.policy != "everysec" or self._sync_job is not None or self.needs_new_base:
+        if self.policy != "everysec" or self._sync_jobs or self.needs_new_base:
             return False
         return self.synced < self.written and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
 
@@ -570,7 +583,7 @@ class AofWriter(AofWriterFields):
         """Return the ms until `tick` must start or check an fsync, or retry a write. New writes do not shorten that."""
         if self.error or self._queue or self._is_overdue:
             return 0
-        if self._sync_job is not None and self.policy == "everysec":
+        if self._sync_jobs and self.policy == "everysec":
             return max(0, self._sync_started_ms + _FSYNC_GRACE_MS - now_ms)
         due_in_ms = self._sync_started_ms + _FSYNC_INTERVAL_MS - now_ms
         has_unsynced = self.policy == "everysec" and self.synced < self.written
@@ -583,8 +596,9 @@ class AofWriter(AofWriterFields):
             self._retry_write()
         if self.is_fsync_due(now_ms):
             self.start_sync()
-        elif self._sync_job is not None:
+        elif self._sync_jobs:
             self._detect_overdue_fsync(now_ms)
+            self.flush()
         self.on_progress()
 
     def record_synced_length(self) -> None:
@@ -624,7 +638,8 @@ class AofWriter(AofWriterFields):
         First waits for any write or fsync that a background thread has started. If a rewrite has begun a new
         incremental file, the old file is completed and closed before the new one is written.
         """
-        for job, on_done in ((self._write_job, self._on_write_done), (self._sync_job, self._on_sync_done)):
+        jobs = [(self._write_job, self._on_write_done), *((each, self._on_sync_done) for each in self._sync_jobs)]
+        for job, on_done in jobs:
             if job is not None:
                 job.ended.wait()
                 on_done(job)
@@ -673,7 +688,7 @@ class AofWriter(AofWriterFields):
 
     def _retry_write(self) -> None:
         """Write the queued data again after an error, if no thread job is running."""
-        if self._write_job is None and self._sync_job is None and self._file is not None and self._queue:
+        if self._write_job is None and not self._sync_jobs and self._file is not None and self._queue:
             data = self._dequeue_data()
             self._record_write(data, *self._file.write(data))
             self.flush()

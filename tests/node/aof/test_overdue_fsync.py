@@ -119,6 +119,36 @@ def test_waiting_write_is_invisible_and_runs_after_the_fsync(tmp_path: Path) -> 
     assert call(server.world, reader, "GET k") == b"late"
 
 
+def test_writes_pause_for_one_fsync(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    slow_down_fsyncs(server)
+    writer, end_ms = connect_wire_client(server.world, server.port), server.world.now_ms + 4 * FSYNC_MS
+    while server.world.now_ms < end_ms:
+        assert call(server.world, writer, "SET k v", FSYNC_MS + ROUND_TRIPS_MS) == b"OK"
+        server.world.advance(50)
+    assert server.node.aof.writer.delayed_fsyncs > 1
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_second_fsync_counts_only_once_the_first_has_succeeded(tmp_path: Path, fails: bool) -> None:
+    server, fsyncs = start(tmp_path), []
+    server.world.advance(2000)
+    writer, run_in_thread = server.node.aof.writer, server.io.run_in_thread
+    server.io.run_in_thread = lambda work, then: run_in_thread(work, then) if work.data else fsyncs.append((work, then))
+    while len(fsyncs) < 2:
+        server.run("INCR", "n")
+        server.world.advance(100)
+    (first, finish_first), (second, finish_second) = fsyncs
+    synced = writer.synced
+    second()
+    finish_second()
+    assert writer.synced == synced and server.node.pause.is_waiting_for_fsync
+    with patch.object(IncrementFile, "sync", side_effect=OSError(errno.EIO, "failed") if fails else None):
+        first()
+    finish_first()
+    assert (writer.synced, bool(writer.error)) == ((synced, True) if fails else (writer.appended, False))
+
+
 def test_input_behind_a_waiting_write_is_not_read(tmp_path: Path) -> None:
     server, writer = start_with_overdue_fsync(tmp_path)
     server.run("CONFIG", "SET", "client-query-buffer-limit", "1mb")
