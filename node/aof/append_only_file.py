@@ -41,6 +41,9 @@ _TIMESTAMP_PREFIX = b"#TS:"
 _MULTI, _EXEC = resp.encode_request([b"MULTI"]), resp.encode_request([b"EXEC"])
 _NOTHING_FSYNCED = -1
 """Below every offset. A write has the offset 0 if it was made while nothing recorded the replication stream."""
+_FSYNC_SETTINGS = (
+    "appendfsync", "no-appendfsync-on-rewrite", "sync-eligible", "aof-timestamp-enabled", "latency-monitor-threshold",
+)  # fmt: skip
 _RETRY_MS = 5000
 """Delay before a failed rewrite is retried. It doubles after each failure, unless the AOF is unusable without a new base."""
 _RETRY_MAX_MS = 3_600_000
@@ -100,7 +103,7 @@ class AppendOnlyFile:
         """The replication ID that a reader of the file expects next. The offset is `writer.appended_offset`."""
         self._last_timestamp_s = 0
         self._disabled_ms = 0
-        for name in ("appendfsync", "no-appendfsync-on-rewrite", "aof-timestamp-enabled", "latency-monitor-threshold"):
+        for name in _FSYNC_SETTINGS:
             core.config.on_change(name, self._update_fsync_policy)
         core.config.on_change("appendonly", self._on_appendonly_changed)
         core.config.after_change(("dir",), self._on_directory_changed)
@@ -216,9 +219,14 @@ class AppendOnlyFile:
         """The kind of storage (`persistence/storage.py`) that the AOF provides now, which says what survives a restart."""
         if not self._is_complete:
             return INCOMPLETE_STORAGE if self.lacks_synced_data else NO_STORAGE
-        config = self._core.config
-        is_always = config.appendfsync == "always" and not config.no_appendfsync_on_rewrite
+        is_always = self._core.config.appendfsync == "always" and not self._may_suspend_fsync
         return FSYNCED_AOF if is_always and self.writer.synced >= self._last_lazy_position else get_written_aof_storage()
+
+    @property
+    def _may_suspend_fsync(self) -> bool:
+        """Whether `no-appendfsync-on-rewrite` applies. A synchronous node needs `always` to outlast a reboot."""
+        config = self._core.config
+        return config.no_appendfsync_on_rewrite and not (config.sync_eligible and config.appendfsync == "always")
 
     def _report_storage(self) -> None:
         """Report the AOF's current durability to the cluster. If it falls, call this before acknowledging more writes."""
@@ -453,7 +461,7 @@ class AppendOnlyFile:
         if self.writer.policy != "always":
             self._last_lazy_position = self.writer.appended
         self._report_storage()
-        self.writer.set_policy("no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync)
+        self.writer.set_policy("no" if self._may_suspend_fsync and busy else config.appendfsync)
         # After a change to `always`, replies wait for data that the previous policy left unsynced: sync it now.
         self.writer.flush()
         self._report_progress()

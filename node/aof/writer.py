@@ -7,7 +7,7 @@ yet safe are held: `safe_offset` is the limit of the policy "on disk" (`replies/
 With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
 safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: while an
 fsync is overdue, new writes wait before they run (`must_pause_writes`). Holding their replies instead would also hold every
-read, which might reveal them. A second fsync for the writes since the first starts at once, so the pause lasts for one fsync.
+read, which might reveal them. The writes since that fsync began get theirs at once, so the pause lasts for only one.
 
 While nothing is queued or running, the native engine appends by itself (`DirectAppend`). With `always` it also fsyncs on the
 loop, as Redis does, for as long as the disk is quick.

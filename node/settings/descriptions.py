@@ -220,7 +220,8 @@ SUPPORTED = {
     "target-sync-replicas": "How many replicas a primary keeps in its in-sync set. -1: all eligible ones. 0: off.",
     "min-sync-replicas": "Refuse writes with NOREPLICAS while the in-sync set has fewer replicas. Needs sync-eligible.",
     "min-replicas-to-write": "Reject writes while fewer replicas than this are healthy. 0: disabled.",
-    "no-appendfsync-on-rewrite": "Behave as with `appendfsync no` during an RDB save or an AOF rewrite.",
+    "no-appendfsync-on-rewrite": "Behave as with `appendfsync no` during an RDB save or an AOF rewrite. It does not "
+    "weaken `appendfsync always` on a node with `sync-eligible yes`.",
     "notify-keyspace-events": (
         "Keyspace notifications to publish: `K` and `E` select the channel types, followed by event classes such as `g`, "
         "`$` and `l`, or `A` for nearly all."

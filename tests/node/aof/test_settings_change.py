@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from hashslot.node.persistence.storage import FSYNCED_AOF
 from tests.support.fakes.aof_nodes import call_when_safe, dataset, list_aof_directory, rewrite, start, tick, write
 from tests.support.fakes.disk_faults import FaultyDisk
 from tests.support.simulated.world import WorldNode
@@ -38,6 +39,15 @@ def test_no_appendfsync_on_rewrite_suspends_always(tmp_path: Path) -> None:
     server.world.until(lambda: server.node.aof.current_rewrite is None)
     server.world.advance(2)
     assert write(server, "GET", "k") and not write(server, "SET", "k", 2)
+
+
+def test_no_appendfsync_on_rewrite_does_not_suspend_always_in_synchronous_mode(tmp_path: Path) -> None:
+    server = start(tmp_path, appendfsync="always", no_appendfsync_on_rewrite="yes", sync_eligible="yes")
+    rewrite(server)
+    server.run("BGREWRITEAOF")
+    assert not write(server, "SET", "k", 1) and server.node.aof.storage == FSYNCED_AOF
+    server.run("CONFIG", "SET", "sync-eligible", "no")
+    assert server.node.aof.storage != FSYNCED_AOF and server.node.aof.writer.policy == "no"
 
 
 def test_enabling_keeps_an_unloaded_aof_until_the_new_one_is_complete(tmp_path: Path) -> None:
