@@ -264,7 +264,7 @@ class MemoryLimiter:
         self.measure(with_buffers=self.limit != NO_LIMIT)
         if self.native is not None:
             self.native.release_large_buffers()
-        self._releaser.tick(self.used)
+        self._releaser.tick(self.used, self._census.output_bytes)
         self.schedule_next_check()
         if self._compute_excess() > 0 or self._check_exhausted():
             self.on_limit_exceeded()

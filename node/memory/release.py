@@ -27,11 +27,13 @@ class MemoryReleaser:
         self._ticks = 0
         self._least_slack: int | None = None
         """The least by which the process has exceeded `used_memory` since the C library's heap was last trimmed."""
+        self._most_output = 0
+        """The most output that has been queued for clients since its memory was last returned."""
 
-    def tick(self, used: int) -> None:
+    def tick(self, used: int, output: int) -> None:
         """Convert idle JSON documents to text and return free memory to the system, when that is due.
 
-        `used` is `used_memory`. Called periodically.
+        `used` is `used_memory`, and `output` the bytes that are queued for clients. Called periodically.
         """
         OPEN_DOCUMENTS.begin_round()
         for database in self._databases:
@@ -39,7 +41,9 @@ class MemoryReleaser:
         if (delay_ms := self._run_slice()) is not None:
             self._io.scheduler.start(self._run_slice, delay_ms)
         self._ticks += 1
+        self._most_output = max(self._most_output, output)
         if self._ticks % _TRIM_EVERY_TICKS == 0:
+            self._release_sent_output(output)
             self._trim_if_grown(used)
 
     def _run_slice(self) -> int | None:
@@ -68,6 +72,15 @@ class MemoryReleaser:
             if self._io.ticks_ns() >= until_ns:
                 return True
         return False
+
+    def _release_sent_output(self, output: int) -> None:
+        """Return the free memory if the queued `output` has fallen by a few megabytes.
+
+        `_trim_if_grown` cannot notice that: it has taken the buffers for slack that a trim does not remove.
+        """
+        if self._most_output - output > _TRIM_MIN_BYTES:
+            self._most_output = output
+            self._io.release_unused_memory()
 
     def _trim_if_grown(self, used: int) -> None:
         """Have the C library return its free memory if a few more megabytes of the process are unused than before.

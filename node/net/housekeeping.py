@@ -19,7 +19,7 @@ MODERATE_EXPIRIES_PER_MS = 1
 EXPIRY_HORIZON_MS = 3 * ROUND_MS
 """Ticks are needed from this long before a key expires. The node's time may be a round old, and the next is a round away."""
 FULL_TICKS_AFTER_CHANGE = 10
-"""A node may rest only this many full ticks after a write. By then it has released the memory that became free."""
+"""A node may rest only this many full ticks after a write or queued output. By then it has released the free memory."""
 REST_MS = 10 * ROUND_MS
 """A resting node still does all its periodic work once in this time."""
 _EARLY_MS = 30
@@ -138,6 +138,8 @@ class Housekeeping:
     def on_full_tick(self) -> None:
         """Record that a tick has run all the periodic tasks, and let the next ticks run fewer if the node is quiet."""
         self._owed_full_ticks = max(0, self._owed_full_ticks - 1)
+        if self._node.census.sending:
+            self._owed_full_ticks = FULL_TICKS_AFTER_CHANGE + 1  # The tick that sees the output gone has measured it first.
         self._rest_until_ms = 0
         self._usage = self._count_usage()
         if self._ticked_ms < self._active_until_ms:

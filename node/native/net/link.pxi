@@ -3,6 +3,7 @@
 cdef enum:
     LOGIN_BYTES_MAX = 1 << 12  # these two are within the limits for a client that has not authenticated
     LOGIN_ARGS_MAX = 10
+    KEPT_LABELS_BYTES = 1 << 10  # an idle link keeps no larger array of labels
 
 
 cdef class NativeTransport:
@@ -225,7 +226,7 @@ cdef class NativeTransport:
     cdef int send_output(self) except -1:
         """Send all output, which has passed the queue of held replies."""
         self.released_end, self.labels.size = self.out.size, 0
-        if self.labels.capacity > HIGH_WATER:
+        if self.labels.capacity > KEPT_LABELS_BYTES:
             free(self.labels.data)
             self.labels.data, self.labels.capacity = NULL, 0
         if self.out.size > self.sent:

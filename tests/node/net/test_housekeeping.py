@@ -214,6 +214,20 @@ def test_unused_node_rests_until_a_client_reads_or_writes():
     assert ticked.count_full((FULL_TICKS_AFTER_CHANGE + 3) * ROUND_MS) == FULL_TICKS_AFTER_CHANGE
 
 
+@pytest.mark.parametrize(("queued_bytes", "releases"), [(50 << 20, 1), (1 << 20, 0)])
+def test_node_returns_the_memory_of_sent_output_before_it_rests(queued_bytes, releases):
+    ticked = TickedNode()
+    node, client = ticked.node, ticked.harness.client
+    for size, expected in ((queued_bytes, 0), (0, releases)):
+        client.output_bytes = size
+        node.census.note_change(client)
+        ticked.read()
+        for _ in range((FULL_TICKS_AFTER_CHANGE + 2) * ROUND_MS // TICK_MS):
+            if ticked.count_full(TICK_MS):
+                node.memory.tick()
+        assert ticked.harness.io.calls.count(("release_unused_memory",)) == expected
+
+
 @pytest.mark.parametrize("request_", ["CONFIG SET timeout 60", "CONFIG SET maxmemory 1gb", "SET k v EX 2"])
 def test_node_does_not_rest_with_a_timeout_or_a_memory_limit(request_):
     assert TickedNode(request_).count_full(20 * ROUND_MS) == 20
