@@ -52,6 +52,7 @@ WORKLOADS = (
     "connections",
     connections.NAME,
     synchronous_cost.NAME,
+    synchronous_cost.DURABLE_NAME,
     cluster_latency.PACED,
     cluster_latency.SATURATED,
 )

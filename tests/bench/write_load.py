@@ -1,4 +1,4 @@
-"""Clients that each keep one pipeline of SETs in flight, optionally with a WAIT, which redis-benchmark cannot send."""
+"""Clients that each keep one pipeline of SETs in flight, optionally with a wait, which redis-benchmark cannot send."""
 
 from __future__ import annotations
 
@@ -22,10 +22,15 @@ REPLY_TIMEOUT_S = 30
 
 
 @cache
-def build_pipelines(depth: int, *, with_wait: bool) -> tuple[list[bytes], bytes]:
-    """Return pipelines of `depth` SETs that cover all keys, and the reply that each must get."""
+def build_pipelines(depth: int, *, with_wait: bool, waits_for_disks: bool = False) -> tuple[list[bytes], bytes]:
+    """Return pipelines of `depth` SETs that cover all keys, and the reply that each must get.
+
+    With `with_wait`, each ends in WAIT 1 or, if it `waits_for_disks`, in WAITAOF 1 1.
+    """
     sets = [encode("SET", f"{{{KEY_TAG}}}:{number:012d}", "xxx") for number in range(KEYS)]
     wait, waited = (encode("WAIT", 1, 0), b":1\r\n") if with_wait else (b"", b"")
+    if with_wait and waits_for_disks:
+        wait, waited = encode("WAITAOF", 1, 1, 0), b"*2\r\n:1\r\n:1\r\n"
     return [b"".join(sets[start : start + depth]) + wait for start in range(0, KEYS, depth)], b"+OK\r\n" * depth + waited
 
 
@@ -37,8 +42,11 @@ def generate_load(
     *,
     clients: int = CLIENTS,
     count: float = math.inf,
+    awaits_last: bool = True,
 ) -> tuple[int, float]:
     """Keep one of the `pipelines` in flight per client, for `seconds` or until `count` have been sent.
+
+    Without `awaits_last`, the pipelines that are in flight after `seconds` are abandoned.
 
     Returns: How many were answered, and in what time.
 
@@ -66,6 +74,8 @@ def generate_load(
                     received[key.data] = data
                     continue
                 answered += 1
+                if is_over and not awaits_last:
+                    return answered, time.perf_counter() - began_s
                 if is_over or answered + len(received) > count:
                     del received[key.data]
                 else:
