@@ -142,7 +142,7 @@ bool refuse_directly(Engine *engine, const Request *r) {
     const Command *command = r->command;
     if (!engine->python.refuse || !engine->link || !engine->reads_allowed || command->traits & IS_REFUSED_IN_PYTHON)
         return false;
-    if (engine->receives_pushes || engine->acl || engine->labels || engine->migrating) return false;
+    if (engine->receives_pushes || engine->acl || engine->migrating) return false;
     if (r->end - r->start >= engine->log_threshold.request || !buffer_reserve(engine->call.out, REFUSAL_MAX)) return false;
     int is_served =
         !r->table || (engine->served[r->table - engine->call.slots->tables] && has_single_slot(engine->call.slots, r));
@@ -152,6 +152,7 @@ bool refuse_directly(Engine *engine, const Request *r) {
     size_t reply_start = engine->call.out->size;
     if (is_valid && engine->hooks.redirect_request(engine, r)) return true;
     engine->call.out->size = reply_start;
+    if (engine->labels) return false; /* only the executor labels the other refusals */
     PyObject *arguments[] = {engine->call.client, slices_to_list(r->argv, r->argc)};
     PyObject *reply = arguments[1] ? PyObject_Vectorcall(engine->python.refuse, arguments, 2, NULL) : NULL;
     Py_XDECREF(arguments[1]);

@@ -36,6 +36,7 @@ cdef class NativeRedirects:
     cdef bint reply(self, Engine *engine, const Request *r) except -1:
         """Append and count the error for a request that this node does not simply serve. Return False if Python decides."""
         cdef Py_ssize_t slot = r.table - engine.call.slots.tables
+        cdef size_t reply_start = engine.call.out.size
         command = <object>r.command.python
         if not has_fixed_key_positions(r.command) or command in self.shard_channel_commands:
             return False
@@ -58,6 +59,7 @@ cdef class NativeRedirects:
         else:
             self.append_redirect(engine, b"-MOVED ", slot, owner)
             code = "MOVED"
+        label_output(engine, reply_start, REVEALS_READ if code == "ASK" else REVEALS_NOTHING, slot if code == "ASK" else ANY_SLOT)
         if command is self.last_command and code is self.last_code:
             self.uncounted += 1
         else:

@@ -167,14 +167,15 @@ cdef class ReplicationFeed:
         return not self.has_unsent
 
     cdef bint deliver(self, const char *data, size_t size) except -1:
-        """Send the newest bytes of the stream to all replicas. Return whether they have left this machine."""
+        """Send the newest bytes of the stream to all replicas. Return False if replies must wait for them to leave."""
         cdef NativeCounters counters = self.service.counters
         cdef NativeTransport link
         cdef bint is_transmitted = True
+        cdef bint must_check = self.service.guard is not None and not self.is_synchronous  # a commit proves more
         for link in self.primary_side.direct_links:
             counters.pending[STATS_TOTAL_WRITES_PROCESSED] += 1
             counters.pending[STATS_NET_OUTPUT_BYTES] += size
             counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += size
             link.client.sent += size
-            is_transmitted = link.take_stream(data, size, is_transmitted and self.service.guard is not None)
-        return is_transmitted
+            is_transmitted = link.take_stream(data, size, is_transmitted and must_check)
+        return is_transmitted or not must_check

@@ -14,6 +14,7 @@ from hashslot.node.native.choice import NATIVE
 from hashslot.node.protocol.output_labels import ANY_SLOT, UNCONFIRMED_READ
 from hashslot.node.replies.reply_tracker import ReplyPolicy
 from tests.support.engines.connections import ServedNode, attach_replica
+from tests.support.engines.socketless import OTHER, two_node_cluster
 from tests.support.simulated.shards import ME, PORTS, B, C, D, Shards
 from tests.support.simulated.world import World
 
@@ -219,6 +220,20 @@ def test_nothing_is_committed_under_a_new_replication_id(served):
     assert read(served, "GET a") == OLD
     replication.change_id()
     assert read(served, "GET a") == b""
+
+
+@pytest.mark.parametrize("native", [True, False])
+def test_moved_never_waits_and_ask_waits_for_the_deletion_that_it_reveals(native):
+    served = ServedNode(native=native, cluster=two_node_cluster())
+    served.node.replication.open_backlog()
+    read(served, "SET bar old", f"CLUSTER SETSLOT {key_slot(b'bar')} MIGRATING {OTHER}")
+    commit(served)
+    write(served, "DEL bar")
+    assert read(served, "GET foo").startswith(b"-MOVED")
+    client = served.connect()
+    assert client.execute("GET bar") == b""
+    commit(served)
+    assert client.take().startswith(b"-ASK")
 
 
 def test_dropped_pipeline_gets_an_error_for_each_read(served):
