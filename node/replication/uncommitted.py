@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.output_labels import ANY_SLOT
 from hashslot.node.protocol.registry import Args, CommandTable
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication
 
 _ON_DISK, _COMMITTED = int(ReplyPolicy.ON_DISK), int(ReplyPolicy.COMMITTED)
+_key_slot = prefer_native("key_slot", key_slot)
 _NO_WRITES = frozenset((b"ping", b"select", b"replconf"))
 """With up to three arguments, these change no data. A longer REPLCONF GETACK may announce that slots have moved."""
 _ARGUMENT_BYTES_MAX = 4096
@@ -136,8 +138,13 @@ class UncommittedWrites:
     def _find_slot(self, args: Args) -> int:
         """Return the slot of the keys of the write `args`, or `ANY_SLOT` if it has none."""
         command = self._commands.spellings.get(args[0]) or self._commands.resolve(args)
-        keys = [args[command.key_index]] if command.key_index > 0 else command.get_keys(args)
-        return key_slot(keys[0]) if keys and keys[0] else ANY_SLOT
+        if command.key_index > 0:  # The two usual cases of `get_keys`, which is not compiled.
+            key = args[command.key_index]
+        elif command.key_slice is not None:
+            key = args[command.key_slice.start]
+        else:
+            key = next(iter(command.get_keys(args)), b"")
+        return _key_slot(key) if key else ANY_SLOT
 
     def _add_write(self, slot: int, end: int) -> None:
         """Record a write to `slot`, or to all of them, that ends at the offset `end`."""

@@ -1,4 +1,4 @@
-# Encodes and splits single requests for Python, as they appear in the replication stream and the AOF.
+# Encodes and splits single requests for Python, as they appear in the replication stream and the AOF, and hashes their keys.
 
 
 cpdef bytes encode_request(args):
@@ -60,3 +60,8 @@ cdef Py_ssize_t read_length(const char *text, Py_ssize_t size, Py_ssize_t *posit
         return -2
     position[0] = end + 2
     return length
+
+
+def key_slot(bytes key):
+    """The fast path of `key_slot` in cluster/slots.py."""
+    return key_hash_slot(key, len(key))

@@ -199,12 +199,17 @@ cdef class NativeTransport:
     cdef bint may_reveal_uncommitted(self, uncommitted) except -1:
         """Return whether that output may depend on one of the `UncommittedWrites`."""
         cdef const OutputLabel *labels = <OutputLabel *>self.labels.data
-        cdef size_t i, end = 0
-        for i in range(self.labels.size // sizeof(OutputLabel)):
-            if labels[i].start > end or (labels[i].reveals == REVEALS_READ and uncommitted.affect(labels[i].slot)):
+        cdef size_t i, count = self.labels.size // sizeof(OutputLabel), end = 0
+        for i in range(count):  # output without a label reveals a write
+            if labels[i].start != end:
                 return True
             end = labels[i].end
-        return self.released_end + end < self.out.size
+        if self.released_end + end != self.out.size:
+            return True
+        for i in range(count):
+            if labels[i].reveals == REVEALS_READ and uncommitted.affect(labels[i].slot):
+                return True
+        return False
 
     cdef list copy_output(self, size_t start, size_t end):
         """Return the output between two offsets, which are not before `released_end`, as a list of labelled parts."""

@@ -20,6 +20,7 @@ NODE_MODULES = [path for path in list_compiled_modules() if ROOT / "node" in pat
 def test_declared_class_has_native_methods_only_on_the_native_engine(source) -> None:
     module = import_module(".".join(["hashslot", *source.relative_to(ROOT).with_suffix("").parts]))
     class_name = source.with_suffix(".pxd").read_text().partition("cdef class ")[2].replace("(", ":").partition(":")[0]
+    class_name = class_name or source.stem.title()  # A class needs no declaration to be compiled.
     is_native = any(map(inspect.ismethoddescriptor, vars(getattr(module, class_name)).values()))
     assert is_native == NATIVE
 
