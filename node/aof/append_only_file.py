@@ -461,7 +461,8 @@ class AppendOnlyFile:
         if self.writer.policy != "always":
             self._last_lazy_position = self.writer.appended
         self._report_storage()
-        self.writer.set_policy("no" if self._may_suspend_fsync and busy else config.appendfsync)
+        policy = "no" if self._may_suspend_fsync and busy else config.appendfsync
+        self.writer.set_policy(policy, is_synchronous=config.sync_eligible)
         # After a change to `always`, replies wait for data that the previous policy left unsynced: sync it now.
         self.writer.flush()
         self._report_progress()

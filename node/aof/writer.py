@@ -36,6 +36,8 @@ _FSYNC_GRACE_MS = 800
 _RETRY_MS = 1000
 SLOW_FSYNC_MS = 25
 """After an fsync that took this long, the next ones run in a thread, so that the node keeps answering its peers."""
+_SLOW_FOR_READS_MS = 5
+"""The same on a synchronous node, whose reads need not wait for an fsync. A thread costs a small part of this time."""
 
 
 def get_failure_marker(path: Path) -> Path:
@@ -224,7 +226,7 @@ class AofWriter(AofWriterFields):
         self.direct: DirectAppend | None = None
         """Invariant: None unless all that was appended is safe, and no job, error or change of files is pending."""
         self._expects_direct_appends = False
-        self.slow_fsync_ms = SLOW_FSYNC_MS
+        self.slow_fsync_ms = self._longest_on_loop_ms = SLOW_FSYNC_MS
         self._last_fsync_ms = 0
         """How long the last fsync took."""
         self._flush_sleep_us = 0
@@ -256,9 +258,10 @@ class AofWriter(AofWriterFields):
         """Block for `duration_us` before each write from now on (DEBUG AOF-FLUSH-SLEEP)."""
         self._flush_sleep_us, self.direct = duration_us, None
 
-    def set_policy(self, policy: str) -> None:
-        """Fsync according to `policy` from now on."""
+    def set_policy(self, policy: str, *, is_synchronous: bool = False) -> None:
+        """Fsync according to `policy` from now on, on a node that `is_synchronous` or not."""
         self.policy, self.direct = policy, None
+        self._longest_on_loop_ms = _SLOW_FOR_READS_MS if is_synchronous and policy == "always" else SLOW_FSYNC_MS
 
     # Appends by the native engine -------------------------------------------------------------------------------------
 
@@ -269,7 +272,7 @@ class AofWriter(AofWriterFields):
     @property
     def _is_fsync_quick(self) -> bool:
         """Whether an fsync may run on the event loop."""
-        return HAS_PLAIN_FDATASYNC and self._last_fsync_ms < self.slow_fsync_ms
+        return HAS_PLAIN_FDATASYNC and self._last_fsync_ms < min(self.slow_fsync_ms, self._longest_on_loop_ms)
 
     def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
         """Let the native engine append to the AOF itself until `until_ms`, if this writer is idle and has no error.
@@ -282,7 +285,7 @@ class AofWriter(AofWriterFields):
         if file is None or is_busy or self.error or self._base_is_missing or self._flush_sleep_us or not self.gates_replies:
             return
         if not must_sync or (self._is_fsync_quick and self.synced == self.written):
-            report_ms = min(SLOW_FSYNC_MS, latency_threshold_ms or SLOW_FSYNC_MS)
+            report_ms = min(self._longest_on_loop_ms, latency_threshold_ms or SLOW_FSYNC_MS)
             self.direct = DirectAppend(file, must_sync, replication_id, until_ms, report_ms)
 
     def finish_direct_write(self, data: bytes, offset: int, written: int, error: OSError | None) -> None:

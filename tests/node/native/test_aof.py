@@ -101,6 +101,19 @@ def test_fsyncs_move_to_a_thread_while_the_disk_is_slow(tmp_path, monkeypatch):
     assert writer.aof.writer.direct is not None
 
 
+@pytest.mark.parametrize("sync_eligible", ["no", "yes"])
+def test_fsyncs_of_a_network_disk_leave_the_loop_to_the_reads_of_a_synchronous_node(sync_eligible, tmp_path, monkeypatch):
+    writer = Writer(tmp_path, appendfsync="always", sync_eligible=sync_eligible)
+    service = writer.server.io._native._service
+
+    def sync_in_10_ms(_descriptor):
+        service.fixed_guard_ns += 10_000_000
+
+    monkeypatch.setattr(os, "fdatasync", sync_in_10_ms)
+    writer.request("INCR n")
+    assert (writer.aof.writer.direct is None) == (sync_eligible == "yes")
+
+
 def write_during_fsync(writer):
     """Let Python append two writes, the second during the fsync of the first. Return where the first one ends."""
     tail = writer.aof.writer
