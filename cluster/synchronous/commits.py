@@ -1,6 +1,6 @@
-"""Advance a primary's committed offset as its replicas acknowledge the stream. No I/O.
+"""Advance the committed offset: a primary's as its replicas acknowledge the stream, and then theirs. No I/O.
 
-The native engine calls this for each acknowledgement, so it is also compiled (`node/native/compiled_modules.py`).
+The native engine calls this for each batch of writes, so it is also compiled (`node/native/compiled_modules.py`).
 """
 
 from __future__ import annotations
@@ -23,3 +23,9 @@ def record_ack(sync: SyncState, link: int, offset: int) -> bool:
     if sync.committed < lowest < MAX_OFFSET:
         sync.committed = lowest
     return needs_update
+
+
+def record_notice(sync: SyncState, offset: int) -> None:
+    """Record that this replica's primary has committed the stream up to `offset`, as it has announced on their link."""
+    if sync.link and offset > sync.committed:
+        sync.committed = offset

@@ -32,6 +32,8 @@ class ReplicaCapabilities(Struct):
     """The replica is a hashslot node."""
     value_chunks: bool = False
     """The replica has RESTORE-CHUNK."""
+    commit_notices: bool = False
+    """The replica reads the lines of `commit_notices.py`."""
     setslot: bool = False
     """The replica accepts CLUSTER SETSLOT in the replication stream."""
     rdb_channel: bool = False
@@ -81,9 +83,11 @@ class ConnectedReplica:
         "is_behind",
         "is_fsyncing",
         "link",
+        "notified_offset",
         "over_soft_since_ms",
         "phase",
         "progress_ms",
+        "prompt_notices_until_ms",
         "psync_request",
         "streaming",
         "sync_link",
@@ -111,6 +115,9 @@ class ConnectedReplica:
         """The name under which it acknowledges in a synchronous shard, or 0."""
         self.acked_offset = 0
         self.acked_ms = now_ms
+        self.notified_offset = 0
+        """The committed offset of the last notice that it was sent (`commit_notices.py`)."""
+        self.prompt_notices_until_ms = 0
         self.is_fsyncing = False
         """Its last ACK said that a requested fsync is unfinished. Up to date only during a wait (`replica_waits.py`)."""
         self.progress_ms = now_ms

@@ -23,6 +23,7 @@ from hashslot.node.persistence.options import (
 )
 from hashslot.node.persistence.rdb import build_aux_fields
 from hashslot.node.replication import compatibility
+from hashslot.node.replication.commit_notices import PROMPT_NOTICES_MS
 from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
 from hashslot.node.replication.full_sync import CONGESTED_BYTES, FullSync
@@ -41,6 +42,8 @@ _BUFFERED_BYTES_PER_SLICE = 256 * 1024
 """An amount that takes less than a millisecond to send."""
 _SYNC_DELAY_POLL_MS = 1000
 _INCOMPLETE_AOF_POLL_MS = 50
+_JOINED_BYTES_MAX = 1 << 16
+"""A longer batch of the stream is not copied to join it with a notice."""
 _LINGER_MS = 1000
 """How long a client that wanted only the payload has to close the connection. Output sizes are up to date by then."""
 
@@ -123,8 +126,21 @@ class PrimarySide(PrimarySideFields):
             self._replication.on_replica_ack(replica)
             if sync_link and self._replication.synchronous is not None:
                 self._replication.synchronous.on_ack(replica, sync_link)
+                self._send_prompt_notices()
             if self._core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
                 self.refresh()
+
+    def notify_promptly(self, client: Client) -> None:
+        """Send the replica on `client` a notice after every commit for a while, because reads wait on it."""
+        if (replica := self.replicas.get(client.id)) is not None:
+            replica.prompt_notices_until_ms = self._core.io.monotonic_ms() + PROMPT_NOTICES_MS
+
+    def _send_prompt_notices(self) -> None:
+        """Notify the replicas that have asked for it of the committed offset, if that has grown."""
+        backlog, notices = self._replication.backlog, self._replication.commit_notices
+        for replica in list(self.replicas.values()):
+            if backlog is not None and (notice := notices.take_if_prompt(replica, backlog.end_offset)):
+                replica.client.send(notice)
 
     def get_contact_ms(self, node_id: str) -> int:
         """Return when the cluster member `node_id` last requested a sync or acknowledged the stream. 0 if it never has."""
@@ -162,10 +178,14 @@ class PrimarySide(PrimarySideFields):
 
     def deliver(self, data: bytes) -> None:
         """Send `data`, the next bytes of the replication stream, to every replica, or buffer it for those in a full sync."""
-        buffered = b""
+        buffered, notices, start = b"", self._replication.commit_notices, self._replication.offset - len(data)
         for replica in self.replicas.values():
             if replica.streaming:
-                replica.deliver(data)
+                notice = notices.take(replica, start) if replica.sync_link else b""
+                if len(data) > _JOINED_BYTES_MAX and notice:
+                    replica.deliver(notice)
+                    notice = b""
+                replica.deliver(notice + data)
             else:
                 buffered = buffered or self._replication.dataset.memory.transfers.exempt_output(data)
                 replica.deliver(buffered)

@@ -27,6 +27,7 @@ from hashslot.node.persistence.records import RdbRecord
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import MissingDatabaseError, ProtocolError
 from hashslot.node.replication import sync_session
+from hashslot.node.replication.commit_notices import PROMPT_NOTICES_MS
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad, SyncProgress
 from hashslot.node.replication.history import read_aux_history
@@ -92,7 +93,7 @@ class ReplicaSide(ReplicaSideFields):
         self._sync_size = 0
         self._draining = False
         self._extra_acks_left = 0
-        self._acked_offset = 0
+        self._acked_offset = self._next_notice_request_ms = 0
         self._is_fsyncing = False
         self._set_aside_id = ""
         """The replication ID whose data was last set aside, so that a repeated full sync does not do that again."""
@@ -600,10 +601,17 @@ class ReplicaSide(ReplicaSideFields):
         self._is_fsyncing = False
         self.send_ack()
 
-    def send_ack(self) -> None:
+    def request_prompt_notices(self) -> None:
+        """Ask the primary for a notice after every commit (`commit_notices.py`), unless it has been asked recently."""
+        now_ms = self._core.io.monotonic_ms()
+        if now_ms >= self._next_notice_request_ms:
+            self._next_notice_request_ms = now_ms + PROMPT_NOTICES_MS // 2
+            self.send_ack(b"NOTIFY", b"1")
+
+    def send_ack(self, *options: bytes) -> None:
         """Send REPLCONF ACK with the current offset, and FACK with the fsynced offset if the AOF is enabled.
 
-        In a synchronous shard, the offset is the stored one, and SYNC with the link's name follows.
+        In a synchronous shard, the offset is the stored one, and SYNC with the link's name follows. `options` come last.
         """
         replication = self._replication
         if self.client is None or self._send is None:
@@ -619,7 +627,7 @@ class ReplicaSide(ReplicaSideFields):
             args += b"SYNC", b"%d" % link
         if self._is_fsyncing:
             args += b"FSYNCING", b"1"
-        self._send(resp.encode_request(args))
+        self._send(resp.encode_request([*args, *options]))
 
     @property
     def is_awaiting_stream(self) -> bool:

@@ -24,6 +24,7 @@ from hashslot.node.persistence.rdb import build_aux_fields
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.protocol import resp
 from hashslot.node.replication.backlog import Backlog
+from hashslot.node.replication.commit_notices import CommitNotices
 from hashslot.node.replication.compatibility import (
     CommandGroup,
     FeatureLevel,
@@ -111,6 +112,7 @@ class Replication(ReplicationFields):
         self._control_span = 0, 0
         """The start and the end of this primary's latest run of commands that change no data."""
         self.uncommitted = UncommittedWrites(self, core.commands)
+        self.commit_notices = CommitNotices(self.held_replies, core.cluster)
         self.synchronous = None if core.cluster is None else SynchronousReplication(core, self, core.cluster)
         self.primary_side = PrimarySide(core, self)
         """Manages this node's replicas."""

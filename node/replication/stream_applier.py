@@ -76,6 +76,10 @@ class StreamApplier:
             if (request := parser.next_request()) is None:
                 return False
             (args, raw), transaction = request, client.transaction
+            if replication.commit_notices.read(raw):
+                if replication.synchronous is not None:
+                    replication.synchronous.on_notice()
+                continue
             began_ns = self._core.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
             if args:
                 _apply_replicated_command(self._core, replication.hooks, client, args)

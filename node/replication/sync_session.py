@@ -23,6 +23,7 @@ from hashslot.node.replication.compatibility import (
     CHUNKS_CAPABILITY,
     HASHSLOT_CAPABILITY,
     NODE_CAPABILITY_PREFIX,
+    NOTICES_CAPABILITY,
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
@@ -266,7 +267,7 @@ class SyncSession:
             requests.append([b"REPLCONF", b"ip-address", info.ip.encode()])
         capabilities = [b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY, CHUNKS_CAPABILITY]
         if info.node_id:
-            capabilities.append(NODE_CAPABILITY_PREFIX + info.node_id.encode())
+            capabilities += NODE_CAPABILITY_PREFIX + info.node_id.encode(), NOTICES_CAPABILITY
         if info.shard_id:
             capabilities.append(SHARD_CAPABILITY_PREFIX + info.shard_id.encode())
         if info.open_slots:

@@ -136,6 +136,11 @@ class SynchronousReplication(SynchronousFields):
         self._core.io.run_cluster(lambda now_ms: self._cluster.on_sync_accepted(now_ms, is_full=is_full))
         return not self._cluster.is_abstaining
 
+    def on_notice(self) -> None:
+        """Release the reads on this replica whose data is committed, after a notice of its primary has been recorded."""
+        if self.link:
+            self._held.set_committed(self._cluster.sync.committed)
+
     def _schedule_commit_request(self) -> None:
         """Arrange to ask for the commit that a reply is waiting for."""
         if not self._is_request_scheduled:
@@ -149,6 +154,8 @@ class SynchronousReplication(SynchronousFields):
         if self._held:
             transition = cluster.request_committed_offset if cluster.myself.is_replica else cluster.on_sync_link_changed
             self._core.io.run_cluster(transition)
+            if self.link and self._replication.replica_side is not None:
+                self._replication.replica_side.request_prompt_notices()
 
     # Storage ----------------------------------------------------------------------------------------------------------
 

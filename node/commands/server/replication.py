@@ -19,6 +19,7 @@ from hashslot.node.replication.compatibility import (
     CHUNKS_CAPABILITY,
     HASHSLOT_CAPABILITY,
     NODE_CAPABILITY_PREFIX,
+    NOTICES_CAPABILITY,
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
@@ -195,6 +196,8 @@ def replconf(ctx: Context, args: Args) -> Reply:
                     name.lower(): parse_int(text)
                     for name, text in zip(args[index + 2 :: 2], args[index + 3 :: 2], strict=True)
                 }
+                if b"notify" in extras:
+                    ctx.node.replication.primary_side.notify_promptly(ctx.client)
                 ctx.node.replication.primary_side.on_ack(
                     ctx.client, offset, extras.get(b"fack"), max(0, extras.get(b"sync") or 0), b"fsyncing" in extras
                 )
@@ -268,6 +271,8 @@ def _record_capability(announced: ReplicaCapabilities, value: bytes) -> None:
         announced.is_hashslot = True
     elif name == CHUNKS_CAPABILITY:
         announced.value_chunks = True
+    elif name == NOTICES_CAPABILITY:
+        announced.commit_notices = True
     elif value.startswith(NODE_CAPABILITY_PREFIX):
         announced.node_id = value.removeprefix(NODE_CAPABILITY_PREFIX).decode("latin-1")
     elif value.startswith(SHARD_CAPABILITY_PREFIX):

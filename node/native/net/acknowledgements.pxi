@@ -91,6 +91,7 @@ cdef class NativeAcknowledgements:
                 return 0
         self.enter_python()
         self.replication.synchronous.on_ack(replica, link)
+        self.service.feed.send_prompt_notices()
         return self.service.refresh()
 
     cdef bint needs_decision(self, replica) except -1:

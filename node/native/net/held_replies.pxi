@@ -108,6 +108,7 @@ cdef class ReplySender:
             if <int64_t>(<tuple>wait)[0] <= limit:
                 released.append(entry)
         self.limits[POLICY_COMMITTED], self.tracker.offset = offset, limit
+        self.service.feed.send_prompt_notices()  # first, because a writer may go on to read from a replica
         if released:
             copy_borrowed_values()
             self.queue.ticks_stalled = 0

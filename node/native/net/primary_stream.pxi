@@ -164,23 +164,48 @@ cdef class PrimaryStream:
         cdef list sub_replicas = self.service.feed.primary_side.direct_links
         return sub_replicas is not None and not sub_replicas and not self.replication.pending
 
-    cdef Py_ssize_t apply(self, const char *chunk, size_t size) except -1:
-        """Apply the first commands of `chunk` like `ReplicaSide.on_data`, and return their size."""
+    cdef Py_ssize_t read_notice(self, const char *data, size_t size) except -1:
+        """If `data` begins with a whole notice (node/replication/commit_notices.py), record it and return its size."""
+        cdef const char *end = <const char *>memchr(data, ord("\n"), size) if size and data[0] == ord("#") else NULL
+        return end + 1 - data if end != NULL and self.service.feed.notices.read(data[: end + 1 - data]) else 0
+
+    cdef int release_reads(self) except -1:
+        """Release the reads that a notice has shown to be committed, like `SynchronousReplication.on_notice`."""
+        if self.synchronous is None or not self.synchronous.link:
+            return 0
+        if not self.service.sender.commit(self.service.node.cluster.sync.committed):
+            self.enter_python()
+            self.synchronous.on_notice()
+        return 0
+
+    cdef Py_ssize_t apply(self, char *chunk, size_t size) except -1:
+        """Apply the first commands and notices of `chunk` like `ReplicaSide.on_data`, and return their size."""
         cdef NativeService service = self.service
         cdef bint is_ack_requested = False
-        cdef size_t applied = 0, start = size
+        cdef size_t applied = 0, consumed = 0, start = size
         cdef ClientFields client = self.client
-        cdef ReplicationFields replication = self.replication
-        while start != applied and applied < size and not (service.engine.has_ready_keys and applied):
-            start, applied = applied, self.applier.apply(client, chunk, size, applied, &is_ack_requested)
+        while start != consumed and consumed < size and not (service.engine.has_ready_keys and applied):
+            start, consumed = consumed, self.applier.apply(client, chunk, size, consumed, &is_ack_requested)
             service.is_primary_selected = True
-        if not applied:
-            return 0
-        cdef int64_t offset = replication.offset + applied
-        replication.offset, self.replica_side.last_io_ms = offset, self.read_ms
-        append_to_backlog(replication.backlog, chunk, applied)
-        service.counters.pending[STATS_NET_REPL_INPUT_BYTES] += applied
-        client.last_seen_ms = service.context.now_ms
+            if applied < start:  # the commands close the gap that a notice has left
+                memmove(chunk + applied, chunk + start, consumed - start)
+            applied += consumed - start
+            consumed += self.read_notice(chunk + consumed, size - consumed)
+        if consumed:
+            service.counters.pending[STATS_NET_REPL_INPUT_BYTES] += consumed
+            self.replica_side.last_io_ms, client.last_seen_ms = self.read_ms, service.context.now_ms
+        if applied:
+            self.store(chunk, applied, is_ack_requested)
+        if applied < consumed:
+            self.release_reads()
+        return consumed
+
+    cdef int store(self, const char *chunk, size_t applied, bint is_ack_requested) except -1:
+        """Add the `applied` bytes of commands in `chunk` to the backlog and the AOF, and acknowledge them if that is due."""
+        cdef NativeService service = self.service
+        cdef int64_t offset = self.replication.offset + applied
+        self.replication.offset = offset
+        append_to_backlog(self.replication.backlog, chunk, applied)
         link = self.synchronous.link if self.synchronous is not None else 0
         cdef bint is_synchronous = link != 0
         if is_ack_requested and not is_synchronous:  # WAIT does not wait for the disk
@@ -191,7 +216,7 @@ cdef class PrimaryStream:
             self.applier.notify_clients()
         if is_synchronous and is_stored:
             self.acknowledge(offset, link)
-        return applied
+        return 0
 
     cdef int acknowledge(self, int64_t offset, link) except -1:
         """Send REPLCONF ACK like `ReplicaSide.send_ack`. `link` is the name of a synchronous link, or 0."""

@@ -4,6 +4,7 @@ cdef const char *GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 
 cdef enum:
     BACKLOG_GROWTH_BYTES = 4096
+    NOTICE_BYTES_MAX = 64  # more than a line of node/replication/commit_notices.py takes
 
 
 cdef int append_to_backlog(BacklogFields backlog, const char *data, int64_t size) except -1:
@@ -29,6 +30,7 @@ cdef class ReplicationFeed:
     def __cinit__(self, NativeService service, node):
         self.service, self.replication, self.held_replies = service, node.replication, node.replication.held_replies
         self.primary_side, self.writers = node.replication.primary_side, []
+        self.replicas, self.notices = node.replication.primary_side.replicas, node.replication.commit_notices
         self.aof, self.probe = DirectAof(service, node), StreamProbe(service)
 
     cdef int refresh(self) except -1:
@@ -141,9 +143,10 @@ cdef class ReplicationFeed:
             must_report = requests_acks or now_ms >= self.probe.covered_until_ms
         if must_report and not requests_acks:
             requests_acks = self.probe.writes.is_getack_due(now_ms)
+        if buffer_reserve(pending, strlen(GETACK) + NOTICE_BYTES_MAX) == NULL:
+            return False
         if requests_acks:
-            if not buffer_append(pending, GETACK, strlen(GETACK)):
-                return False
+            buffer_append(pending, GETACK, strlen(GETACK))
             replication.acks_requested = False
         cdef int64_t start_offset = replication.offset
         cdef size_t size = pending.size
@@ -154,7 +157,7 @@ cdef class ReplicationFeed:
         if must_report:
             self.probe.writes.record_sent(now_ms, start_offset + write_bytes, write_bytes > 0, requests_acks)
             self.probe.update_timer()
-        cdef bint is_transmitted = self.deliver(pending.data, size)
+        cdef bint is_transmitted = self.deliver(pending, size)
         cdef bint is_stored = self.aof.append(pending.data, size)
         # Python learns of all writes whose replies may be held, and of those that the disk has made late.
         self.has_unsent = not is_stored
@@ -166,16 +169,35 @@ cdef class ReplicationFeed:
         self.needs_python = self.has_unsent
         return not self.has_unsent
 
-    cdef bint deliver(self, const char *data, size_t size) except -1:
-        """Send the newest bytes of the stream to all replicas. Return False if replies must wait for them to leave."""
+    cdef bint deliver(self, Buffer *data, size_t size) except -1:
+        """Send the newest `size` bytes of the stream, which fill `data`, to all replicas, like `PrimarySide.deliver`.
+
+        Return False if replies must wait for them to leave this machine.
+        """
         cdef NativeCounters counters = self.service.counters
         cdef NativeTransport link
         cdef bint is_transmitted = True
         cdef bint must_check = self.service.guard is not None and not self.is_synchronous  # a commit proves more
-        for link in self.primary_side.direct_links:
+        cdef bytes notice = b""
+        for replica in self.replicas.values():
+            link = replica.link
+            if self.is_synchronous:
+                notice = self.notices.take(replica, self.replication.offset - <int64_t>size)
+                memcpy(data.data + size, <char *>notice, len(notice))
             counters.pending[STATS_TOTAL_WRITES_PROCESSED] += 1
             counters.pending[STATS_NET_OUTPUT_BYTES] += size
             counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += size
             link.client.sent += size
-            is_transmitted = link.take_stream(data, size, is_transmitted and must_check)
+            is_transmitted = link.take_stream(data.data, size + len(notice), is_transmitted and must_check)
         return is_transmitted or not must_check
+
+    cdef int send_prompt_notices(self) except -1:
+        """Notify the drained replicas that have asked for it of a commit, as `PrimarySide.on_ack` does."""
+        cdef NativeTransport link
+        cdef bytes notice
+        for replica in self.replicas.values():
+            if isinstance(replica.link, NativeTransport) and (<NativeTransport>replica.link).can_take_stream():
+                link, notice = replica.link, self.notices.take_if_prompt(replica, self.replication.backlog.end_offset)
+                if notice:
+                    link.take_stream(notice, len(notice), False)
+        return 0

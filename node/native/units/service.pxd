@@ -65,6 +65,8 @@ cdef class ReplicationFeed:
     cdef ReplicationFields replication
     cdef PrimarySideFields primary_side
     cdef HeldRepliesFields held_replies
+    cdef dict replicas  # `PrimarySide.replicas`
+    cdef object notices  # the node's `CommitNotices`
     cdef int database_index  # that of the pending commands
     cdef list writers  # the links that wrote them
     cdef bint propagates  # whether writes are propagated, as of the last refresh
@@ -83,7 +85,8 @@ cdef class ReplicationFeed:
     cdef bint can_send_directly(self, bint requests_acks) except -1
     cdef bint may_request_acks(self) except -1
     cdef bint send_directly(self, bint is_probe=*) except -1
-    cdef bint deliver(self, const char *data, size_t size) except -1
+    cdef bint deliver(self, Buffer *data, size_t size) except -1
+    cdef int send_prompt_notices(self) except -1
 
 
 # net/service.pxi

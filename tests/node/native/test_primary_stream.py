@@ -126,6 +126,35 @@ def test_any_division_of_the_stream_keeps_its_order_and_backlog(primary, replica
         assert received.read(len(expected)) == expected
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_commit_notices_count_for_no_offset_and_stay_out_of_the_backlog(primary, replica, seed):
+    chance, start_offset, notice = random.Random(seed), primary.offset, b"#COMMITTED 1\r\n"
+    requests = [encode(text) for number in range(100) for text in ("INCR n", "MULTI", f"RPUSH q {number}", "EXEC")]
+    rest = b"".join(request + notice * chance.choice([0, 0, 0, 1, 2]) for request in requests)
+    while rest:
+        size = chance.choice([1, 30, rest.find(b"*2") % len(rest) or 1, rest.find(b"#") % len(rest) or 1, 2000])
+        primary.socket.sendall(rest[:size])
+        rest = rest[size:]
+        replica.execute("PING")
+    stream = b"".join(requests)
+    primary.offset += len(stream)
+    primary.replicate()
+    assert replica.info("replication")["slave_repl_offset"] == primary.offset
+    assert replica.execute("LRANGE", "q", 0, -1) == [b"%d" % number for number in range(100)]
+    with socket.create_connection((replica.host, replica.port), 20) as sub_replica, sub_replica.makefile("rb") as received:
+        sub_replica.sendall(encode(f"PSYNC {'a' * 40} {start_offset + 1}"))
+        assert received.readline() == b"+CONTINUE\r\n" and received.read(len(stream)) == stream
+
+
+def test_commit_notices_between_commands_need_no_python(primary, replica):
+    replica.execute("CONFIG", "RESETSTAT")
+    for _ in range(20):
+        primary.socket.sendall(b"#COMMITTED 1\r\n".join([b"", encode("INCR n"), encode("INCR n"), b""]))
+        primary.offset += 2 * len(encode("INCR n"))
+        primary.replicate()
+    assert replica.execute("GET", "n") == b"40" and replica.info("slowpath")["python_entries"]["primary"] == 0
+
+
 @pytest.mark.parametrize(
     ("begin", "end"), [("CLIENT PAUSE 60000 WRITE", "CLIENT UNPAUSE"), ("REHEARSE LAG 1", "REHEARSE LAG 0")]
 )

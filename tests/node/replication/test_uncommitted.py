@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import errno
+from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
 import pytest
 
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.synchronous import in_sync_set
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.protocol.output_labels import ANY_SLOT, UNCONFIRMED_READ
+from hashslot.node.replication.commit_notices import PROMPT_NOTICES_MS
 from hashslot.node.replies.reply_tracker import ReplyPolicy
 from tests.support.engines.connections import ServedNode, attach_replica
 from tests.support.engines.socketless import OTHER, two_node_cluster
@@ -288,10 +291,14 @@ def ask(world, node_id, request):
     return client.replies[1] if len(client.replies) > 1 else "waits"
 
 
+def find_replication_link(world):
+    (link,) = [link for link in world.links if b"PSYNC" in link.up.delivered]
+    return link
+
+
 def write_without_commit(world):
     """Have the replica apply SET {f}new, and keep its acknowledgement from the primary."""
-    (link,) = [link for link in world.links if b"PSYNC" in link.up.delivered]
-    link.up.is_stalled = True
+    find_replication_link(world).up.is_stalled = True
     writer = world.send(ME, "SET {f}new new")
     world.until(lambda: len(world.nodes[D].node.databases[0]) == 2)
     return writer
@@ -313,6 +320,49 @@ def test_replica_serves_committed_data_after_its_primary_has_died(world, waited_
     assert world.nodes[D].node.cluster.ok == (not waited_ms)
     assert ask(world, D, "GET {b}old") == b"old"
     assert world.pipeline(D, "READONLY", "GET {f}new")[1].startswith("-TRYAGAIN")
+
+
+def test_replica_knows_of_a_commit_as_soon_as_it_has_the_next_write(world):
+    """It has served no read since, and no heartbeat has come."""
+    world.nodes[D].run("CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    world.advance(PROMPT_NOTICES_MS)
+    with patch.object(in_sync_set, "get_announced_offset", return_value=0):
+        assert world.pipeline(ME, "SET {b}old newer") == [b"OK"]
+        write_without_commit(world)
+        world.nodes[ME].loop.close()
+        assert ask(world, D, "GET {b}old") == b"newer"
+
+
+def test_replica_with_readers_is_notified_of_each_commit_for_a_while(world):
+    primary, replica = world.nodes[ME], world.nodes[D]
+
+    def is_commit_announced():
+        assert world.pipeline(ME, "SET {b}k v") == [b"OK"]
+        world.advance(20)
+        return replica.info("sync_committed_offset") == primary.info("master_repl_offset")
+
+    with patch.object(in_sync_set, "get_announced_offset", return_value=0):
+        world.advance(PROMPT_NOTICES_MS)
+        assert not is_commit_announced()
+        assert ask(world, D, "GET {b}k") == b"v"
+        assert is_commit_announced()
+        world.advance(PROMPT_NOTICES_MS)
+        assert not is_commit_announced()
+    world.settle()
+    files = [path.read_bytes() for path in Path(replica.settings["dir"]).glob("appendonlydir/*.aof")]
+    assert files and b"#COMMITTED" not in b"".join(files) + replica.node.replication.backlog.ring
+
+
+def test_replica_without_the_capability_gets_no_notice(world):
+    (connected,) = world.nodes[ME].node.replication.primary_side.replicas.values()
+    connected.capabilities.commit_notices = False
+    world.advance(20)
+    delivered = find_replication_link(world).down.delivered
+    delivered.clear()
+    for number in range(3):
+        assert world.pipeline(ME, f"SET {{b}}k {number}") == [b"OK"]
+        assert world.pipeline(D, "READONLY", "GET {b}k") == [b"OK", b"%d" % number]
+    assert b"SET" in delivered and b"#" not in delivered
 
 
 def test_restarted_replica_does_not_show_the_uncommitted_end_of_its_file(world):
