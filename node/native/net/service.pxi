@@ -3,6 +3,7 @@
 cdef enum:
     SPARE_BYTES_MAX = 1 << 22  # their total size. A new large buffer costs more in page faults than filling it
     BLOCKED_INPUT_MAX = 1 << 16  # Python queues more input of a blocked client, and enforces the query buffer limit
+    FEW_EXPIRED_KEYS = 100  # no further batch of expired keys follows one of this size
     EARLY_SEND_BYTES = 1 << 17  # this much output is sent before the next client is served
 
 cdef int64_t NO_LIMIT = 0x7fffffffffffffff
@@ -382,6 +383,9 @@ cdef class NativeService:
                 text = Slice(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
                 if not expire_key(engine, &text):
                     rest.append(key)
+            # Python would fsync them in a thread, which costs more than a few deletions.
+            if self.feed.is_synchronous and len(keys) <= FEW_EXPIRED_KEYS:
+                self.feed.send_directly()
             keys, engine.has_propagated = rest, False
         self.flush_to_python()
         self.database = None
