@@ -41,7 +41,7 @@ from hashslot.node.replication.recorder import StreamRecorder, is_script_call
 from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.replication.replica_waits import ReplicaWaits
 from hashslot.node.replication.synchronous import SynchronousReplication
-from hashslot.node.replication.uncommitted import UncommittedWrites
+from hashslot.node.replication.uncommitted import UNINDEXED_BYTES_MAX, UncommittedWrites
 from hashslot.node.replication.writable_replica import WritableReplicaExpiry
 from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.node.state.client import SlowPathFlags
@@ -274,7 +274,8 @@ class Replication(ReplicationFields):
         and clear the buffer.
         """
         held = self.held_replies
-        if held.is_synchronous and self.backlog is not None and self.offset - held.tracker.offset > self.backlog.size:
+        uncommitted_bytes = self.offset - held.tracker.offset if held.is_synchronous else 0
+        if self.backlog is not None and uncommitted_bytes > min(self.backlog.size, UNINDEXED_BYTES_MAX):
             self.uncommitted.update()
         data = self.pending[0] if len(self.pending) == 1 else b"".join(self.pending)
         self.pending.clear()

@@ -3,6 +3,8 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cdef int64_t _ARGUMENTS_MAX, _ARGUMENT_BYTES_MAX
+
 cdef class UncommittedWrites:
     cdef object _replication, _commands, _id
     cdef list _limits, _transaction
@@ -13,7 +15,7 @@ cdef class UncommittedWrites:
     cpdef bint affect(self, slot) except -1
     @cython.locals(committed=int64_t, flushed=int64_t)
     cpdef int64_t update(self) except -1
-    cdef _index_rest(self, int64_t flushed)
+    cdef _index_rest(self, backlog, int64_t flushed)
     cdef _skip_to(self, int64_t offset)
     @cython.locals(start=int64_t, position=Py_ssize_t)
     cdef _index(self, bytes data)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.output_labels import ANY_SLOT
@@ -18,14 +19,17 @@ from hashslot.node.protocol.registry import Args, CommandTable
 from hashslot.node.replies.reply_tracker import ReplyPolicy
 
 if TYPE_CHECKING:
+    from hashslot.node.replication.backlog import Backlog
     from hashslot.node.replication.state import Replication
 
 _ON_DISK, _COMMITTED = int(ReplyPolicy.ON_DISK), int(ReplyPolicy.COMMITTED)
 _key_slot = prefer_native("key_slot", key_slot)
 _NO_WRITES = frozenset((b"ping", b"select", b"replconf"))
 """With up to three arguments, these change no data. A longer REPLCONF GETACK may announce that slots have moved."""
-_ARGUMENT_BYTES_MAX = 4096
-"""A longer argument is not copied. It is taken as empty, which as a key stands for every slot."""
+_ARGUMENTS_MAX, _ARGUMENT_BYTES_MAX = 16, 4096
+"""Later arguments are not copied. Neither is a longer one: it is taken as empty, which as a key stands for every slot."""
+UNINDEXED_BYTES_MAX = shared_constant("UNINDEXED_BYTES_MAX", 1 << 20)
+"""No more of the backlog is parsed at once, so that a read cannot pause the node."""
 
 
 class UncommittedWrites:
@@ -72,27 +76,27 @@ class UncommittedWrites:
     def update(self) -> int:
         """Index the rest of the stream, and return the offset up to which it is committed and stored.
 
-        Call this before the backlog loses uncommitted writes, which would then count for every slot.
+        Call this before the uncommitted writes outgrow the backlog or `UNINDEXED_BYTES_MAX`. They would then count for every
+        slot.
         """
         replication = self._replication
         if replication.id != self._id or replication.offset < self._indexed_until:
             self._reset()
         backlog = replication.backlog
-        flushed = 0 if backlog is None else backlog.end_offset  # The disk's limit knows nothing of the rest.
+        if backlog is None:
+            self._skip_to(replication.offset)
+            return 0
+        flushed = backlog.end_offset  # The disk's limit knows nothing of the rest.
         committed = min(max(self._limits[_COMMITTED], self._once_committed), self._limits[_ON_DISK], flushed)
         if committed > self._indexed_until:
             self._skip_to(committed)
         if self._indexed_until < replication.offset:
-            self._index_rest(flushed)
+            self._index_rest(backlog, flushed)
         return committed
 
-    def _index_rest(self, flushed: int) -> None:
-        """Index the end of the backlog, which is at the offset `flushed`, and the commands that it has yet to get."""
-        backlog = self._replication.backlog
-        if backlog is None:
-            self._skip_to(self._replication.offset)
-            return
-        if not backlog.has_offset(min(self._indexed_until, flushed) + 1):
+    def _index_rest(self, backlog: Backlog, flushed: int) -> None:
+        """Index the end of the `backlog`, which is at the offset `flushed`, and the commands that it has yet to get."""
+        if flushed - self._indexed_until > min(backlog.length, UNINDEXED_BYTES_MAX):
             self._skip_to(flushed)
         elif self._indexed_until < flushed:
             self._index(backlog.read_from(self._indexed_until + 1))
@@ -162,7 +166,8 @@ def _parse_command(data: bytes, position: int, args: Args) -> int:
     count, position = _parse_length(data, position, ord("*"))
     for _ in range(count):
         size, position = _parse_length(data, position, ord("$"))
-        args.append(data[position : position + size] if size <= _ARGUMENT_BYTES_MAX else b"")
+        if len(args) < _ARGUMENTS_MAX:
+            args.append(data[position : position + size] if size <= _ARGUMENT_BYTES_MAX else b"")
         position += size + 2
     if position > len(data):
         raise ValueError("the command is incomplete")

@@ -2,6 +2,9 @@
 
 cdef const char *GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 
+cdef extern from "generated/constants.h":
+    int UNINDEXED_BYTES_MAX
+
 cdef enum:
     BACKLOG_GROWTH_BYTES = 4096
     NOTICE_BYTES_MAX = 64  # more than a line of node/replication/commit_notices.py takes
@@ -105,9 +108,9 @@ cdef class ReplicationFeed:
             return False
         if size and self.database_index != self.replication.selected_database:
             return False
-        cdef int64_t backlog_size = self.replication.backlog.size
-        if self.is_synchronous and self.replication.offset + <int64_t>size - service.sender.tracker.offset > backlog_size:
-            if <int64_t>size > backlog_size:  # only Python can index these writes before the backlog loses them
+        cdef int64_t unindexed_max = min(self.replication.backlog.size, UNINDEXED_BYTES_MAX)
+        if self.is_synchronous and self.replication.offset + <int64_t>size - service.sender.tracker.offset > unindexed_max:
+            if <int64_t>size > unindexed_max:  # `Replication` must index these writes before the backlog gets them
                 return False
             service.sender.uncommitted.update()
         for link in replica_links:

@@ -15,7 +15,8 @@ from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.protocol.output_labels import ANY_SLOT, UNCONFIRMED_READ
 from hashslot.node.replication.commit_notices import PROMPT_NOTICES_MS
-from hashslot.node.replies.reply_tracker import ReplyPolicy
+from hashslot.node.replication.uncommitted import UNINDEXED_BYTES_MAX
+from hashslot.node.replies.reply_tracker import UNLIMITED, ReplyPolicy
 from tests.support.engines.connections import ServedNode, attach_replica
 from tests.support.engines.socketless import OTHER, two_node_cluster
 from tests.support.simulated.shards import ME, PORTS, B, C, D, Shards
@@ -61,6 +62,7 @@ def read(served, *requests):
         ["SET b new"],
         ["MSET b new {b}2 new"],
         ["DEL b"],
+        ["ZUNIONSTORE b 20 " + " {b}z" * 20],
         ["RENAME b {b}2"],
         ["PEXPIRE b 100000"],
         ["BITOP NOT b b"],
@@ -195,9 +197,9 @@ def test_transaction_that_is_only_partly_on_disk_holds_all_its_slots(served, is_
     assert read(served, "GET a") == b""
 
 
-@pytest.mark.parametrize(("count", "size"), [(1, 40_000), (8, 5000)])
-def test_writes_that_overflow_the_backlog_hold_only_their_slots(served, count, size):
-    read(served, "CONFIG SET repl-backlog-size 16384")
+@pytest.mark.parametrize(("backlog", "count", "size"), [("16kb", 1, 40_000), ("16kb", 8, 5000), ("64mb", 30, 40_000)])
+def test_many_or_large_writes_hold_only_their_slots(served, backlog, count, size):
+    read(served, f"CONFIG SET repl-backlog-size {backlog}")
     attach_replica(served)
     for number in range(count):
         write(served, f"SET {{b}}{number} {'x' * size}")
@@ -207,6 +209,17 @@ def test_writes_that_overflow_the_backlog_hold_only_their_slots(served, count, s
 def test_writes_that_the_backlog_has_lost_hold_every_read(served):
     write(served, "SET a new", f"SET b {'x' * 20_000}")
     read(served, "CONFIG SET repl-backlog-size 16384")
+    assert read(served, "GET a") == b""
+
+
+def test_long_backlog_is_not_parsed_for_a_read(served):
+    replication = served.node.replication
+    read(served, "CONFIG SET repl-backlog-size 64mb")
+    commit(served, UNLIMITED)
+    start = replication.offset
+    replication.feed(0, [b"SET", b"b", bytes(UNINDEXED_BYTES_MAX)])
+    replication.flush()
+    commit(served, start)
     assert read(served, "GET a") == b""
 
 
