@@ -33,6 +33,7 @@ from hashslot.node.protocol.resp import Reply
 
 _CALLS = attrgetter("calls")
 _NSEC = attrgetter("nsec")
+_MAX_COUNT_DIGITS = 20  # Enough for 64 bits. `int` raises on thousands of digits.
 
 Args = list[bytes]
 """A request as sent. args[0] is the command name, and args[1] the subcommand name, if any."""
@@ -145,7 +146,7 @@ class KeySpec(Struct, frozen=True):
         """
         assert self.count_at is not None
         count_index = begin + self.count_at
-        if count_index >= len(args) or not args[count_index].isdigit():
+        if count_index >= len(args) or not args[count_index].isdigit() or len(args[count_index]) > _MAX_COUNT_DIGITS:
             return []
         first = begin + self.first_at
         last = first + (int(args[count_index]) - 1) * self.step

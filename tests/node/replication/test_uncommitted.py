@@ -128,6 +128,14 @@ def test_request_that_can_see_the_written_slot_waits(served, requests):
     assert b"new" not in early and b"*" not in early and client.take()
 
 
+def test_read_with_an_overlong_key_count_gets_its_error(served):
+    write(served, "SET b new")
+    client = served.connect()
+    early = client.execute("ZUNION " + "9" * 5000 + " a", "PING")
+    commit(served)
+    assert early + client.take() == b"-ERR value is not an integer or out of range\r\n+PONG\r\n"
+
+
 def test_clusterscan_waits_for_a_slot_after_that_of_its_cursor(served):
     cursor = read(served, "CLUSTERSCAN 0").split(b"\r\n")[2].decode()
     write(served, "SET b new")
