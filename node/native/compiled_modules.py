@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection
+from functools import cache
 from importlib.machinery import ExtensionFileLoader, ModuleSpec
 from importlib.util import module_from_spec, spec_from_file_location
 from types import ModuleType
@@ -32,8 +33,11 @@ def use_compiled_modules(names: Collection[str], library: str) -> None:
     sys.meta_path.insert(0, _CompiledModuleFinder(names, library))
 
 
+@cache  # Python leaks the state of an extension module that is created again.
 def load_compiled_module(name: str, library: str) -> ModuleType:
     """Return the module `name` of the file `library`, even if its Python source has been imported already."""
+    if getattr(sys.modules.get(name), "__file__", None) == library:
+        return sys.modules[name]
     loader = ExtensionFileLoader(name, library)
     module = module_from_spec(ModuleSpec(name, loader, origin=library))
     loader.exec_module(module)
