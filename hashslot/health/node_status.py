@@ -12,8 +12,16 @@ from typing import Any
 from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.outage_advice import explain_outage, explain_wait
 from hashslot.cluster.slots import SlotRange, format_range
+from hashslot.formats.host_port import split_host_port
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.health.observed import NodeEntry, is_serving, parse_down_reason, parse_nodes_reply
+from hashslot.health.observed import (
+    NodeEntry,
+    build_observed_node,
+    choose_best_copy,
+    is_serving,
+    parse_down_reason,
+    parse_nodes_reply,
+)
 
 STATUS_REQUESTS = (
     ("CLUSTER", "INFO"),
@@ -164,12 +172,17 @@ def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:
 def find_stranded_shards(statuses: Mapping[str, StatusFields]) -> dict[str, str]:
     """Find the synchronous shards that cannot serve, because no node is known to have all acknowledged writes.
 
-    Returns a dict from the name of each such shard's primary to the name of the shard's node with the most data.
+    Returns a dict from the name of each such shard's primary to the name of the shard's node with the best copy. A copy that
+    is still being loaded is unknown, so its shard is left out.
     """
+    nodes = [
+        build_observed_node(split_host_port(name), parse_nodes_reply(status["nodes"]), status)
+        for name, status in statuses.items()
+        if status["nodes"]
+    ]
     stranded = {}
-    for name, status in statuses.items():
-        if status.get("sync_state") == "fenced" and status.get("sync_waiting_for") == "":
-            replicas = {node for node, entry in parse_members(status["nodes"]).items() if entry.primary == status["id"]}
-            shard = [name, *(other for other in statuses if statuses[other]["id"] in replicas)]
-            stranded[name] = max(shard, key=lambda node: int(statuses[node].get("master_repl_offset", 0)))
+    for primary in nodes:
+        shard = [primary, *(node for node in nodes if node.entry.primary == primary.id)]
+        if primary.sync_state == "fenced" and not primary.sync_waiting_for and not any(node.is_loading for node in shard):
+            stranded[primary.name] = choose_best_copy(shard).name
     return stranded

@@ -248,6 +248,22 @@ class ObservedNode(Struct, frozen=True):
         return f"{self.nodename} ({self.host})" if self.nodename else str(self.host)
 
 
+def choose_best_copy(shard: Collection[ObservedNode]) -> ObservedNode:
+    """Return the node of `shard`, which must not be empty, that should serve it: by the nodes' own ranking of copies.
+
+    As in an election, members of the in-sync set come first. Of equal copies, the one with the most keys wins.
+    """
+    from hashslot.cluster.failover.copies import Copy  # Imported late, because it loads the whole state machine.
+
+    candidates = [member for member in shard if member.sync_state == "in-sync"] or shard
+    copies = {member.id: Copy(member.history, member.offset, member.offset) for member in candidates}
+    best, *others = sorted(candidates, key=lambda member: -(member.keys or 0))
+    for member in others:
+        if copies[member.id].is_better_than(copies[best.id]):
+            best = member
+    return best
+
+
 def get_server_name(fields: Mapping[str, str]) -> str:
     """Return the program whose INFO has `fields`, such as "redis". A node that emulates Valkey is still "hashslot"."""
     return "hashslot" if "hashslot_version" in fields else fields.get("server_name", "redis")

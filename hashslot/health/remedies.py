@@ -17,7 +17,7 @@ from hashslot.cluster.slots import SlotRange, expand_ranges, slots_to_ranges
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem, find_uncovered_slots, format_slots
-from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.observed import ObservedCluster, ObservedNode, choose_best_copy
 
 _FIXABLE_KINDS = frozenset(("uncovered", "two-owners", "disagreement", "open"))
 _MANUAL_KINDS = frozenset(
@@ -142,13 +142,7 @@ def _propose_new_owners(observed: ObservedCluster, owners: Sequence[ObservedNode
 def _choose_successor(observed: ObservedCluster, owner: ObservedNode) -> ObservedNode | None:
     """Return the reachable node with the best data in the shard of `owner`, or None if none is reachable."""
     shard = [member for member in (owner, *observed.replicas_of(owner.id)) if member.is_reachable]
-    has_histories = all(member.history or not member.offset for member in shard)
-
-    def rank(member: ObservedNode) -> tuple[bool, int, int, int]:
-        """Return a sort key that is greater for better data."""
-        return member.sync_state == "in-sync", member.history if has_histories else 0, member.offset, member.keys or 0
-
-    return max(shard, key=rank, default=None)
+    return choose_best_copy(shard) if shard else None
 
 
 def _build_failover(
