@@ -74,7 +74,8 @@ def copy_runtime_changes(setup: ClusterSetup, remote: RemoteCluster, model: Chil
     connection = remote.connection_to_address(address)
     for change in fetch_changes(setup, remote, model):
         setting = BY_NAME[change.name]
-        if not setting.immutable and not setting.protected and not change.name.endswith(_IDENTITY_SUFFIXES):
+        is_fixed = setting.immutable or setting.protected or change.name in setup.required_storage
+        if not is_fixed and not change.name.endswith(_IDENTITY_SUFFIXES):
             connection.execute("CONFIG", "SET", change.name, change.old)
     present = fetch_users(connection)
     users = fetch_users(remote.connection_to_address(get_host_port(model)))

@@ -26,20 +26,26 @@ from hashslot.changes.node_access import fetch_user_rules, read_users
 from hashslot.changes.node_restart import NodeRestart
 from hashslot.changes.node_settings import build_node_config, fetch_changes, fetch_memory_floor, require_settings
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, order_restarts
-from hashslot.changes.setting_changes import SettingChange, explain_refusal, explain_refused_writes, get_replica_minimums
+from hashslot.changes.setting_changes import (
+    MODE_SETTINGS,
+    SettingChange,
+    explain_refusal,
+    explain_refused_writes,
+    get_replica_minimums,
+)
 from hashslot.changes.stored_options import merge_options
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.gossip.ids import NodeId
 from hashslot.local.errors import LaunchError
+from hashslot.local.launching import replication_mode
 from hashslot.local.launching.children import ChildNode
-from hashslot.local.launching.node_options import format_arguments
+from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 
 _REDIRECT_S = 1.0
 """How long a replaced primary keeps redirecting its clients before it stops."""
-_SYNC_SETTINGS = ("sync-eligible", "target-sync-replicas")
-"""The settings on which the nodes of a shard must agree before they can exchange their roles."""
+_ASYNC_OPTION = "--setting sync-eligible=no"
 _MINIMUMS = ("min-sync-replicas", "min-replicas-to-write")
 """These fall before the first restart, so that no old value refuses writes. They rise only with each node's own restart."""
 
@@ -51,6 +57,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         Interrupted on Ctrl-C.
     """
     setup = cluster.setup
+    settings = _complete_mode(cluster, settings)
     access = plan_access(cluster, settings, dry_run=dry_run)
     if access.is_urgent:
         for line in (*access.lines, "The logins and certificates are switched and stored before the rest is planned."):
@@ -67,8 +74,12 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
         wait_until_healthy(remote)
         setup.set_node_options(access.options)
         children = {NodeId(child.id): child for child in setup.children if child.id in remote.observed.members}
+        changes = list(
+            dict.fromkeys(change for child in children.values() for change in fetch_changes(setup, remote, child))
+        )
         requested = {BY_NAME[name].name for name in settings if name in BY_NAME}
-        lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), requested)]
+        requested |= setting_changes.list_chosen_indirectly(changes, requested, setup.settings, setup.required_storage)
+        lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), changes, requested)]
         needed_replicas = max(get_replica_minimums(setup.settings).values())
         lines += describe_restarts(remote.observed, children, needed_replicas)
     for line in lines:
@@ -81,7 +92,7 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     try:
         if "appendonly" in requested:
             stored_options = _switch_aof(cluster, list(children.values()), stored_options)
-        if requested.intersection(_SYNC_SETTINGS + _MINIMUMS):
+        if requested.intersection(MODE_SETTINGS + _MINIMUMS):
             stored_options = _switch_replication_settings(cluster, children.keys(), requested, stored_options)
             _await_synchronous_mode(cluster, children.keys())
         _restart_nodes(cluster, children, requested, stored_options)
@@ -93,18 +104,38 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
 # Settings -------------------------------------------------------------------------------------------------------------
 
 
+def _complete_mode(cluster: LiveCluster, settings: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the user's `settings`, with synchronous mode if the cluster has never chosen a mode.
+
+    Raises: LaunchError if they are invalid, or would give that mode weaker storage than it needs.
+    """
+    setup = cluster.setup
+    if setup.should_become_synchronous(merge_options(setup.manifest.options, settings)):
+        display.print_line(replication_mode.describe_new_mode(_ASYNC_OPTION))
+        settings = {**SYNC_SETTINGS, **settings}
+    config = cluster.parse_options(merge_options(setup.manifest.options, settings))
+    weaker = [name for name in replication_mode.list_weaker_storage(config) if name in settings]
+    if weaker and setup.is_persistent and replication_mode.is_synchronous(config):
+        raise LaunchError(
+            f"A synchronous cluster needs {weaker[0]} {replication_mode.SYNC_STORAGE[weaker[0]]} to restart unaided. "
+            f"To give up that mode, add {_ASYNC_OPTION}."
+        )
+    return settings
+
+
 def _check_changes(
-    cluster: LiveCluster, remote: RemoteCluster, children: Sequence[ChildNode], requested: set[str]
+    cluster: LiveCluster,
+    remote: RemoteCluster,
+    children: Sequence[ChildNode],
+    changes: Sequence[SettingChange],
+    requested: set[str],
 ) -> Iterator[str]:
-    """Yield a line for each thing that the restart changes on `children`. `requested` has the settings that the user gave.
+    """Yield a line for each of the `changes` to `children`. `requested` has the settings that the user has chosen.
 
     Raises: LaunchError if one of the changes is impossible or unsafe.
     """
     setup = cluster.setup
     node_settings = build_node_config(setup, children[0])
-    changes: dict[SettingChange, None] = {}
-    for child in children:
-        changes |= dict.fromkeys(fetch_changes(setup, remote, child))
     if refusal := setting_changes.explain_missing_hostname(changes, setup.settings):
         raise LaunchError(refusal)
     for change in changes:
@@ -122,9 +153,6 @@ def _check_changes(
             raise LaunchError(refusal)
     if any(change.name in ("maxmemory", "maxmemory-policy") for change in changes):
         yield from _check_memory(cluster, remote, children)
-    is_becoming_synchronous = any(change.name == "sync-eligible" and change.new == "yes" for change in changes)
-    if is_becoming_synchronous and setup.is_persistent and setup.settings.format_value("appendfsync") != "always":
-        yield "Warning: a power loss can still lose acknowledged writes. To prevent that, add --setting appendfsync=always."
     if warning := describe_ineffective_settings(setup.settings):
         yield warning
     if setup.is_persistent and (warning := setting_changes.describe_lost_persistence(changes, node_settings)):
@@ -195,14 +223,16 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
 def _switch_replication_settings(
     cluster: LiveCluster, nodes: Collection[NodeId], requested: Collection[str], stored_options: Sequence[str]
 ) -> Sequence[str]:
-    """Give the running `nodes` the `requested` ones of `_SYNC_SETTINGS`, and of `_MINIMUMS` if lower, and store those.
+    """Give the running `nodes` the `requested` ones of `MODE_SETTINGS`, and of `_MINIMUMS` if lower, and store those.
 
     Return the stored options.
 
     Raises: AdminError if a node refuses; Interrupted on Ctrl-C, once the switch is complete.
     """
-    settings = cluster.setup.settings
-    mode = {name: settings.format_value(name) for name in _SYNC_SETTINGS if name in requested}
+    settings = build_node_config(cluster.setup, cluster.setup.children[0])
+    mode = {name: settings.format_value(name) for name in MODE_SETTINGS if name in requested}
+    if mode and "appendfsync" in requested:  # The mode must not begin before its storage.
+        mode["appendfsync"] = settings.format_value("appendfsync")
     highest = {name: 0 for name in _MINIMUMS if name in requested}
     with cluster.connect() as remote, InterruptHandler(display.print_line) as interrupt:
         primaries = {node for node in nodes if remote.observed.members[node].is_primary}
@@ -224,12 +254,11 @@ def _switch_replication_settings(
 
 
 def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> None:
-    """Wait until the new `_SYNC_SETTINGS` have taken effect on `nodes`.
+    """Wait until the new `MODE_SETTINGS` have taken effect on `nodes`.
 
     Raises: AdminError if the mode does not start or end.
     """
-    settings = cluster.setup.settings
-    if not settings.sync_eligible or not settings.target_sync_replicas:
+    if not replication_mode.is_synchronous(cluster.setup.settings):
         with cluster.connect() as remote:
             remote.wait_until(
                 lambda observed: not any(primary.sync_state for primary in observed.primaries if primary.id in nodes),

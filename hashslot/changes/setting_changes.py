@@ -15,6 +15,13 @@ from hashslot.local.launching.node_options import saves_on_stop
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.placement.durability import DURABILITY_SETTINGS
 
+MODE_SETTINGS = ("sync-eligible", "target-sync-replicas")
+"""The settings on which the nodes of a shard must agree before they can exchange their roles."""
+_KEEP_DATA = frozenset((
+    *DURABILITY_SETTINGS, "maxmemory", "maxmemory-policy", "replica-ignore-maxmemory", "save", "shutdown-on-sigterm",
+    "no-appendfsync-on-rewrite", "min-replicas-to-write", "min-replicas-max-lag",
+))  # fmt: skip
+"""The settings that decide which keys and writes are kept. A restart changes them only if the user has chosen that."""
 _EMPTY = '""'
 _SET_BY_NODE = frozenset(("replicaof",))
 """The settings that a running node changes by itself."""
@@ -63,6 +70,21 @@ def list_changes(running: Mapping[str, str], config: Config) -> list[SettingChan
     ]
 
 
+def list_chosen_indirectly(
+    changes: Collection[SettingChange], named: Collection[str], settings: Config, required_storage: Collection[str]
+) -> set[str]:
+    """Return the names of the `changes` that follow from the replication mode, or from a file that the user has `named`.
+
+    The nodes restart with `settings`, and with the settings `required_storage` of synchronous mode.
+    """
+    chosen = set(required_storage)
+    if any(name in named for name in MODE_SETTINGS):
+        chosen.add("appendfsync")  # The end of the mode brings back the stored value.
+    if "include" in named:
+        chosen |= settings.included_settings & _KEEP_DATA
+    return chosen & {change.name for change in changes}
+
+
 def is_implied(change: SettingChange, requested: Collection[str]) -> bool:
     """Return whether `change` only follows from a change of the users. `requested` is as for `explain_refusal`."""
     return change.name in _FOLLOW_USERS and change.name not in requested
@@ -71,14 +93,14 @@ def is_implied(change: SettingChange, requested: Collection[str]) -> bool:
 def explain_refusal(change: SettingChange, requested: Collection[str]) -> str:
     """Return why a rolling restart must not make `change`, with a remedy, or "" if it may.
 
-    `requested` has the main names of the settings that the user has given.
+    `requested` has the main names of the settings that the user has chosen.
     """
     if reason := _FIXED.get(change.name):
         return f"{change.name} cannot change while the cluster runs, because {reason}."
-    if change.name in DURABILITY_SETTINGS and change.name not in requested:
+    if change.name in _KEEP_DATA and change.name not in requested:
         return (
             f"In a restart, {change}, because the stored options differ from those of the running nodes. "
-            f"That affects which writes survive, so give the value that you want: --setting {change.name}=VALUE."
+            f"That affects which data is kept, so give the value that you want: --setting {change.name}=VALUE."
         )
     return ""
 

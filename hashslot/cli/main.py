@@ -6,6 +6,7 @@ Heavy modules are imported where they are used, because starting a single node n
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Any, NoReturn
@@ -138,6 +139,7 @@ def show_help(ctx: click.Context, /, names: tuple[str, ...]) -> None:
 
 @main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": ["-h", "--help"]})
 @with_cluster_options
+@click.option("--async", "is_async", is_flag=True, help="With --dir, replicate as Redis does. Short for --sync-eligible no.")
 @click.option(
     "--port",
     type=int,
@@ -164,11 +166,11 @@ def show_help(ctx: click.Context, /, names: tuple[str, ...]) -> None:
 def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: bool, **given: Any) -> None:
     """Start a local cluster and run it until Ctrl-C.
 
-    Without --dir, all data is deleted on exit. With --dir, the next start needs only --dir and restores the data, topology
-    and options. An option takes effect if it has changed since the last `hashslot up`. A larger --shards or --nodes then
-    adds nodes and rebalances the slots. If the cluster in --dir is running, the command starts the nodes that are missing,
-    replaces those whose files are lost, and returns. To change a running cluster, use `hashslot scale` or
-    `hashslot restart`.
+    Without --dir, all data is deleted on exit. With --dir, replication is synchronous unless you pass --async, and the next
+    start needs only --dir and restores the data, topology and options. An option takes effect if it has changed since the
+    last `hashslot up`. A larger --shards or --nodes then adds nodes and rebalances the slots. If the cluster in --dir is
+    running, the command starts the nodes that are missing, replaces those whose files are lost, and returns. To change a
+    running cluster, use `hashslot scale` or `hashslot restart`.
 
     Any redis.conf setting can be given as an option, and applies to all nodes:
 
@@ -206,6 +208,8 @@ def _find_option_conflict(given: dict[str, Any], detach: bool) -> str:
         return "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`."
     if given["standalone"] and given["sync"]:
         return "--sync needs a cluster with replicas. Remove --standalone or --sync."
+    if given["sync"] and given["is_async"]:
+        return "--sync and --async contradict each other. Remove one of them."
     if given["with_parent"] and not CAN_WATCH_PARENT:
         return "--with-parent is not available on Windows. End this process instead: its nodes then shut down."
     if detach and given["with_parent"]:
@@ -226,7 +230,7 @@ def _format_flag(flag: click.Option, value: object) -> list[str]:
     return (flag.opts if value else flag.secondary_opts)[:1] if flag.is_flag else [flag.opts[0], str(value)]
 
 
-def _expand_setting_options(arguments: tuple[str, ...]) -> tuple[str, ...]:
+def expand_setting_options(arguments: Sequence[str]) -> tuple[str, ...]:
     """Return a node's `arguments` with each `--setting NAME=VALUE` replaced by `--NAME VALUE`.
 
     Raises: click.BadParameter if a name or value is missing.
@@ -269,5 +273,5 @@ def node(arguments: tuple[str, ...]) -> None:
         return
     from hashslot.cli.server import load_config, serve
 
-    arguments = _expand_setting_options(arguments)
+    arguments = expand_setting_options(arguments)
     serve(load_config(arguments), arguments)

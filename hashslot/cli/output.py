@@ -13,6 +13,7 @@ from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
 from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
 from hashslot.local.launching.node_options import saves_on_stop
+from hashslot.local.launching.replication_mode import describe_promise
 from hashslot.local.launching.tls_setup import get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.runtime.configuration import read_config
@@ -36,8 +37,13 @@ def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, dict[st
     click.echo(format_table(_COLUMNS, rows))
 
 
-def print_connect_hints(setup: ClusterSetup, control: Address | None, health: str, reason: str) -> None:
-    """Print the `health` with its `reason`, how to connect, where the `control` port is, and whether data is persisted."""
+def print_connect_hints(
+    setup: ClusterSetup, statuses: dict[str, dict[str, str]], control: Address | None, health: str, reason: str
+) -> None:
+    """Print the `health` with its `reason`, how to connect, where the `control` port is, and which data is kept.
+
+    `statuses` is as for `print_nodes_table`.
+    """
     host, port = setup.children[0].address.ip, setup.children[0].address.port
     tls_files = get_client_files(setup.settings)
     python = "".join(f', {REDIS_PY_ARGUMENTS[name]}="{path}"' for name, path in tls_files.items())
@@ -57,7 +63,11 @@ def print_connect_hints(setup: ClusterSetup, control: Address | None, health: st
     if control is not None:
         click.echo(f"Faults, the clock and the reset: hashslot cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
     if setup.is_persistent:
-        click.echo(describe_persistence(read_config(setup.build_node_arguments(setup.children[0])), setup.directory))
+        config = read_config(setup.build_node_arguments(setup.children[0]))
+        click.echo(describe_persistence(config, setup.directory))
+        if config.appendonly and not any(child.is_left_running for child in setup.children):  # Those keep their settings.
+            is_active = all(status.get("sync_state") == "active" for status in statuses.values() if status["slots"])
+            click.echo(describe_promise(config, is_active=is_active))
     else:
         click.echo("Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else ""))
     if FALLBACK_REASON:

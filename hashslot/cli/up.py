@@ -70,13 +70,22 @@ def _fail(error: Exception) -> NoReturn:
 
 
 def _build_launch_options(
-    options: Sequence[str], *, sync: bool, standalone: bool, rehearse: bool, control_port: int | None, **given: Any
+    options: Sequence[str],
+    *,
+    sync: bool,
+    is_async: bool,
+    standalone: bool,
+    rehearse: bool,
+    control_port: int | None,
+    **given: Any,
 ) -> LaunchOptions:
     """Return the `LaunchOptions` for the parsed options of `hashslot up`. `options` are the arguments for each node."""
     from hashslot.local.launching.launch_options import LaunchOptions
-    from hashslot.local.launching.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.launching.node_options import ASYNC_SETTINGS, REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
 
-    defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
+    defaults = dict(SYNC_SETTINGS if sync else ASYNC_SETTINGS if is_async else {})
+    if rehearse or control_port is not None:
+        defaults |= REHEARSE_SETTINGS
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
     return LaunchOptions(**given, clustered=not standalone, options=override_includes(options, defaults))
 
@@ -119,7 +128,7 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
         write_own_record(setup.directory, cluster_record)
         launcher.finish_start()
         print_nodes_table(setup.children, statuses)
-        print_connect_hints(setup, control, health, reason)
+        print_connect_hints(setup, statuses, control, health, reason)
         # The container image sets this variable for tools that watch its log.
         if setup.is_clustered and not reason and (line := os.environ.get("HASHSLOT_READY_LINE", "")):
             click.echo(line)
@@ -241,7 +250,7 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
         click.echo(json.dumps(description | {"control": record.get("control")}))
     else:
         print_nodes_table(setup.children, statuses)
-        print_connect_hints(setup, None, health, reason)
+        print_connect_hints(setup, statuses, None, health, reason)
     if reason:
         sys.exit(_NOT_HEALTHY_STATUS)
 

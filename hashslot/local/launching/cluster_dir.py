@@ -150,11 +150,11 @@ def load_membership(directory: Path, manifest: ClusterManifest, settings: Config
     Returns None if no node has a readable nodes.conf. The members may differ from those in `manifest`. If one of those
     has its data but no nodes.conf, that file is recreated, so that the node restarts with the same ID and role.
     """
-    states = {path: state for path, state in _read_saved_states(directory) if not _is_set_aside(path, state, manifest)}
+    states = {path: state for path, state in read_saved_states(directory) if not _is_set_aside(path, state, manifest)}
     if not states:
         return None
-    newest = _choose_newest(list(states.values()))
-    node_dirs = {_find_myself(state).id: node_dir for node_dir, state in states.items()}
+    newest = choose_newest(list(states.values()))
+    node_dirs = {find_myself(state).id: node_dir for node_dir, state in states.items()}
     recreated: list[Path] = []
     lost: list[Path] = []
     for member in manifest.members:
@@ -178,13 +178,20 @@ def load_membership(directory: Path, manifest: ClusterManifest, settings: Config
     )
 
 
+def has_external_members(directory: Path, manifest: ClusterManifest) -> bool:
+    """Return whether the cluster stored in `directory` has a member that was added manually and runs elsewhere."""
+    states = [state for _, state in read_saved_states(directory)]
+    local = {find_myself(state).id for state in states} | {member["id"] for member in manifest.members}
+    return bool(states) and any(node.id not in local for node in choose_newest(states).nodes)
+
+
 def _is_set_aside(node_dir: Path, state: SavedState, manifest: ClusterManifest) -> bool:
     """Return whether `node_dir`, whose nodes.conf is `state`, is a member's directory under another name, like 7000.bak.
 
     It may be outdated or damaged, so no node starts from it. A node that was added manually may have any directory.
     """
     names = {member["id"]: str(member["port"]) for member in manifest.members}
-    return _find_myself(state).id in names and node_dir.name not in names.values()
+    return find_myself(state).id in names and node_dir.name not in names.values()
 
 
 def list_all_as_lost(directory: Path, manifest: ClusterManifest) -> StoredMembership:
@@ -211,20 +218,14 @@ def is_in_use(node_dir: Path) -> bool:
     return os.name == "posix" and is_locked(node_dir / f"{NODES_CONF}.lock")
 
 
-def read_newest_state(directory: Path) -> SavedState | None:
-    """Return the most up-to-date nodes.conf of the nodes in `directory`, or None if none is readable."""
-    states = [state for _, state in _read_saved_states(directory)]
-    return _choose_newest(states) if states else None
-
-
-def _choose_newest(states: Sequence[SavedState]) -> SavedState:
+def choose_newest(states: Sequence[SavedState]) -> SavedState:
     """Return the most up-to-date of `states`.
 
     Within an epoch, the file of a node that no other lists comes last. That node has been forgotten but not yet reset, so
     its file is outdated although it has the most nodes.
     """
     listed = {node.id for state in states for node in state.nodes if not node.flags & NodeFlag.MYSELF}
-    return max(states, key=lambda state: (state.current_epoch, _find_myself(state).id in listed, rank_state(state)))
+    return max(states, key=lambda state: (state.current_epoch, find_myself(state).id in listed, rank_state(state)))
 
 
 def write_nodes_conf(node_dir: Path, state: SavedState, node: NodeId) -> None:
@@ -234,7 +235,7 @@ def write_nodes_conf(node_dir: Path, state: SavedState, node: NodeId) -> None:
     write_atomically(node_dir / NODES_CONF, format_nodes_conf(rebuild_state(node, state)))
 
 
-def _read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:
+def read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:
     """Yield the directory and parsed nodes.conf of each node under `directory`, skipping unreadable files."""
     for path in sorted(directory.glob(f"*/{NODES_CONF}")):
         try:
@@ -243,7 +244,7 @@ def _read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:
             continue
 
 
-def _find_myself(state: SavedState) -> SavedNode:
+def find_myself(state: SavedState) -> SavedNode:
     """Return the entry flagged `myself` in `state`."""
     return next(node for node in state.nodes if node.flags & NodeFlag.MYSELF)
 

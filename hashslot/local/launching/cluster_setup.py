@@ -10,8 +10,9 @@ import random
 import shutil
 import ssl
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -22,12 +23,13 @@ from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_st
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, PortUnavailable
-from hashslot.local.launching import cluster_dir, relocation, tls_setup
+from hashslot.local.launching import cluster_dir, relocation, replication_mode, tls_setup
 from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import (
+    SYNC_SETTINGS,
     choose_admin_login,
     choose_replication_login,
     format_arguments,
@@ -108,6 +110,11 @@ class ClusterSetup:
         return self.requested.clustered
 
     @property
+    def required_storage(self) -> Mapping[str, str]:
+        """The settings that the nodes get whatever the options say, because they keep their data in synchronous mode."""
+        return replication_mode.SYNC_STORAGE if self.is_persistent and replication_mode.is_synchronous(self.settings) else {}
+
+    @property
     def credentials(self) -> tuple[str, str]:
         """The user and password for probing and administering nodes. "" means the default user, or no password."""
         return (CONTROL_USER, self.secret) if self.secret else choose_admin_login(self.settings)
@@ -138,15 +145,15 @@ class ClusterSetup:
             stored = relocation.finish_move(self.directory, stored)
             notices += self._merge_line(stored)
         requested = self.requested
-        self._adopt_options(requested, stored)
+        notices += self._adopt_options(requested, stored)
         if (target := self.settings.loaded_target) is not None:
             self._adopt_options(self._fit_to_target(requested, target), stored)
-        if stored is None:
-            self._choose_default_fsync()
-        else:
+        if stored is not None:
             notices += self._move_to_requested_addresses(stored)
         notices += self._plan_new_cluster() if self.is_new else self._load_existing_cluster()
         self._check_ports()
+        if not self.planned:
+            notices += self.check_files()
         self._remember_line()
         notices += self._warn_of_other_listeners()
         for child in self.children:
@@ -202,15 +209,15 @@ class ClusterSetup:
         self.manifest = replace(self.manifest, members=moved.members, node_zones=moved.node_zones)
         return [f"Note: the cluster has moved from {stored.bind}, port {stored.port}, to {bind}, port {port}."]
 
-    def _choose_default_fsync(self) -> None:
-        """Give a new synchronous cluster that keeps its data `appendfsync always`, unless the user has chosen a policy.
+    def check_files(self) -> list[str]:
+        """Check the files of the nodes that are about to start, as `damaged_files.check_files` does. Return notices."""
+        from hashslot.local.launching.damaged_files import check_files
 
-        All nodes are on this machine and lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
-        """
-        options = self.manifest.options
-        if self.is_persistent and self.settings.sync_eligible and "appendfsync" not in list_option_names(options):
-            self.manifest = replace(self.manifest, options=(*options, "--appendfsync", "always"))
-            self.settings = self._parse_node_options()
+        settings = self._parse_node_options(self.manifest.options, {"appendonly": "yes"})
+        has_aofs = self.is_persistent and (settings.appendonly or self.required_storage)
+        if not has_aofs:
+            return []
+        return check_files(self.directory, self.children, settings, accepts_loss=self.requested.accept_data_loss)
 
     def _warn_of_other_listeners(self) -> list[str]:
         """Return a warning for each node that is about to start on a port that another program uses on another address."""
@@ -253,10 +260,15 @@ class ClusterSetup:
             )
         if warning := describe_ineffective_settings(self.settings):
             notices.append(warning)
+        if self.required_storage:
+            parse = partial(self._parse_node_options, self.manifest.options)
+            notices += replication_mode.describe_overruled_storage(parse, "--async")
         return notices
 
-    def _adopt_options(self, requested: LaunchOptions, stored: ClusterManifest | None) -> None:
+    def _adopt_options(self, requested: LaunchOptions, stored: ClusterManifest | None) -> list[str]:
         """Set the manifest and the settings from the `requested` options, and those of the `stored` cluster if there is one.
+
+        Returns a notice if that cluster becomes synchronous.
 
         Raises: LaunchError if the options are invalid.
         """
@@ -272,7 +284,23 @@ class ClusterSetup:
             )
         else:
             self.manifest = self._merge_manifest(stored)
-        self.settings = self._parse_node_options()
+        if becomes_synchronous := self.should_become_synchronous(self.manifest.options):
+            self.manifest = replace(self.manifest, options=(*format_arguments(SYNC_SETTINGS), *self.manifest.options))
+        self.settings = self._parse_node_options(self.manifest.options)
+        return [replication_mode.describe_new_mode("--async")] if becomes_synchronous and stored is not None else []
+
+    def should_become_synchronous(self, options: Sequence[str]) -> bool:
+        """Return whether this cluster gets the default mode with the node `options`.
+
+        It does not while it has members that the user starts, because those would stay asynchronous.
+
+        Raises: LaunchError if the options are invalid.
+        """
+        return (
+            self.is_persistent
+            and replication_mode.should_become_synchronous(options, partial(self._parse_node_options, options))
+            and not cluster_dir.has_external_members(self.directory, self.manifest)
+        )
 
     def _fit_to_target(self, requested: LaunchOptions, target: Target) -> LaunchOptions:
         """Return the `requested` options with the topology of `target`. An existing cluster keeps its size and its TLS.
@@ -310,7 +338,7 @@ class ClusterSetup:
             raise conflict
         self.manifest = stored
         self._temporary = stored.is_temporary
-        self.settings = self._parse_node_options()
+        self.settings = self._parse_node_options(stored.options)
         self._read_secret()
         self._create_tls_context()
         members = cluster_dir.load_membership(self.directory, stored, self.settings)
@@ -322,13 +350,8 @@ class ClusterSetup:
 
         Raises: LaunchError, without changing anything, if an option is invalid or cannot be shared by all nodes.
         """
-        previous = self.manifest
-        self.manifest = replace(previous, options=tuple(options))
-        try:
-            self.settings = self._parse_node_options()
-        except LaunchError:
-            self.manifest = previous
-            raise
+        self.settings = self._parse_node_options(options)
+        self.manifest = replace(self.manifest, options=tuple(options))
 
     def explain_conflict(self) -> str:
         """Return the error message that another launcher is using the cluster's directory, with a remedy."""
@@ -390,12 +413,11 @@ class ClusterSetup:
         tls = stored.tls if requested.tls is None else requested.tls
         return replace(stored, options=tuple(requested.options), tls=tls)
 
-    def _parse_node_options(self) -> Config:
-        """Parse the node options as a node would, so that errors are reported before anything starts.
+    def _parse_node_options(self, options: Sequence[str], defaults: Mapping[str, str] = {}) -> Config:
+        """Parse the node `options` on top of `defaults` as a node would, so that errors are reported before anything starts.
 
         Raises: LaunchError if an option is invalid or cannot be shared by all nodes.
         """
-        options = self.manifest.options
         names = list_option_names(options)
         allowed = _SINGLE_NODE_OPTIONS if max(self.manifest.nodes, self.requested.nodes or 0) == 1 else set()
         if rejected := sorted(names & _PER_NODE_OPTIONS - allowed):
@@ -406,7 +428,10 @@ class ClusterSetup:
         try:
             mode = {"cluster-enabled": "yes"} if self.is_clustered else {}
             return read_config(
-                [*format_arguments(mode), *override_includes(share_includes(options), self._get_tls_options())]
+                [
+                    *format_arguments({**mode, **defaults}),
+                    *override_includes(share_includes(options), self._get_tls_options()),
+                ]
             )
         except ConfigFileError as error:
             *context, reason = str(error).strip().splitlines()
@@ -636,4 +661,5 @@ class ClusterSetup:
             needed["tls-replication"] = "no"  # The nodes have no TLS port.
         if zone := self.get_zone(child):
             needed["availability-zone"] = zone
-        return format_arguments(options) + override_includes(share_includes(given), needed)
+        arguments = format_arguments(options) + override_includes(share_includes(given), needed)
+        return arguments + format_arguments(self.required_storage)

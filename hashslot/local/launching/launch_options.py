@@ -23,7 +23,7 @@ class LaunchOptions(Struct, omit_defaults=True):
     with_parent: bool = False
     """Stop when the process that started the launcher exits."""
     accept_data_loss: bool = False
-    """Make a synchronous shard serve the data that it has, if none of its nodes is known to have all."""
+    """Make a shard serve the data that it has, if none of its nodes is known to have all."""
     clustered: bool = True
     """If False, each node is a standalone server."""
     options: list[str] = field(default_factory=list)

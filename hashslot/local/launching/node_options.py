@@ -1,7 +1,8 @@
 """Combines the user's node options with the launcher's own. No I/O.
 
 A later option overrides an earlier one. The launcher's defaults therefore come first, then the user's options, and last what
-the launcher needs even if an included file says otherwise. An option that the user names directly always wins.
+the launcher needs even if an included file says otherwise. An option that the user names directly wins, except
+over the storage of synchronous mode (`replication_mode.py`).
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 
 SYNC_SETTINGS = {"sync-eligible": "yes"}
 """The settings that `sync=True` and `hashslot up --sync` stand for."""
+ASYNC_SETTINGS = {"sync-eligible": "no"}
 REHEARSE_SETTINGS = {
     "enable-rehearse-command": "yes",
     "cluster-replica-no-failover": "yes",

@@ -2,25 +2,31 @@
 
 A primary that starts empty with its slots can end up serving them, and its replicas then copy the empty dataset. So **a lost
 node starts only once it owns no slots**, as a replica: if it was a primary, the best surviving node of its shard takes over
-first. The only exception is a shard of which no node is left, and that needs the user's consent.
+first. The only exception is a shard of which no node is left.
+
+**A step that can lose acknowledged writes needs the user's consent.** Only a member of the in-sync set is known to have them
+all. An asynchronous replica that has kept running is left to the ordinary failover, which comes with that mode.
 
 The node keeps its ID and address. No member has to forget or meet it, so an interruption leaves nothing to clean up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
+from functools import reduce
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hashslot.cluster.outage_advice import Reason
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
+from hashslot.gossip.sync_status import ShardRecord
 from hashslot.health.checks import format_slots
-from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.observed import ObservedCluster, ObservedNode, choose_best_copy
 
 
 class ReplacementAction(Enum):
@@ -47,9 +53,16 @@ class ReplacementStep(Struct, frozen=True):
     """What the step gives up, if it needs the user's consent."""
 
 
-def plan_replacement(lost: Collection[NodeId], observed: ObservedCluster, state: SavedState) -> ReplacementStep:
+def plan_replacement(
+    lost: Collection[NodeId],
+    left_running: Collection[str],
+    complete: Collection[NodeId],
+    observed: ObservedCluster,
+    state: SavedState,
+) -> ReplacementStep:
     """Decide the next step in replacing one of the `lost` nodes, whose files are gone. Slot owners are replaced first.
 
+    `left_running` has the IDs of the nodes that ran before this start, and `complete` is from `list_complete_copies`.
     `observed` is what the running members report, and `state` the most recent nodes.conf.
     """
     node = next((each for each in lost if observed.slots.get(each)), next(iter(lost)))
@@ -58,10 +71,36 @@ def plan_replacement(lost: Collection[NodeId], observed: ObservedCluster, state:
         return ReplacementStep(node, ReplacementAction.WAIT, f"the running nodes do not know {node[:8]}")
     peers = _list_shard_peers(saved, observed, state)
     if observed.slots.get(node):
-        return _plan_succession(node, [peer for peer in peers if peer.id not in lost], lost, observed, state)
+        survivors = [peer for peer in peers if peer.id not in lost]
+        if survivors:
+            return _plan_succession(node, survivors, lost, left_running, complete, observed)
+        slots = format_slots(observed.slots[node])
+        loss = f"no copy of {slots} is left"
+        return ReplacementStep(node, ReplacementAction.START, f"and the keys of {slots} are lost", state, loss=loss)
     if saved.slots != NO_SLOTS:
         return ReplacementStep(node, ReplacementAction.WAIT, "the nodes have not saved the result of the failover yet")
     return _plan_start(saved, peers, observed, state)
+
+
+def list_complete_copies(own_states: Mapping[NodeId, SavedState], state: SavedState) -> set[NodeId]:
+    """Return the surviving nodes that have all acknowledged writes, according to the sync epochs in their `own_states`.
+
+    `state` is the most recent nodes.conf. A majority of the shards has recorded each epoch that excludes a node. So this
+    needs the records of half of the shards, whereas an election needs more than half.
+    """
+    saved = {node: own.sync for node, own in own_states.items() if own.sync is not None}
+    shards = {node.id: node.shard_id or node.id for node in state.nodes}
+    owners = [node.id for node in state.nodes if node.slots != NO_SLOTS]
+    voters = set(state.sync.voters.shards if state.sync else ()) or {shards[owner] for owner in owners}
+    witnesses = {shards[owner] for owner in owners if owner in saved and saved[owner].is_established}
+    if 2 * len(witnesses & voters) < len(voters):
+        return set()
+    complete = set()
+    for node in saved.keys() & shards.keys():
+        records = [record for sync in saved.values() for record in sync.records if record.shard == shards[node]]
+        if 0 < reduce(ShardRecord.merge, records, ShardRecord(shards[node])).required <= saved[node].held:
+            complete.add(node)
+    return complete
 
 
 def _list_shard_peers(saved: SavedNode, observed: ObservedCluster, state: SavedState) -> list[ObservedNode]:
@@ -86,29 +125,37 @@ def _plan_start(
 
 
 def _plan_succession(
-    node: NodeId, survivors: Sequence[ObservedNode], lost: Collection[NodeId], observed: ObservedCluster, state: SavedState
+    node: NodeId,
+    survivors: Sequence[ObservedNode],
+    lost: Collection[NodeId],
+    left_running: Collection[str],
+    complete: Collection[NodeId],
+    observed: ObservedCluster,
 ) -> ReplacementStep:
     """Decide how to replace the primary `node`, which has lost its files but still owns slots.
 
-    The result is to promote one of `survivors` (the rest of its shard), to wait for them, or to start `node` empty.
+    The result is to promote one of `survivors` (the rest of its shard), or to wait for them.
     """
     name, slots = observed.display_name(node), format_slots(observed.slots[node])
-    if not survivors:
-        loss = f"no copy of {slots} is left"
-        return ReplacementStep(node, ReplacementAction.START, f"and the keys of {slots} are lost", state, loss=loss)
     for survivor in survivors:
         if not survivor.is_reachable or survivor.is_loading:
             cause = "is loading its data" if survivor.is_loading else "does not answer"
             return ReplacementStep(node, ReplacementAction.WAIT, f"{survivor.name} may have a copy of {slots}, and {cause}")
-    best = max(survivors, key=lambda survivor: (survivor.sync_state == "in-sync", survivor.offset))
+    proven = [survivor for survivor in survivors if survivor.id in complete and survivor.sync_state == "in-sync"]
+    best = choose_best_copy(proven or survivors)
     owners = [owner for owner, owned in observed.slots.items() if owned]
     can_be_elected = 2 * sum(owner not in lost for owner in owners) > len(owners)
     text = f"{best.name} takes over {slots} from {name}"
     if best.sync_state == "in-sync" and can_be_elected:  # The voters elect it only if it has all acknowledged writes.
         return ReplacementStep(node, ReplacementAction.FORCE, text, successor=best.host)
-    if best.sync_state:
+    if proven:
+        return ReplacementStep(node, ReplacementAction.TAKEOVER, text, successor=best.host)
+    may_stand = "nofailover" not in best.entry.flags and best.down_reason is not Reason.LACKS_DATA
+    if not best.sync_state and best.id in left_running and can_be_elected and may_stand:
+        return ReplacementStep(node, ReplacementAction.WAIT, f"the cluster has yet to elect a successor of {name}")
+    if best.sync_state or best.offset:
         loss = f"its replica {best.name} is not known to have all acknowledged writes of {slots}"
     else:
-        loss = "" if best.offset else f"no copy of {slots} is left, because its replica {best.name} has no data"
-    action = ReplacementAction.FORCE if can_be_elected and not loss else ReplacementAction.TAKEOVER
-    return ReplacementStep(node, action, f"{text}, and may lack the latest writes", successor=best.host, loss=loss)
+        loss = f"no copy of {slots} is left, because its replica {best.name} has no data"
+    text += ", and may lack the latest writes"
+    return ReplacementStep(node, ReplacementAction.TAKEOVER, text, successor=best.host, loss=loss)

@@ -91,6 +91,8 @@ class RunningLauncher:
                     f"{child.name} is running, but {child.directory} is missing. Put that directory back, or stop the "
                     f"node with `kill -9 {child.pid}` once another node has its data, and run this command again."
                 )
+        for line in setup.check_files():
+            report(line)
         for child in setup.children:
             if not child.pid and not child.is_lost and not cluster_dir.is_in_use(child.directory):
                 report(f"Starting {child.name}.")

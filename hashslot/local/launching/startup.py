@@ -116,20 +116,22 @@ class ClusterStartup:
     def _replace_lost_nodes(self) -> None:
         """Start each node whose files are gone, as soon as it cannot overwrite a copy of its shard's data."""
         from hashslot.health.summary import build_observed_cluster
-        from hashslot.local.launching.replacement import ReplacementAction, plan_replacement
+        from hashslot.local.launching.replacement import ReplacementAction, list_complete_copies, plan_replacement
 
         setup, retry_at = self._setup, dict[NodeId, float]()
         while lost := {NodeId(child.id): child for child in setup.children if child.is_lost}:
             statuses = dict(self._fetch_statuses())
-            state = cluster_dir.read_newest_state(setup.directory)
-            assert state is not None
+            states = dict(cluster_dir.read_saved_states(setup.directory))
+            state = cluster_dir.choose_newest(list(states.values()))
             running = [child for child in setup.children if child.pid and not child.is_joining]
             if silent := [child for child in running if not statuses[child.address.ip, child.address.port].get("nodes")]:
                 require_admission(silent[0].name, statuses[silent[0].address.ip, silent[0].address.port])
                 self._pause(f"{silent[0].name} is not responding yet", _SLOW_POLL_INTERVAL_S)
                 continue
             observed = build_observed_cluster(statuses)
-            step = plan_replacement(lost.keys(), observed, state)
+            left_running = [child.id for child in setup.children if child.is_left_running]
+            own_states = {NodeId(child.id): states[child.directory] for child in running if child.directory in states}
+            step = plan_replacement(lost.keys(), left_running, list_complete_copies(own_states, state), observed, state)
             if step.loss and not setup.requested.accept_data_loss:
                 raise LaunchError(
                     f"{lost[step.node].directory} is missing, and {step.loss}. Put that directory back. To continue "
@@ -214,8 +216,8 @@ class ClusterStartup:
         if not self._setup.requested.accept_data_loss:
             raise LaunchError(
                 f"The synchronous shards of {', '.join(stranded)} wait, because none of their nodes is known to have all "
-                "acknowledged writes. That follows a power loss without `appendfsync always`, or a start without the "
-                "nodes' latest files. To serve the data as it is, start again with --accept-data-loss."
+                "acknowledged writes. That follows a start without the nodes' latest files, or a power loss while they "
+                "ran without `appendfsync always`. To serve the data as it is, start again with --accept-data-loss."
             )
         for best in stranded.values():
             self._report(f"{best} serves its shard with the data that it has, which may lack acknowledged writes.")

@@ -55,7 +55,7 @@ class SettingsTrial:
         self._line = ["up", "--detach", "--dir", self._directory, "--port", self._port, "--shards", 1, "--replicas", 1]
         for name in named:
             self._line += [f"--{name}", BY_NAME[name].format(BY_NAME[name].default)]
-        self._line += ["--appendonly", "yes", *self._prepare_state()]
+        self._line += ["--appendonly", "yes", "--sync" if state == "synchronous" else "--async", *self._prepare_state()]
 
     def _prepare_state(self) -> list[str]:
         """Create the files that settings name, and return the options of the state."""
@@ -72,7 +72,7 @@ class SettingsTrial:
             return ["--masteruser", "node", "--masterauth", "node", *(part for user in _USERS for part in ("--user", user))]
         if self._state == "synchronous":
             self._login = (None, "old")
-            return ["--sync", "--requirepass", "old"]
+            return ["--requirepass", "old"]
         return ["--maxmemory", "8mb"] if self._state == "full" else []
 
     @contextmanager

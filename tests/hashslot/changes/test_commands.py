@@ -24,7 +24,7 @@ pytestmark = [
 
 
 def test_synchronous_cluster_with_tls_and_zones_grows_restarts_shrinks_and_starts_in_its_new_layout(cluster, tmp_path):
-    options = ("--sync", "--tls", "--zones", 3, "--restart", "--dir", tmp_path / "data", "--appendfsync", "everysec")
+    options = ("--sync", "--tls", "--zones", 3, "--restart", "--dir", tmp_path / "data")
     cluster.start("--shards", 2, "--replicas", 1, *options, password="secret")
     with cluster.keep_writing():
         run("scale", "--shards", 3, "--yes")
@@ -122,7 +122,7 @@ def test_node_that_does_not_start_with_a_setting_gets_its_previous_ones_back(clu
 def test_all_nodes_load_their_keys_after_an_interrupted_switch_of_the_aof(
     cluster, tmp_path, monkeypatch, aof, new_aof, owner, step
 ):
-    cluster.start("--shards", 2, "--replicas", 0, "--dir", tmp_path / "data", "--appendonly", aof)
+    cluster.start("--shards", 2, "--replicas", 0, "--async", "--dir", tmp_path / "data", "--appendonly", aof)
     pid = cluster.execute(cluster.port, "INFO")["process_id"]
     run_step = getattr(owner, step)
 
@@ -147,16 +147,54 @@ def test_all_nodes_load_their_keys_after_an_interrupted_switch_of_the_aof(
 
 
 def test_restart_turns_synchronous_mode_on_and_off(cluster, tmp_path):
-    cluster.start("--shards", 2, "--replicas", 1, "--dir", tmp_path / "data")
+    def read_policies():
+        return {cluster.execute(port, "CONFIG GET", "appendfsync")["appendfsync"] for port in cluster.ports}
+
+    cluster.start("--shards", 2, "--replicas", 1, "--async", "--dir", tmp_path / "data")
     with cluster.keep_writing():
         run("restart", "--setting", "sync-eligible=yes", "--yes")
+        assert read_policies() == {"always"}
+        for setting in ("appendfsync=everysec", "appendonly=no"):
+            assert "add --setting sync-eligible=no" in run("restart", "--setting", setting, "--yes", status=1)
         assert sorted(cluster.read_info("sync_state")) == ["active", "active", "in-sync", "in-sync"]
         run("restart", "--setting", "sync-eligible=no", "--yes")
         assert {cluster.execute(port, "INFO").get("sync_state", "off") for port in cluster.ports} == {"off"}
+        assert read_policies() == {"everysec"}
+
+
+def test_new_nodes_and_a_restart_have_the_storage_of_synchronous_mode(cluster, tmp_path):
+    cluster.start("--nodes", 1, "--dir", tmp_path / "data")
+    cluster.execute(cluster.port, "CONFIG SET", "appendfsync", "everysec")  # As an earlier version may have started it.
+    run("scale", "--replicas", 1, "--yes")
+    assert cluster.execute(cluster.port + 1, "CONFIG GET", "appendfsync") == {"appendfsync": "always"}
+    assert "appendfsync changes from everysec to always." in run("restart", "--dry-run")
+
+
+def test_restart_makes_a_cluster_synchronous_that_has_never_chosen_a_mode(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 1, "--async", "--dir", tmp_path / "data")
+    stored = json.loads(cluster.read_stored()) | {"options": [], "last_line": {}}  # As version 0.7 has written it.
+    (cluster.directory / "cluster.json").write_text(json.dumps(stored))
+    assert "becomes synchronous" not in run("restart", "--setting", "sync-eligible=no", "--dry-run")
+    with cluster.keep_writing():
+        assert "becomes synchronous" in run("restart", "--yes")
+    assert sorted(cluster.read_info("sync_state")) == ["active", "in-sync"]
+    assert "becomes synchronous" not in run("restart", "--dry-run")
+
+
+def test_restart_does_not_undo_a_raised_maxmemory_unless_it_is_named(cluster, tmp_path):
+    (included := tmp_path / "limits.conf").write_text("maxmemory 10mb\nmaxmemory-policy allkeys-lru\n")
+    cluster.start("--nodes", 1, "--include", included)
+    cluster.execute(cluster.port, "CONFIG SET", "maxmemory", "100mb")
+    with cluster.connect() as client:
+        client.mset_nonatomic({f"large {number}": bytes(100_000) for number in range(200)})
+    assert "--setting maxmemory=VALUE" in run("restart", "--yes", status=1)
+    assert "Keys will be evicted" in run("restart", "--include", included, "--dry-run")
+    run("restart", "--maxmemory", "100mb", "--yes")
+    cluster.assert_complete()
 
 
 def test_restart_changes_the_minimum_of_replicas_together_with_the_mode(cluster, tmp_path):
-    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data", password="secret")
+    cluster.start("--shards", 1, "--replicas", 1, "--async", "--dir", tmp_path / "data", password="secret")
     for eligible, minimum in (("yes", 1), ("no", 0)):
         run("restart", "--setting", f"sync-eligible={eligible}", "--setting", f"min-sync-replicas={minimum}", "--yes")
         with cluster.connect() as client:
@@ -165,7 +203,9 @@ def test_restart_changes_the_minimum_of_replicas_together_with_the_mode(cluster,
 
 
 @pytest.mark.parametrize(
-    ("mode", "eligible", "minimum"), [((), "yes", 1), (("--sync", "--min-sync-replicas", 1), "no", 0)], ids=["on", "off"]
+    ("mode", "eligible", "minimum"),
+    [(("--async",), "yes", 1), (("--sync", "--min-sync-replicas", 1), "no", 0)],
+    ids=["on", "off"],
 )
 def test_switched_mode_stays_if_a_node_does_not_start_with_another_setting(cluster, tmp_path, mode, eligible, minimum):
     def read_modes():
@@ -238,7 +278,6 @@ def test_restart_enlarges_the_in_sync_set_but_refuses_an_unreachable_minimum(clu
 
 def test_replaced_primary_is_not_stopped_if_its_successor_has_died(cluster, tmp_path, monkeypatch):
     cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data")
-    assert "add --setting appendfsync=always" in run("restart", "--sync-eligible", "yes", "--dry-run")
     pid = cluster.execute(cluster.port, "INFO")["process_id"]
     promote_replica = restart.promote_replica
 
@@ -261,7 +300,7 @@ def test_node_that_cannot_save_is_not_stopped(cluster):
 
 @pytest.mark.parametrize("victim", ["command", "node"])
 def test_repeated_command_finishes_the_job_after_a_kill(cluster, tmp_path, victim):
-    cluster.start("--shards", 1, "--replicas", 1, "--sync", "--dir", tmp_path / "data", "--appendfsync", "everysec")
+    cluster.start("--shards", 1, "--replicas", 1, "--sync", "--dir", tmp_path / "data")
     for arguments, cue, node_count in (
         ("scale --shards 2", "The new shard has joined", 4),
         ("restart --setting maxclients=77", "has taken over", 4),

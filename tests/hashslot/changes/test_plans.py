@@ -71,7 +71,13 @@ def test_replicas_restart_first_and_a_shard_without_one_last_with_a_warning():
 
 @pytest.mark.parametrize(
     ("name", "requested", "is_refused"),
-    [("maxmemory", [], False), ("appendonly", [], True), ("appendonly", ["appendonly"], False), ("dir", ["dir"], True)],
+    [
+        ("maxclients", [], False),
+        ("maxmemory", [], True),
+        ("appendonly", [], True),
+        ("appendonly", ["appendonly"], False),
+        ("dir", ["dir"], True),
+    ],
 )
 def test_change_is_refused_if_it_strands_a_node_or_silently_affects_durability(name, requested, is_refused):
     assert bool(explain_refusal(SettingChange(name, "old", "new"), requested)) is is_refused

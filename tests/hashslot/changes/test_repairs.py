@@ -106,7 +106,7 @@ def test_replica_that_rejects_the_tools_is_stopped_by_a_signal(cluster, monkeypa
 
 
 def test_aof_that_is_turned_off_is_never_loaded_again(cluster, tmp_path):
-    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data")
+    cluster.start("--shards", 1, "--replicas", 1, "--async", "--dir", tmp_path / "data")
     assert "nothing will be persisted" in run("restart", "--appendonly", "no", "--save", "", "--dry-run")
     assert "nothing will be persisted" in run(
         "restart", "--appendonly", "no", "--shutdown-on-sigterm", "nosave", "--dry-run"

@@ -284,7 +284,7 @@ def grown_once(tmp_path_factory: pytest.TempPathFactory) -> tuple[int, Path]:
     apart = kept / "apart"
     apart.mkdir()
     with (
-        UpProcess("--dir", str(kept / "cluster"), *SHORT, nodes=3, port=port) as cluster,
+        UpProcess("--dir", str(kept / "cluster"), "--async", *SHORT, nodes=3, port=port) as cluster,
         start_extra_node(port + 3, apart) as added,
     ):
         for words in (("add-node", f"127.0.0.1:{port + 3}"), ("rebalance", "--use-empty-primaries")):
@@ -567,3 +567,8 @@ def test_commonly_guessed_subcommands_get_a_hint(word: str, instead: str) -> Non
 def test_standalone_server_cannot_be_synchronous() -> None:
     result = CliRunner().invoke(main, ["up", "--standalone", "--sync"])
     assert result.exit_code == 2 and "--sync needs a cluster" in result.output
+
+
+def test_both_modes_at_once_are_refused() -> None:
+    result = CliRunner().invoke(main, ["up", "--sync", "--async"])
+    assert result.exit_code == 2 and "contradict" in result.output

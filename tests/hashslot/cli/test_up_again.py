@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 from pathlib import Path
@@ -75,17 +76,17 @@ def prepare(directory, **options):
         setup.lock.close()
 
 
-@pytest.mark.parametrize("mode", [(), ("--sync",)], ids=["asynchronous", "synchronous"])
+@pytest.mark.parametrize("mode", [("--async",), ("--sync",)], ids=["asynchronous", "synchronous"])
 def test_boot_line_undoes_no_change_and_an_outdated_aof_is_not_loaded(data, port, mode):
     line = ("up", "--detach", "--dir", data, "--port", port, "--shards", 1, "--replicas", 1, "--maxmemory", "40mb", *mode)
     run(*line)
-    run("restart", "--maxmemory", "1gb", "--appendonly", "no", "--yes")
+    run("restart", "--maxmemory", "1gb", "--appendonly", "no", "--sync-eligible", "no", "--yes")
     run("scale", "--shards", 2, "--yes")
     write_keys(port)
     assert "already running" in run(*line)
     run("down")
     output = run(*line)
-    assert "--maxmemory, --shards." in output and "Only snapshots" in output
+    assert re.search(r"--maxmemory, (--sync-eligible, )?--shards\.", output) and "Only snapshots" in output
     assert execute(port, "CONFIG GET", "maxmemory") == {"maxmemory": str(1 << 30)}
     run("down")
     output = run(*line, "--appendonly", "yes", "--json")
@@ -166,7 +167,7 @@ def test_record_that_names_another_process_is_not_used(data):
         assert "another user, container" in run("down", "--dir", data, status=2)
 
 
-@pytest.mark.parametrize("mode", [(), ("--sync",)], ids=["asynchronous", "synchronous"])
+@pytest.mark.parametrize("mode", [("--async",), ()], ids=["asynchronous", "synchronous"])
 def test_stopped_copy_runs_on_other_addresses_beside_its_original(data, port, tmp_path, mode):
     run("up", "--detach", "--dir", data, "--port", port, "--shards", 2, "--replicas", 1, "--zones", 2, *mode)
     write_keys(port)

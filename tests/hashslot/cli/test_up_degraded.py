@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
 from hashslot.cli.main import main
+from hashslot.formats.aof_files import list_aof_files
 from hashslot.local.launching.start_requests import RunningLauncher
 from hashslot.local.records.run_directory import has_launcher
 from tests.support.faults.disks import SmallDisk
@@ -25,7 +26,7 @@ pytestmark = [pytest.mark.real, pytest.mark.filterwarnings("ignore:subprocess .*
 
 KEYS = {f"key {number}": str(number).encode() for number in range(200)}
 FAST = ("--cluster-node-timeout", "1500", "--repl-diskless-sync-delay", "0")
-for_both_modes = pytest.mark.parametrize("mode", [(), ("--sync",)], ids=["asynchronous", "synchronous"])
+for_both_modes = pytest.mark.parametrize("mode", [("--async",), ()], ids=["asynchronous", "synchronous"])
 
 
 def run(*arguments, status=0):
@@ -75,15 +76,33 @@ class Service:
         for node in nodes:
             shutil.rmtree(self.directory / str(self.port + node))
 
+    def delete_data_files(self, *nodes):
+        for node in nodes:
+            shutil.rmtree(self.directory / str(self.port + node) / "appendonlydir")
+            (self.directory / str(self.port + node) / "dump.rdb").unlink(missing_ok=True)
+
+    def flush_and_stop(self):
+        until(lambda: not self.execute(1, "INFO", "persistence")["aof_rewrite_in_progress"], "rewritten")
+        self.execute(0, "FLUSHALL")
+        until(lambda: self.execute(1, "DBSIZE") == 0, "replicated")
+        self.down()
+
+    def cut_flushall(self, *nodes):
+        for node in nodes:
+            path = list_aof_files(self.directory / str(self.port + node) / "appendonlydir")[-1]
+            os.truncate(path, path.read_bytes().rindex(b"*1\r\n$8\r\nFLUSHALL"))
+
     def count_keys(self):
         with RedisCluster(host="127.0.0.1", port=self.port) as client:
             return sum(client.get(key) == value for key, value in KEYS.items())
 
-    def assert_complete(self, nodes=6):
+    def assert_complete(self, nodes=6, *, after_refusal=False):
+        """A start that is refused can interrupt the resyncs of replicas, which then keep their old files."""
         assert self.count_keys() == len(KEYS)
         report = json.loads(run("cluster", "check", self.port, "--json"))
         assert (report["health"], len(report["nodes"])) == ("healthy", nodes)
-        assert [problem for problem in report["problems"] if problem["kind"] != "epochs"] == []
+        harmless = ("epochs", "set-aside") if after_refusal else ("epochs",)
+        assert [problem for problem in report["problems"] if problem["kind"] not in harmless] == []
         assert sum(node["keys"] for node in report["nodes"]) == 2 * len(KEYS)
 
     def assert_degraded(self, reason):
@@ -121,8 +140,10 @@ def test_stopped_cluster_replaces_a_lost_primary_and_a_lost_replica(service, mod
     service.create(*mode)
     service.down()
     service.delete(0, 4)
-    assert "The cluster is ready" in service.up()
-    service.assert_complete()
+    if "--async" in mode:
+        assert "not known to have all acknowledged writes" in service.up(status=2)
+    assert "The cluster is ready" in service.up(*(["--accept-data-loss"] if "--async" in mode else []))
+    service.assert_complete(after_refusal="--async" in mode)
 
 
 @pytest.mark.parametrize("options", [(), ("--restart",), ("--rehearse",)], ids=str)
@@ -136,7 +157,8 @@ def test_foreground_launcher_replaces_a_node_and_stops_it_with_the_others(servic
         os.kill(pid, signal.SIGKILL)
         until(lambda: "killed by SIGKILL" in up.text(), "reported")
         assert "another --dir" in run("up", "--dir", service.directory, "--maxclients", 5, status=2)
-        assert "The cluster is ready" in run("up", "--dir", service.directory)
+        assert "not known to have all" in run("up", "--dir", service.directory, status=2)  # No other shard is a witness.
+        assert "The cluster is ready" in run("up", "--dir", service.directory, "--accept-data-loss")
         service.assert_complete(nodes=2)
         assert up.finish() == 0
         up.assert_nothing_left()
@@ -157,6 +179,66 @@ def test_shard_without_any_copy_starts_only_with_consent(service, mode, is_runni
         assert "no copy of slots 5461-10922 is left" in output and "is ready" not in output
     assert "are lost" in service.up("--accept-data-loss")
     assert service.count_keys() == len(KEYS) - lost_keys
+
+
+@pytest.mark.parametrize("loss", ["directory", "data files"])
+def test_stale_asynchronous_replica_takes_over_only_with_consent(service, loss):
+    service.create("--async")
+    service.kill(3)
+    assert service.execute(0, "SET", "{06S}", "only on the primary")
+    service.down()
+    if loss == "directory":
+        service.delete(0)
+    else:
+        service.delete_data_files(0)
+    for _ in range(2):
+        output = service.up(status=2)
+        assert "known to have all acknowledged writes of slots 0-5460" in output and "--accept-data-loss" in output
+    service.up("--accept-data-loss")
+    service.assert_complete(after_refusal=True)
+
+
+@for_both_modes
+@pytest.mark.parametrize("replicas", [0, 1])
+def test_shard_without_data_files_starts_empty_only_with_consent(service, mode, replicas):
+    service.create(*mode, "--shards", 1, "--replicas", replicas)
+    service.down()
+    service.delete_data_files(*range(1 + replicas))
+    for _ in range(2):
+        assert "--accept-data-loss" in service.up(status=2)
+    service.up("--accept-data-loss")
+    assert service.count_keys() == 0
+
+
+def test_running_cluster_starts_no_asynchronous_primary_without_its_data_files(service):
+    service.create("--async", "--nodes", 2)
+    service.kill(0)
+    service.delete_data_files(0)
+    assert "is missing, and no other copy" in service.up(status=2)
+    assert not is_listening(service.port)
+
+
+@for_both_modes
+def test_flushall_that_is_cut_from_one_file_is_not_overruled_in_silence(service, mode):
+    service.create(*mode, "--shards", 1, "--replicas", 1)
+    service.flush_and_stop()
+    service.cut_flushall(0)
+    if "--async" in mode:
+        assert "has been shortened, and no other copy" in service.up(status=2)
+    output = service.up(*(["--accept-data-loss"] if "--async" in mode else []))
+    assert "has been shortened, so another node of its shard prevails" in output and service.count_keys() == 0
+    kept = (service.directory / str(service.port) / "discarded").rglob("*.incr.aof")
+    assert any(b"key 199" in (text := path.read_bytes()) and b"FLUSHALL" not in text for path in kept)
+
+
+@for_both_modes
+def test_flushall_that_is_cut_from_all_files_is_undone_with_consent(service, mode):
+    service.create(*mode, "--shards", 1, "--replicas", 1)
+    service.flush_and_stop()
+    service.cut_flushall(0, 1)
+    assert "--accept-data-loss" in service.up(status=2)
+    service.up("--accept-data-loss")
+    service.assert_complete(nodes=2, after_refusal=True)
 
 
 def test_directory_that_is_moved_back_after_a_refused_start_has_its_keys(service, tmp_path):
@@ -183,7 +265,7 @@ def test_files_that_a_node_would_not_load_do_not_count_as_its_data(service, node
 
 
 def test_data_under_other_file_names_counts_without_nodes_conf(service):
-    service.create("--nodes", 2, "--appenddirname", "journal", "--dbfilename", "snapshot")
+    service.create("--async", "--nodes", 2, "--appenddirname", "journal", "--dbfilename", "snapshot")
     service.down()
     (service.directory / str(service.port) / "nodes.conf").unlink()
     assert "had no nodes.conf" in service.up()
@@ -224,6 +306,21 @@ def test_replica_outside_the_in_sync_set_takes_over_only_with_consent_and_keeps_
     assert "not known to have all acknowledged writes" in service.up(status=2)
     service.up("--accept-data-loss")
     service.assert_complete()
+
+
+@pytest.mark.parametrize("is_complete", [True, False], ids=["complete", "stale"])
+def test_other_of_two_shards_shows_whether_the_replica_of_a_lost_primary_is_complete(service, is_complete):
+    service.create("--shards", 2, "--replicas", 1)
+    if not is_complete:
+        service.kill(2)
+        assert service.execute(0, "SET", "{06S}", "only on the primary")
+    service.down()
+    service.delete(0)
+    if is_complete:
+        assert "may lack" not in service.up()
+        service.assert_complete(nodes=4)
+    else:
+        assert "not known to have all acknowledged writes" in service.up(status=2)
 
 
 def test_node_that_cannot_start_fails_the_command_and_the_others_keep_running(service):
@@ -302,7 +399,7 @@ def test_node_that_was_added_by_a_larger_size_is_replaced_too(service):
 
 
 def test_member_outside_the_directory_counts_for_the_verdict(service, tmp_path):
-    service.create("--nodes", 1)
+    service.create("--async", "--nodes", 1)
     (apart := tmp_path / "apart").mkdir()
     options = ("--dir", str(apart), "--port", str(service.port + 6), "--cluster-enabled", "yes", *FAST)
     with ServerRun("hashslot", apart, *options).wait_until_ready():
@@ -342,7 +439,7 @@ def disk(service, tmp_path):
 
 
 def test_full_disk_is_reported_until_there_is_room(service, disk):
-    service.create("--shards", 1, "--replicas", 1)
+    service.create("--async", "--shards", 1, "--replicas", 1)
     disk.fill()
     with redis.Redis(port=service.port) as client:
         client.connection_pool.get_connection().send_command("SET", "large", bytes(100_000))  # The reply waits.

@@ -1,0 +1,81 @@
+"""Finds the nodes whose files have lost data, before `hashslot up` starts them. Performs I/O: reads files.
+
+Such a node lets the best copy of its shard win. A synchronous shard then serves only a copy that has every acknowledged
+write. An asynchronous one serves whatever is left, even nothing, and **only its primary's files are known to be complete**.
+So a start without those needs the user's consent, like one without the primary's whole directory (`replacement.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from hashslot.cluster.slots import bitmap_to_ranges, expand_ranges
+from hashslot.cluster.startup.saved_state import SavedState
+from hashslot.health.checks import format_slots
+from hashslot.local.errors import LaunchError
+from hashslot.local.launching import cluster_dir
+from hashslot.local.launching.children import ChildNode
+from hashslot.local.launching.node_options import format_arguments
+from hashslot.node.aof.directory import AofDirectory
+from hashslot.node.runtime.configuration import read_config
+from hashslot.node.settings.config import Config
+
+
+def check_files(directory: Path, children: Sequence[ChildNode], settings: Config, *, accepts_loss: bool) -> list[str]:
+    """Check the AOFs of those `children` of the cluster in `directory` that are about to start. Return notices.
+
+    Raises: LaunchError if an asynchronous primary lacks data, unless the user `accepts_loss`.
+    """
+    states = dict(cluster_dir.read_saved_states(directory))
+    aofs = {child: _open_aof(child, settings) for child in children if child.directory in states}
+    has_used_aofs = any(aof.manifest_path.exists() for aof in aofs.values())
+    notices = []
+    for child, aof in aofs.items():
+        if child.is_left_running:
+            continue
+        own = states[child.directory]
+        if aof.has_shortened_file():
+            damage = f"append-only file in {child.directory} has been shortened"
+            notices.append(
+                f"Note: the {damage}, so another node of its shard prevails if that has more data. The files that this "
+                f"replaces are kept in {child.directory / 'discarded'}. To undo writes, shorten the files of all its nodes."
+            )
+        elif _has_lost_aof(child, aof, own, settings, has_used_aofs=has_used_aofs):
+            damage = f"append-only file in {child.directory} is missing"
+        else:
+            continue
+        slots = _list_unprotected_slots(own, cluster_dir.choose_newest(list(states.values())))
+        if slots and not accepts_loss:
+            raise LaunchError(
+                f"The {damage}, and no other copy is known to have all acknowledged writes of {format_slots(slots)}. "
+                "Put the complete file back. To continue with the copy that has the most data, add --accept-data-loss."
+            )
+    return notices
+
+
+def _list_unprotected_slots(own: SavedState, newest: SavedState) -> list[int]:
+    """Return the slots of the node whose nodes.conf is `own`, according to the `newest` one, unless it is synchronous."""
+    myself = cluster_dir.find_myself(own)
+    records = own.sync.records if own.sync else ()
+    if any(record.shard == myself.shard_id and record.required for record in records):
+        return []
+    return [slot for node in newest.nodes if node.id == myself.id for slot in expand_ranges(bitmap_to_ranges(node.slots))]
+
+
+def _open_aof(child: ChildNode, settings: Config) -> AofDirectory:
+    """Return the AOF of `child`, which has the shared `settings`, without changing a file."""
+    names = {name: settings.format_value(name) for name in ("appenddirname", "appendfilename")}
+    aof = AofDirectory(read_config(format_arguments({"dir": str(child.directory), **names})))
+    aof.ensure_manifest_read()
+    return aof
+
+
+def _has_lost_aof(child: ChildNode, aof: AofDirectory, own: SavedState, settings: Config, *, has_used_aofs: bool) -> bool:
+    """Return whether `child`, whose nodes.conf is `own`, has run before and now has no `aof` in either layout.
+
+    Unless the cluster `has_used_aofs`, this start is turning them on, and a snapshot has the data.
+    """
+    has_run = cluster_dir.find_myself(own).connected
+    has_aof = aof.manifest_path.exists() or (child.directory / settings.appendfilename).is_file()
+    return has_run and not has_aof and (has_used_aofs or not (child.directory / settings.dbfilename).is_file())
