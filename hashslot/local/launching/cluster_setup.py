@@ -189,11 +189,15 @@ class ClusterSetup:
     def _move_to_requested_addresses(self, stored: ClusterManifest) -> list[str]:
         """Move the `stored` cluster if another --port or --bind is requested. Return a notice if it has moved.
 
+        The nodes' files have the address that they announce. So they also move if that changes, as in a new container.
+
         Raises: LaunchError, without changing anything, if it cannot move there.
         """
         port = stored.port if self.requested.port is None else self.requested.port
         bind = self.requested.bind or stored.bind
-        if (port, bind) == (stored.port, stored.bind):
+        is_requested = (port, bind) != (stored.port, stored.bind)
+        old_ip, new_ip = (group_options(each.options).get("cluster-announce-ip") for each in (stored, self.manifest))
+        if not is_requested and (old_ip == new_ip or cluster_dir.has_external_members(self.directory, stored)):
             return []
         self.manifest = replace(self.manifest, port=port, bind=bind)
         if port == stored.port:
@@ -207,7 +211,8 @@ class ClusterSetup:
         cluster_dir.write_manifest(self.directory, moved)
         moved = relocation.finish_move(self.directory, moved)
         self.manifest = replace(self.manifest, members=moved.members, node_zones=moved.node_zones)
-        return [f"Note: the cluster has moved from {stored.bind}, port {stored.port}, to {bind}, port {port}."]
+        notice = f"Note: the cluster has moved from {stored.bind}, port {stored.port}, to {bind}, port {port}."
+        return [notice] if is_requested else []
 
     def check_files(self) -> list[str]:
         """Check the files of the nodes that are about to start, as `damaged_files.check_files` does. Return notices."""

@@ -184,6 +184,17 @@ def test_stopped_copy_runs_on_other_addresses_beside_its_original(data, port, tm
     assert_has_keys(port)
 
 
+def test_nodes_forget_the_address_that_they_no_longer_announce(data, port):
+    line = ("up", "--detach", "--dir", data, "--port", port, "--nodes", 2, "--bind", "0.0.0.0", "--cluster-announce-ip")
+    run(*line, "127.0.0.2")
+    write_keys(port)
+    run("down")
+    setup, _ = prepare(data, options=["--cluster-announce-ip", "127.0.0.3"])
+    assert all("127.0.0.2" not in (child.directory / "nodes.conf").read_text() for child in setup.children)
+    run(*line, "127.0.0.3")
+    assert_has_keys(port)
+
+
 def test_interrupted_move_is_completed_by_the_next_start(data, port, monkeypatch):
     def fail(*arguments):
         raise OSError("No space left on device")
