@@ -8,7 +8,7 @@
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
 # `docker compose exec node-0 hashslot cli` opens a prompt, with nothing installed on the host.
-# HASHSLOT_SYNC=yes turns on synchronous replication and `appendfsync always` (docs/durability.md).
+# Replication is synchronous, with `appendfsync always`. For a cache, HASHSLOT_SYNC=no turns that off (docs/durability.md).
 # HASHSLOT_REDIS_VERSION=7.2 emulates that version of Redis, and HASHSLOT_VALKEY_VERSION=8.1 of Valkey (docs/compatibility.md).
 # The data and the topology are stored in volumes; `docker compose down -v` deletes them. See also docs/containers.md.
 
@@ -20,7 +20,7 @@ x-environment: &environment
   # The nodes that form the cluster. Leave this list as it is when you add a shard (docs/containers.md).
   HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
   HASHSLOT_REPLICAS: "1"
-  HASHSLOT_SYNC: ${HASHSLOT_SYNC:-no}
+  HASHSLOT_SYNC: ${HASHSLOT_SYNC:-}  # If it is empty, each node keeps the mode that its volume stores.
   HASHSLOT_TARGET: ${HASHSLOT_TARGET:-}
   HASHSLOT_REDIS_VERSION: ${HASHSLOT_REDIS_VERSION:-}
   HASHSLOT_VALKEY_VERSION: ${HASHSLOT_VALKEY_VERSION:-}
@@ -35,13 +35,12 @@ x-node: &node
   image: hashslot
   user: hashslot  # Its volume needs no preparation, so nothing has to run as root.
   pull_policy: never  # The image is in no registry. node-0 builds it.
-  # An image that was built before it knew HASHSLOT_SYNC must turn the mode on too.
   command: [
     "--cluster-node-timeout", "5000",
-    "--sync-eligible", "${HASHSLOT_SYNC:-no}",
     "--appendonly", "yes",
     "--shutdown-on-sigterm", "failover",
   ]
+  restart: unless-stopped  # After a crash or a reboot. A shard waits for a node that alone has its latest writes.
   stop_grace_period: 60s  # For a primary's handover to its replica, and the final snapshot.
 
 services:
@@ -103,6 +102,7 @@ services:
     environment:
       HASHSLOT_TLS: "yes"
       HASHSLOT_PORT: "7100"
+      HASHSLOT_SYNC: ${HASHSLOT_SYNC:-}
       HASHSLOT_TARGET: ${HASHSLOT_TARGET:-}
       HASHSLOT_REDIS_VERSION: ${HASHSLOT_REDIS_VERSION:-}
       HASHSLOT_VALKEY_VERSION: ${HASHSLOT_VALKEY_VERSION:-}
@@ -111,6 +111,7 @@ services:
       HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7100-7105:7100-7105"]
     volumes: ["tls:/data"]
+    restart: unless-stopped
     stop_grace_period: 90s  # `hashslot up` gives its nodes 60 seconds to shut down.
 
   # docker compose --profile metrics up --wait: a dashboard on http://127.0.0.1:3000

@@ -20,7 +20,7 @@ from deploy.image import bitnami_start, grokzen, members, network
 from deploy.image.bitnami import read_bitnami_node
 from deploy.image.health_target import remove_target, write_target
 from deploy.image.modes import Mode, choose_mode, find_directory, find_option
-from deploy.image.mounts import BITNAMI_DIRECTORY, read_mounts
+from deploy.image.mounts import BITNAMI_DIRECTORY, OFFICIAL_DIRECTORY, is_mounted, read_mounts
 from deploy.image.single_server import build_server_arguments, choose_directory
 from deploy.image.target_tls import choose_target_tls
 from deploy.image.users import find_configured_directory, leave_root
@@ -48,10 +48,13 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     has_variables = any(environ[name] for name in environ if name.startswith("HASHSLOT_") or name in GROKZEN_VARIABLES)
     if not has_variables and not list_option_names(arguments) & {"nodes", "shards", "standalone", "rehearse"}:
         print(_OFFICIAL_IMAGE_HINT, file=sys.stderr)
+    arguments = add_volume_options(arguments, read_mounts())
     cluster = grokzen.read_grokzen_cluster(variables, arguments, network.lookup_ipv4)
     leave_root(find_directory(arguments), arguments, environ)
     client_ip = network.read_client_ip(environ) or cluster.client_ip
     options = read_own_settings(environ) | cluster.options
+    if list_option_names(arguments) & {"sync", "async"}:
+        options.pop("sync-eligible", None)
     for port in cluster.standalone_ports:
         _start_standalone_server(port, options)
     options |= network.build_launcher_options(network.lookup_ipv4(socket.gethostname()), client_ip, network.read_routes())
@@ -64,6 +67,19 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     write_target(target)
     environ["HASHSLOT_READY_LINE"] = grokzen.READY_LINE
     return ["hashslot", "up", *flags, *format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
+
+
+def add_volume_options(arguments: Sequence[str], mounts: Sequence[Path]) -> list[str]:
+    """Return the `arguments` of a whole cluster with those that keep its data, if one of the `mounts` holds /data.
+
+    The container outlives a node that crashes, so the launcher restarts the nodes of a cluster that keeps its data. The
+    servers of tests stay temporary, because the control port does not reset a cluster that has a directory.
+    """
+    if any(argument.partition("=")[0] in ("--standalone", "--rehearse", "--control-port") for argument in arguments):
+        return list(arguments)
+    if find_directory(arguments) is None and is_mounted(OFFICIAL_DIRECTORY, mounts):
+        arguments = ["--dir", str(OFFICIAL_DIRECTORY), *arguments]
+    return ["--restart", *arguments] if find_directory(arguments) else list(arguments)
 
 
 def _start_standalone_server(port: int, cluster_options: Mapping[str, str]) -> None:
@@ -81,22 +97,25 @@ def _start_standalone_server(port: int, cluster_options: Mapping[str, str]) -> N
 
 def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     """Write the nodes.conf of one of HASHSLOT_MEMBERS or of a node added to them, and return its node's command line."""
+    from deploy.image.member_mode import complete_mode  # Imported late, because it delays the start of a single server.
+
     environ = variables.remaining
     directory = Path(environ.get("HASHSLOT_DIR") or "/data")
     leave_root(directory, arguments, environ)
     hostname = socket.gethostname()
     config = members.read_container_config(environ, hostname)
-    if not members.has_nodes_conf(directory):
+    if is_new := not members.has_nodes_conf(directory):
         members.require_own_port(config, environ.get("HASHSLOT_PORT", ""))
     write_target({"check": members.choose_health_check(config)})
     options = read_own_settings(environ) | take_rotation_settings(variables)
     options |= members.prepare_member(config, hostname, directory)
     arguments = _respell_sync_option(arguments, environ)
-    return ["hashslot", "node", *format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
+    arguments = [*format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
+    return ["hashslot", "node", *complete_mode(arguments, directory, is_new=is_new)]
 
 
 def _respell_sync_option(arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return `arguments` with yes or no where docker-compose.yml has passed HASHSLOT_SYNC on to --sync-eligible."""
+    """Return `arguments` with yes or no where an earlier Compose file has passed HASHSLOT_SYNC on to --sync-eligible."""
     passed_on = ("--sync-eligible", environ.get("HASHSLOT_SYNC"))
     value = "yes" if read_flag(environ, "HASHSLOT_SYNC") else "no"
     return [value if (option, argument) == passed_on else argument for option, argument in pairwise(["", *arguments])]

@@ -115,6 +115,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         self.control_address: tuple[str, int] | None = None
         """The host and port of the control port. Set by `start` with `rehearse`."""
         self.with_env("HASHSLOT_PASSWORD", password)
+        self.with_env("HASHSLOT_SYNC", "no")  # A test should show what Redis would lose. `sync` overrides this.
         if apart:
             self._configure_apart(image, replica_count, arguments, network, more)
         else:

@@ -176,6 +176,8 @@ def read_own_settings(environ: Mapping[str, str]) -> dict[str, str]:
     if read_flag(environ, "HASHSLOT_SYNC"):
         # The containers of one machine lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
         settings |= {"sync-eligible": "yes", "appendfsync": "always"}
+    elif environ.get("HASHSLOT_SYNC"):
+        settings["sync-eligible"] = "no"
     if version := environ.get("HASHSLOT_REDIS_VERSION"):
         settings["redis-version"] = version
     if version := environ.get("HASHSLOT_VALKEY_VERSION"):

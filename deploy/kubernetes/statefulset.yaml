@@ -39,6 +39,7 @@ spec:
         - name: hashslot
           image: hashslot
           imagePullPolicy: IfNotPresent
+          # Replication is synchronous, with `appendfsync always`. For a cache, set the variable HASHSLOT_SYNC to "no".
           args:
             - --appendonly
             - "yes"

@@ -20,6 +20,7 @@ from redis.retry import Retry
 from deploy import entrypoint, healthcheck
 from deploy.image import members, network
 from deploy.image.health_target import describe_server, write_target
+from deploy.image.member_mode import MODE_FILE
 from deploy.image.variables import ContainerConfigError, Variables
 from hashslot.admin.options import get_default_address
 from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
@@ -44,6 +45,7 @@ def outside_a_container(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytes
     """Keep the entry point from changing the user of the tests, asking DNS, and writing to the machine's shared memory."""
     monkeypatch.setattr(entrypoint, "leave_root", lambda directory, arguments, environ: None)
     monkeypatch.setattr(network, "list_dns_addresses", lambda host: set())
+    monkeypatch.setattr(entrypoint, "read_mounts", list)
     record = tmp_path_factory.mktemp("shm") / "health"
     monkeypatch.setattr(healthcheck, "get_target_path", lambda: str(record))
 
@@ -364,7 +366,7 @@ def test_health_check_uses_the_port_of_its_own_member() -> None:
 
 @pytest.mark.parametrize("environ", [{}, {"HASHSLOT_MEMBERS": SIX}])
 def test_password_reaches_hashslot_but_not_its_command_line(
-    monkeypatch: pytest.MonkeyPatch, environ: dict[str, str]
+    monkeypatch: pytest.MonkeyPatch, environ: dict[str, str], tmp_path: Path
 ) -> None:
     ran: list[list[str]] = []
     monkeypatch.setattr("os.environ", {})
@@ -374,11 +376,11 @@ def test_password_reaches_hashslot_but_not_its_command_line(
     monkeypatch.setattr("socket.gethostname", lambda: "node-0")
     monkeypatch.setattr(network, "lookup_ipv4", ADDRESSES.get)
     monkeypatch.setattr(members, "prepare_nodes_conf", lambda config, directory: ADDRESSES["node-0"])
-    entrypoint.main(["--user", "app on >secret2"], {**environ, "HASHSLOT_PASSWORD": "secret"})
+    entrypoint.main(["--user", "app on >secret2"], {**environ, "HASHSLOT_PASSWORD": "secret", "HASHSLOT_DIR": str(tmp_path)})
     assert "secret" not in " ".join(ran[0])
     monkeypatch.setattr("sys.argv", ran[0])
     restore_hidden_arguments()
-    assert "--requirepass secret --masterauth secret" in " ".join(sys.argv) and sys.argv[-1] == "app on >secret2"
+    assert "--requirepass secret --masterauth secret" in " ".join(sys.argv) and "app on >secret2" in sys.argv
 
 
 @pytest.mark.parametrize(("environ", "is_excluded"), [({}, False), ({"container": "podman"}, True)])
@@ -406,11 +408,11 @@ def test_synchronous_mode_also_fsyncs_every_write(value: str, monkeypatch: pytes
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the entry point reads /proc/net/route")
 @pytest.mark.parametrize("value", ["true", "1", "on", "YES", "false", "0", "Off", ""])
-@pytest.mark.parametrize(("name", "option"), [("HASHSLOT_SYNC", "--sync-eligible"), ("HASHSLOT_TLS", "--tls")])
+@pytest.mark.parametrize(("name", "option"), [("HASHSLOT_SYNC", "--sync-eligible yes"), ("HASHSLOT_TLS", "--tls")])
 def test_flag_takes_the_usual_spellings(name: str, option: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
     is_on = value in ("true", "1", "on", "YES")
-    assert (option in entrypoint.prepare_command([], Variables({name: value}))) == is_on
+    assert (option in " ".join(entrypoint.prepare_command([], Variables({name: value})))) == is_on
 
 
 @pytest.mark.parametrize("name", ["HASHSLOT_SYNC", "HASHSLOT_TLS"])
@@ -474,3 +476,64 @@ def test_health_check_follows_the_first_server_that_a_script_starts():
     target = healthcheck.read_recorded_target()
     assert [target[name] for name in ("check", "host", "port", "password")] == ["responds", "127.0.0.2", "6380", "a=b"]
     assert describe_server(read_config([]), target) is None
+
+
+def prepare_mode(directory, *command, **variables):
+    """Return the `sync-eligible`, `appendonly` and `appendfsync` of a member whose volume is `directory`."""
+    environ = {"HASHSLOT_MEMBERS": "node-0:7000", "HASHSLOT_REPLICAS": "0", "HASHSLOT_HOSTNAME": "node-0"}
+    arguments = entrypoint.prepare_member(command, Variables(environ | {"HASHSLOT_DIR": str(directory), **variables}))
+    config = read_config(arguments[2:])
+    return " ".join(map(config.format_value, ("sync-eligible", "appendonly", "appendfsync")))
+
+
+@pytest.mark.parametrize(
+    ("command", "variables", "expected"),
+    [
+        ("", {}, "yes yes always"),
+        ("", {"HASHSLOT_SYNC": ""}, "yes yes always"),
+        ("--appendonly yes", {"HASHSLOT_SYNC": "no"}, "no yes everysec"),
+        ("--setting sync-eligible=no", {"HASHSLOT_SYNC": "yes"}, "no no always"),
+        ("--appendonly yes --appendfsync everysec", {}, "no yes everysec"),
+        ("--appendonly yes", {"HASHSLOT_REDIS_VERSION": "7.2"}, "no yes everysec"),
+        ("--appendonly yes", {"HASHSLOT_TARGET": "memorydb"}, "no yes everysec"),
+        ("--sync-eligible yes --appendfsync everysec", {}, "yes yes always"),
+    ],
+)
+def test_member_is_synchronous_unless_its_options_say_otherwise(tmp_path, dns, command, variables, expected):
+    assert prepare_mode(tmp_path, *command.split(), **variables) == expected
+
+
+def test_member_keeps_its_mode_if_the_variable_is_forgotten(tmp_path, dns, capsys):
+    for value in ("no", "yes", "no"):
+        for variables in ({"HASHSLOT_SYNC": value}, {"HASHSLOT_SYNC": ""}, {"HASHSLOT_REDIS_VERSION": "7.2"}):
+            assert prepare_mode(tmp_path, **variables).startswith(value)
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("command", ["--maxmemory lots", "--setting maxmemory"])
+def test_member_with_an_invalid_option_is_refused_and_stores_no_mode(tmp_path, dns, command):
+    with pytest.raises(ContainerConfigError, match="maxmemory"):
+        prepare_mode(tmp_path, *command.split())
+    assert not (tmp_path / MODE_FILE).exists()
+
+
+@pytest.mark.parametrize(
+    ("command", "mount", "added"),
+    [
+        ("", "/data", "--restart --dir /data"),
+        ("--nodes 3", "/data", "--restart --dir /data"),
+        ("--dir /other", "/data", "--restart"),
+        ("", "/data/redis.conf", ""),
+        ("--rehearse", "/data", ""),
+        ("--control-port=6999", "/data", ""),
+        ("--standalone", "/data", ""),
+    ],
+)
+def test_whole_cluster_keeps_its_data_in_a_mounted_volume(command, mount, added):
+    assert entrypoint.add_volume_options(command.split(), [Path(mount)]) == [*added.split(), *command.split()]
+
+
+@pytest.mark.parametrize(("value", "flag"), [("no", "--sync"), ("yes", "--async")])
+def test_command_of_a_whole_cluster_overrides_the_variable_for_the_mode(value, flag, monkeypatch):
+    monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
+    assert "--sync-eligible" not in entrypoint.prepare_command([flag], Variables({"HASHSLOT_SYNC": value}))

@@ -118,12 +118,12 @@ def test_no_alert_is_pending_or_firing_on_a_healthy_cluster(prometheus: str) -> 
     assert list_alerts(prometheus, "") == set()
 
 
-@pytest.mark.parametrize("mode", [(), ("--sync",)], ids=["asynchronous", "synchronous"])
+@pytest.mark.parametrize("mode", [("--async",), ()], ids=["asynchronous", "synchronous"])
 def test_each_alert_fires_during_its_fault_and_ends_with_it(tmp_path: Path, mode: tuple[str, ...]) -> None:
     if os.geteuid():
         skip_or_fail("mounting a small disk needs root")
     directory = str(tmp_path / "disk" / "cluster")
-    options = ("--dir", directory, "--cluster-node-timeout", "3000", "--appendfsync", "everysec", *mode)
+    options = ("--dir", directory, "--cluster-node-timeout", "3000", *mode)
     with SmallDisk(tmp_path / "disk") as disk, UpProcess(*options) as cluster, scrape(tmp_path, cluster.ports) as url:
         primary, other, _, replica, *_ = cluster.ports
 

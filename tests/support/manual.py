@@ -47,14 +47,14 @@ RUN_ELSEWHERE = {
             "tests/deploy/containers/test_compose_changes.py",
         ),
         "server-image": "tests/deploy/containers/conftest.py",
-        **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
+        **dict.fromkeys(("image", "volume", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
     "docs/existing-suite.md": {"install": "tests/hashslot/testing/test_documented_examples.py"},
     "docs/install.md": {"install": "tests/system/packaging/test_readme.py"},
     "docs/kubernetes.md": dict.fromkeys(
         ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/kubernetes/test_kubernetes.py"
     ),
-    "docs/outgrowing.md": {"outgrow": "tests/system/interop/test_rolling_replacement.py"},
+    "docs/outgrowing.md": dict.fromkeys(("end-sync", "outgrow"), "tests/system/interop/test_rolling_replacement.py"),
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
     "docs/running.md": dict.fromkeys(("host", "join-hosts"), "tests/system/manual/test_three_hosts.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},

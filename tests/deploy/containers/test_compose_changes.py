@@ -33,6 +33,7 @@ CONTAINER_CLIENT = next(blocks(PAGE, "python"))
 HOST_CLIENT = 'from redis import RedisCluster\nclient = RedisCluster(host="127.0.0.1", port=7000)\n'
 WRITER = Path(__file__).with_name("writer.py").read_text()
 DATA = {f"key:{number}": b"%d" % number for number in range(3000)}
+SYNCHRONOUS = ["active"] * 3 + ["in-sync"] * 3
 
 
 class Checkout:
@@ -155,7 +156,7 @@ def write_on_host(checkout):
             process.kill()
 
 
-@pytest.mark.parametrize(("sync", "password"), [("no", ""), ("yes", "secret")])
+@pytest.mark.parametrize(("sync", "password"), [("no", ""), ("", "secret")])
 def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkout, engine, client_image, sync, password):
     checkout.set_variables(HASHSLOT_SYNC=sync, HASHSLOT_PASSWORD=password)
     checkout.client_options = {"password": password} if password else {}
@@ -176,6 +177,49 @@ def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkou
             assert writer.list_events("error") == []
     checkout.assert_serves_data(shards=3)
     checkout.run("docker compose exec node-0 hashslot cluster check")
+
+
+def list_sync_states(checkout):
+    return sorted(checkout.call(port, "INFO", "replication").get("sync_state", "off") for port in range(7000, 7006))
+
+
+def test_mode_stays_without_its_variable_and_changes_in_an_upgrade(checkout):
+    checkout.set_variables(HASHSLOT_SYNC="no")
+    checkout.run(COMMANDS["compose"])
+    checkout.write_data()
+    checkout.set_variables()
+    checkout.run(COMMANDS["compose"])
+    assert list_sync_states(checkout) == ["off"] * 6
+
+    checkout.run("for n in 0 1 2 3 4 5; do docker compose exec -T node-$n rm sync-eligible; done")  # As in version 0.7.
+    checkout.edit('"--appendonly", "yes",', '"--appendonly", "yes", "--maxclients", "777",')
+    with write_on_host(checkout) as writer:
+        checkout.run(COMMANDS["upgrade"])
+        until(lambda: list_sync_states(checkout) == SYNCHRONOUS, "synchronous", 60)
+        writer.assert_loses_nothing()
+        assert writer.list_events("error") == []
+    assert checkout.run("docker compose logs").count("becomes synchronous") == 6
+    checkout.assert_serves_data(shards=3)
+
+    checkout.edit('"777"', '"many"')  # Although it is restarted, a node that cannot start ends the loop.
+    assert "loop has failed" in checkout.run(f"{COMMANDS['upgrade'].rstrip()} || echo loop has failed")
+    assert [checkout.call(port, "INFO", "clients")["maxclients"] for port in range(7001, 7006)] == [777] * 5
+
+
+def test_nodes_that_end_abruptly_return_unaided_with_all_writes(checkout):
+    checkout.run(COMMANDS["compose"])
+    until(lambda: list_sync_states(checkout) == SYNCHRONOUS, "synchronous", 60)
+    with write_on_host(checkout) as writer:
+        for ports in ([7000], range(7000, 7006)):
+            run_ids = {port: checkout.call(port, "INFO", "server")["run_id"] for port in ports}
+            for port in ports:
+                with redis.Redis(HOST, port, retry=None) as client:
+                    client.shutdown(nosave=True, now=True, force=True)
+            for port, old in run_ids.items():
+                until(lambda port=port, old=old: checkout.call(port, "INFO", "server")["run_id"] != old, "restarted", 60)
+            until(lambda: list_sync_states(checkout) == SYNCHRONOUS, "synchronous", 120)
+            writer.wait_for_writes()
+        writer.assert_loses_nothing()
 
 
 def test_applications_do_not_notice_a_new_password_although_its_rotation_is_interrupted(checkout):
@@ -251,7 +295,7 @@ def use_tls(checkout):
     return "--tls --insecure"
 
 
-@pytest.mark.parametrize(("sync", "has_tls"), [("no", False), ("yes", True)])
+@pytest.mark.parametrize(("sync", "has_tls"), [("no", False), ("", True)])
 def test_enlarged_cluster_survives_down_and_lost_volumes(checkout, sync, has_tls):
     checkout.set_variables(HASHSLOT_SYNC=sync)
     checkout.paste_services()

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -52,6 +55,37 @@ def test_single_container_cluster_is_reachable(image: str) -> None:
         docker("rm", "--force", name)
 
 
+def test_single_container_keeps_its_data_in_a_volume_and_restarts_a_crashed_node(image: str) -> None:
+    @contextmanager
+    def run_container(*words: str) -> Iterator[str]:
+        name = docker("run", "--detach", *words)
+        try:
+            yield name
+        finally:
+            docker("rm", "--force", name)
+
+    def read_keys() -> list[bytes]:
+        with redis.RedisCluster(host="127.0.0.1", port=7000) as cluster:
+            return list(cluster.mget_nonatomic(list(keys)))
+
+    keys = {f"key:{number}": b"%d" % number for number in range(50)}
+    volume = f"hashslot-test-whole-{os.getpid()}"
+    _, _, *words = (word.replace("my-data", volume) for word in page_commands("volume")[0] if word != "--rm")
+    try:
+        with run_container(*words) as name:
+            until(lambda: "Synchronous: no acknowledged write is lost" in docker("logs", name), "ready", 60)
+            with redis.RedisCluster(host="127.0.0.1", port=7000) as cluster:
+                cluster.mset_nonatomic(keys)
+            docker("exec", name, "sh", "-c", f"kill -9 {redis.Redis(port=7000).info()['process_id']}")
+            until(lambda: "started again" in docker("logs", name), "restarted", 60)
+        # The container has been killed, and another one takes its address.
+        with run_container(image, "sleep", "600"), run_container(*words) as name:
+            until(lambda: "The cluster is ready" in docker("logs", name), "ready", 60, details=lambda: docker("logs", name))
+            assert read_keys() == list(keys.values())
+    finally:
+        docker("volume", "rm", "--force", volume)
+
+
 def test_control_port_works_through_published_ports(image: str) -> None:
     _, _, *words = page_commands("rehearse")[0]
     name = docker("run", "--detach", *words)
@@ -96,6 +130,7 @@ def test_paused_container_fails_over_with_one_container_per_node(image: str) -> 
         assert [one.get_wrapped_container().labels["whose"] for one in cluster.containers] == ["mine"] * 6
         client = cluster.get_client(decode_responses=True)
         assert sorted((node.host, node.port) for node in client.get_nodes()) == sorted(cluster.addresses)
+        assert "sync_state" not in client.info("replication", target_nodes=client.get_random_node())
         client.set("a", 1)
         client.wait(1, 1000, target_nodes=client.get_node_from_key("a"))
         served = client.get_node_from_key("a")

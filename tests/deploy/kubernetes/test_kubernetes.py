@@ -228,6 +228,9 @@ def test_cluster_forms_by_itself(api: ControlPlane, pods: Pods) -> None:
     assert "No problem found." in run_documented(api, "check")
     with connect_cluster(pods) as cluster:
         assert len(cluster.get_primaries()) == len(cluster.get_replicas()) == 3
+    for pod in pods.list_nodes():
+        with connect(pod) as client:
+            assert client.config_get("sync-eligible", "appendfsync") == {"sync-eligible": "yes", "appendfsync": "always"}
 
 
 def test_password_is_not_in_the_process_list(api: ControlPlane, pods: Pods) -> None:

@@ -41,9 +41,9 @@ STEP = 10
 """The distance between the first ports of the three generations of nodes, as in the documentation."""
 
 
-def documented_commands() -> str:
-    """Return the shell commands from the documentation page."""
-    found = re.search(r"<!-- commands: outgrow -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+def documented_commands(marker: str = "outgrow") -> str:
+    """Return the shell commands under `marker` in the documentation page."""
+    found = re.search(rf"<!-- commands: {marker} -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     assert found is not None, f"{PAGE} has no such commands"
     return found[1]
 
@@ -262,13 +262,15 @@ def server_names(port: int) -> list[str]:
         return [info.get("server_name", "redis") for info in infos.values()]
 
 
-def test_every_node_is_replaced_under_load_and_back(machine: ShellSandbox) -> None:
+def test_every_node_is_replaced_under_load_and_back(machine: ShellSandbox, tmp_path_factory: pytest.TempPathFactory) -> None:
     first = find_free_port_block()
     ours, valkeys, ours_again = (str((first + decade * STEP) // 10) for decade in range(3))
     there = documented_commands().replace("701", valkeys).replace("700", ours)
     back = documented_commands().replace("701", ours_again).replace("700", valkeys).replace("valkey-server", "hashslot node")
     assert there.count("valkey-server") == 1 and there.count("hashslot cluster failover") == 1
-    with UpProcess("--cluster-node-timeout", "5000", "--repl-diskless-sync-delay", "0", port=first) as up:
+    there = documented_commands("end-sync").replace("700", ours) + there
+    options = ("--dir", str(tmp_path_factory.mktemp("data")), "--cluster-node-timeout", "5000")
+    with UpProcess(*options, "--repl-diskless-sync-delay", "0", port=first) as up:
         with connect_cluster(first) as cluster:
             expected = fill(cluster)
         load = BackgroundLoad(first)

@@ -1,4 +1,4 @@
-"""Start and check the clusters that versions 0.5.0 and 0.6.0 have stored. All of them have the same contents."""
+"""Start and check the clusters that versions 0.5.0 to 0.7.0 have stored. All of them have the same contents."""
 
 import json
 import shutil
@@ -74,7 +74,7 @@ def start_node(arguments, log):
         print(log.read_text(errors="replace"))
 
 
-def start_member(volumes, ports, port):
+def start_member(volumes, ports, port, command=COMPOSE_COMMAND):
     """Return a context that runs the node which the entry point prepares, as a plain process on 127.0.0.1."""
     hosts = {each: f"node-{index}" for index, each in enumerate(ports)}
     environment = {
@@ -85,7 +85,7 @@ def start_member(volumes, ports, port):
         "HASHSLOT_DIR": str(volumes / hosts[port]),
         "SKIP_DROP_PRIVS": "1",
     }
-    options = [*COMPOSE_COMMAND, "--shutdown-on-sigterm", "failover", "--bind", "127.0.0.1"]
+    options = [*command, "--shutdown-on-sigterm", "failover", "--bind", "127.0.0.1"]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(socket, "gethostname", lambda: hosts[port])
         patch.setattr(entrypoint, "write_target", lambda target: None)
