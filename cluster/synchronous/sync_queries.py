@@ -48,7 +48,7 @@ def get_required_epoch(core: ClusterCore, member: Member) -> int:
 
 
 def is_in_sync(core: ClusterCore, member: Member) -> bool:
-    """Return whether `member` is known to have all acknowledged writes of its shard. Always true in the default mode."""
+    """Return whether `member` is known to have all acknowledged writes of its shard. Always true in asynchronous mode."""
     required = get_required_epoch(core, member)
     if member is core.myself:
         return not required or (core.sync.is_loaded and core.sync.held >= required)

@@ -165,21 +165,21 @@ class ExperimentRunner:
         return f"The slots were unserved for {outage_s:.1f} s. {writes}"
 
     async def _run_lagging_replica(self) -> str:
-        """Kill the primary of a lagging replica, first in the default mode and then in synchronous mode."""
+        """Kill the primary of a lagging replica, first in asynchronous mode and then in synchronous mode."""
         self._choose_shard()  # Refuse an unsuitable cluster before its mode is changed.
         if self._monitor.evicting:
             raise ActionError(f"{_NOT_COUNTED} Choose a load with fewer keys, or start the lab without --maxmemory.")
-        lost_in_default_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=False)
+        lost_in_asynchronous_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=False)
         lost_in_synchronous_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=True)
         stopped = f"All slots stopped meanwhile ({FULL_COVERAGE})." if self._nodes.requires_full_coverage else ""
         return (
-            f"Acknowledged writes lost: {lost_in_default_mode} in the default mode, {lost_in_synchronous_mode} in "
+            f"Acknowledged writes lost: {lost_in_asynchronous_mode} in asynchronous mode, {lost_in_synchronous_mode} in "
             f"synchronous mode, where the shard waited for its primary. {stopped or 'The other shards kept serving.'}"
         )
 
     async def _kill_primary_of_lagging_replicas(self, is_synchronous: bool) -> int:
         """Let a primary acknowledge writes that its replicas lack, kill it, and return the number of writes lost."""
-        mode = "Synchronous mode: " if is_synchronous else "Default mode: "
+        mode = "Synchronous mode: " if is_synchronous else "Asynchronous mode: "
         self._status.text = f"{mode}waiting until the replicas are up to date."
         await self._set_synchronous(is_synchronous)
         await self._wait_until_healthy()

@@ -1,4 +1,4 @@
-"""Run every fault scenario in the default mode, in the synchronous mode and on Valkey, and print the table as Markdown.
+"""Run every fault scenario in asynchronous mode, in synchronous mode and on Valkey, and print the table as Markdown.
 
 python -m tests.bench.durability                    about four minutes; needs root
 python -m tests.bench.durability --scenario kill-primary --mode sync --runs 10
@@ -26,7 +26,7 @@ from tests.support.processes.namespaces import missing_requirement
 
 def is_forbidden_loss(name: str, mode: str, outcome: TrialOutcome) -> bool:
     """Return whether `outcome` of the scenario `name` has lost writes that hashslot must keep in `mode`."""
-    return outcome.lost > 0 and (mode == "sync" or (mode == "default" and not SCENARIOS[name].loses_by_default))
+    return outcome.lost > 0 and (mode == "sync" or (mode == "async" and not SCENARIOS[name].loses_if_asynchronous))
 
 
 def _run(name: str, mode: str, timeout_ms: int, keep: bool) -> TrialOutcome | None:

@@ -1,4 +1,4 @@
-"""Compare the SET throughput of synchronous replication with the default mode, and with Valkey and WAIT.
+"""Compare the SET throughput of synchronous replication with asynchronous mode, and with Valkey and WAIT.
 
 python -m tests.bench.synchronous                       about a minute
 python -m tests.bench.synchronous --appendonly yes      with the AOF on all nodes

@@ -246,7 +246,7 @@ def test_target_closes_a_slot_and_warns_if_it_has_keys_in_it(has_keys, redis):
         (MIGRATING, B, "", None),
         (NODE, B, "", None),
         (NODE, ME, "", B),
-        (STABLE, "", "default mode", None),
+        (STABLE, "", "asynchronous", None),
         (STABLE, "", "failed target", None),
         (STABLE, "", "redis target", None),
     ],
@@ -254,7 +254,7 @@ def test_target_closes_a_slot_and_warns_if_it_has_keys_in_it(has_keys, redis):
 def test_synchronous_source_first_closes_the_slot_on_its_live_target(action, node, case, expected):
     fake = FakeCluster(redis=[B] * (case == "redis target"))
     run(fake, MINE, MIGRATING, B)
-    fake.cluster.settings = replace(fake.cluster.settings, sync_eligible=case != "default mode")
+    fake.cluster.settings = replace(fake.cluster.settings, sync_eligible=case != "asynchronous")
     if case == "failed target":
         mark_failed(fake, B)
     assert setslot.find_target_to_close_first(fake.cluster, SetSlotRequest(MINE, action, node)) == expected

@@ -49,15 +49,15 @@ def test_failover_is_shown_from_cause_to_effect(browser: Any, url: str) -> None:
         assert page.locator("#figures div", has_text="Keys last migrated").locator("dd").inner_text() == "0"
 
 
-def test_lagging_replica_loses_writes_only_in_the_default_mode(browser: Any, url: str) -> None:
+def test_lagging_replica_loses_writes_only_in_asynchronous_mode(browser: Any, url: str) -> None:
     with open_page(browser, url, "dark") as page:
         start_experiment(page, "lagging-replica")
         page.locator(".link", has_text="out of sync").first.wait_for()
         assert page.get_attribute("[data-switch=sync]", "aria-checked") == "true"
-        lost_in_default_mode, lost_in_synchronous_mode = read_result(page)
-        assert lost_in_default_mode >= 30 and lost_in_synchronous_mode == 0
+        lost_in_asynchronous_mode, lost_in_synchronous_mode = read_result(page)
+        assert lost_in_asynchronous_mode >= 30 and lost_in_synchronous_mode == 0
         assert "All slots stopped meanwhile (cluster-require-full-coverage)" in page.inner_text("#progress")
-        assert int(page.inner_text("#lost .value")) >= lost_in_default_mode
+        assert int(page.inner_text("#lost .value")) >= lost_in_asynchronous_mode
         assert page.get_attribute("[data-switch=sync]", "aria-checked") == "false"
 
 

@@ -50,7 +50,7 @@ def test_lagging_replica_keeps_its_link_and_catches_up_when_healed(sync: int) ->
 
 
 @pytest.mark.parametrize("sync", [0, 1])
-def test_lagging_replica_is_elected_and_loses_writes_only_in_the_default_mode(sync: int) -> None:
+def test_lagging_replica_is_elected_and_loses_writes_only_in_asynchronous_mode(sync: int) -> None:
     cluster = SimulatedCluster(node_timeout=500, sync=sync)
     cluster.lag("r1")
     cluster.run("2s")

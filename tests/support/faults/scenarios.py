@@ -164,7 +164,7 @@ def paused_replica(trial: Trial) -> None:
     _kill_primary_of_paused_replica(trial, bytes(100), 5000)
 
 
-@_scenario("The same with 1,000 writes of 20 kB", loses_by_default=True)
+@_scenario("The same with 1,000 writes of 20 kB", loses_if_asynchronous=True)
 def lagging_replica(trial: Trial) -> None:
     _kill_primary_of_paused_replica(trial, bytes(20_000), 1000)
 
@@ -181,7 +181,9 @@ def _resync_replica(trial: Trial) -> None:
     until(lambda: trial.nodes.info(trial.replica)["master_link_status"] == "up", "synced", WAIT_S)
 
 
-@_scenario("The primary is killed just as the replica's full sync ends", loses_by_default=True, megabytes=_BULK_MEGABYTES)
+@_scenario(
+    "The primary is killed just as the replica's full sync ends", loses_if_asynchronous=True, megabytes=_BULK_MEGABYTES
+)
 def kill_after_sync(trial: Trial) -> None:
     _resync_replica(trial)
     trial.nodes.kill(trial.primary)
@@ -320,7 +322,9 @@ SCENARIOS_WITHOUT_AOF |= {
 # Partitions and full disks --------------------------------------------------------------------------------------------
 
 
-@_scenario("The primary is partitioned from all nodes, but not from its clients", loses_by_default=True, needs_hosts=True)
+@_scenario(
+    "The primary is partitioned from all nodes, but not from its clients", loses_if_asynchronous=True, needs_hosts=True
+)
 def isolated_primary(trial: Trial) -> None:
     trial.hosts.partition([trial.primary])
     _wait_for_takeover(trial)
@@ -337,12 +341,12 @@ def _partition_minority(trial: Trial, minority: Sequence[int]) -> None:
     trial.hosts.heal()
 
 
-@_scenario("The primary is partitioned alone", loses_by_default=True, needs_hosts=True, has_aof=False)
+@_scenario("The primary is partitioned alone", loses_if_asynchronous=True, needs_hosts=True, has_aof=False)
 def minority_of_one(trial: Trial) -> None:
     _partition_minority(trial, [trial.primary])
 
 
-@_scenario("The same, together with another shard's replica", loses_by_default=True, needs_hosts=True, has_aof=False)
+@_scenario("The same, together with another shard's replica", loses_if_asynchronous=True, needs_hosts=True, has_aof=False)
 def minority_of_two(trial: Trial) -> None:
     _partition_minority(trial, [trial.primary, (trial.nodes.primary_of(1) + PRIMARIES) % NODES])
 
@@ -354,7 +358,7 @@ def delayed_primary(trial: Trial) -> None:
     trial.hosts.remove_delay(trial.primary)
 
 
-@_scenario("The primary is partitioned from its replica only, then killed", loses_by_default=True, needs_hosts=True)
+@_scenario("The primary is partitioned from its replica only, then killed", loses_if_asynchronous=True, needs_hosts=True)
 def separated_replica(trial: Trial) -> None:
     trial.hosts.separate([trial.primary, trial.replica])
     trial.workload.wait_for_writes(1500)

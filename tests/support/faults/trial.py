@@ -28,7 +28,7 @@ class ReplicationMode:
 
 
 MODES = {
-    "default": ReplicationMode("Default mode", "hashslot"),
+    "async": ReplicationMode("Asynchronous mode", "hashslot"),
     "sync": ReplicationMode("Synchronous mode", "hashslot", {"sync-eligible": "yes"}),
     "valkey": ReplicationMode("Valkey 9.1", "valkey", {"crash-memcheck-enabled": "no"}),  # It exits on a full disk.
 }
@@ -41,7 +41,7 @@ class FaultScenario:
     Attributes:
         inject: Injects them. Nodes that are down when it returns are then started.
         description: Its row in the table, which has only the scenarios with an AOF.
-        loses_by_default: Asynchronous replication can lose writes in it, as Valkey's does.
+        loses_if_asynchronous: Asynchronous replication can lose writes in it, as Valkey's does.
         megabytes: How much data the shard has beforehand.
         needs_hosts: It disturbs the network, so each node needs a network namespace.
         needs_disks: The nodes of the first shard keep their files on a `SmallDisk`.
@@ -50,7 +50,7 @@ class FaultScenario:
 
     inject: Callable[[Trial], None]
     description: str
-    loses_by_default: bool = False
+    loses_if_asynchronous: bool = False
     megabytes: int = 0
     needs_hosts: bool = False
     needs_disks: bool = False

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.real
 PRIMARY, REPLICA = 0, 3
 KEY = key_in_shard(0)
 COUNT = 200
-MODES = pytest.mark.parametrize("mode", ["yes", "no"], ids=["synchronous", "default"])
+MODES = pytest.mark.parametrize("mode", ["yes", "no"], ids=["synchronous", "asynchronous"])
 
 
 def create_cluster(directory, mode="yes", shards=3):

@@ -18,13 +18,13 @@ def check_requirements(scenario):
         (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
 
 
-@pytest.mark.parametrize("mode", ["default", "sync"])
+@pytest.mark.parametrize("mode", ["async", "sync"])
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(name, mode, tmp_path):
     scenario = SCENARIOS[name]
     check_requirements(scenario)
     outcome = run_trial(scenario, MODES[mode], tmp_path, TIMEOUT_MS)
-    may_lose = mode == "default" and scenario.loses_by_default
+    may_lose = mode == "async" and scenario.loses_if_asynchronous
     assert outcome.lost == 0 or may_lose, f"{outcome}\n{outcome.logs}"
 
 
@@ -32,5 +32,5 @@ def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(
 def test_cluster_without_an_aof_recovers_by_itself_and_keeps_its_writes(name, tmp_path):
     scenario = SCENARIOS_WITHOUT_AOF[name]
     check_requirements(scenario)
-    outcome = run_trial(scenario, MODES["default"], tmp_path, TIMEOUT_MS)
-    assert outcome.lost == 0 or scenario.loses_by_default, f"{outcome}\n{outcome.logs}"
+    outcome = run_trial(scenario, MODES["async"], tmp_path, TIMEOUT_MS)
+    assert outcome.lost == 0 or scenario.loses_if_asynchronous, f"{outcome}\n{outcome.logs}"

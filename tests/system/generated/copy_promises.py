@@ -1,4 +1,4 @@
-"""Judges which copy of a list wins in the default mode. No I/O.
+"""Judges which copy of a list wins in asynchronous mode. No I/O.
 
 No sync may overwrite a better copy that was reachable, and no abandoned history may replace later writes.
 

@@ -83,7 +83,7 @@ class InterruptedOperations:
             return self.send(pair[0], "CLUSTER", "FAILOVER")
 
     def force_failover(self, random: Random) -> bool:
-        """In the default mode, FORCE gives up the data of a shard if the replica has none, so such a replica is spared."""
+        """In asynchronous mode, FORCE gives up the data of a shard if the replica has none, so such a replica is spared."""
         if not (pair := self.choose_replica(random)):
             return False
         view = self._platform.get_cluster_view(pair[0])

@@ -156,7 +156,7 @@ RESTART_SEQUENCES = {
     "restart_repeatedly": 9, "restart_with_abandoned_history": 1, "start_primary_long_before_its_voters": 1,
     "restart_successor_with_older_snapshot": 1,
 }  # fmt: skip
-"""Each of these is a round of its own, at the end of an overlapping or operator plan in the default mode."""
+"""Each of these is a round of its own, at the end of an overlapping or operator plan in asynchronous mode."""
 QUIET_ROUND = "leave_one_complete_copy"
 """The round that takes their place in synchronous mode (`quiet_round.py`)."""
 FIXTURE_METHODS = {

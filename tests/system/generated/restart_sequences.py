@@ -1,6 +1,6 @@
 """Steps that kill and start the nodes of one shard again and again, in overlapping and in operator plans.
 
-Each starts on a healthy cluster in the default mode, and ends with all nodes running. One that does not apply returns False.
+Each starts on a healthy asynchronous cluster, and ends with all nodes running. One that does not apply returns False.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ def list_lost(promises):
     return [violation.evidence[0].value for violation in promises.find_violations(history)]
 
 
-def test_default_mode_must_keep_only_settled_values():
+def test_asynchronous_mode_must_keep_only_settled_values():
     assert list_lost(begin_round()) == [SETTLED, RECENT]
     assert list_lost(begin_round(is_synchronous=False)) == [SETTLED]
 

@@ -26,7 +26,7 @@ from tests.system.simulation.shards import TIMEOUT_MS, Shard
 from tests.system.simulation.sync_run import READ_EVERY
 
 LONG_MS = 30_000
-"""Longer than every bounded wait of the default mode."""
+"""Longer than every bounded wait of asynchronous mode."""
 PINNED_KINDS = tuple(kind for kind in SYNC_KINDS if kind not in ("zone", "resize"))
 """The kinds of fault with which the seeds that are pinned here were found."""
 
