@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hashslot.admin.backup.shard_file import MARKER_KEY
 from hashslot.admin.connection import AdminError
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
-from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem
 from hashslot.health.discarded import DiscardedListing
+from hashslot.health.restore_marker import MARKER_KEY, UNFINISHED_RESTORE, find_marker_owner
 from hashslot.health.setting_differences import SAFETY_SETTINGS, find_setting_differences, find_weak_storage
 from hashslot.health.verdict import ClusterVerdict, judge_cluster
 
@@ -35,12 +34,9 @@ def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays
 
 def _find_unfinished_restore(cluster: RemoteCluster) -> Iterator[Problem]:
     """Yield a problem if `cluster` has the key with which `restore` marks it until all keys are there."""
-    node = cluster.observed.owners[key_slot(MARKER_KEY)]
-    if node is None or not cluster.observed.members[node].is_serving or cluster.observed.members[node].may_hold_replies:
-        return
-    if cluster.execute_on_each([node], [("EXISTS", MARKER_KEY)])[node] == [1]:
-        advice = f"unless it is still running, repeat `restore`. To keep the data as it is, delete {MARKER_KEY.decode()}"
-        yield Problem("unfinished-restore", "a restore has not finished, so keys may be missing", advice)
+    node = find_marker_owner(cluster.observed)
+    if node is not None and cluster.execute_on_each([node], [("EXISTS", MARKER_KEY)])[node] == [1]:
+        yield UNFINISHED_RESTORE
 
 
 def _fetch_settings(cluster: RemoteCluster) -> dict[NodeId, dict[str, str]]:

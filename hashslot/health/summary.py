@@ -38,12 +38,17 @@ class HealthSummary(Struct, frozen=True):
 
 
 def summarize_health(
-    statuses: Mapping[tuple[str, int], StatusFields], discarded: DiscardedListing = _NO_SETS
+    statuses: Mapping[tuple[str, int], StatusFields],
+    discarded: DiscardedListing = _NO_SETS,
+    problems: Sequence[Problem] = (),
 ) -> HealthSummary:
-    """Judge a cluster by its nodes' `statuses`, which are by address. A member without a status counts as missing."""
+    """Judge a cluster by its nodes' `statuses`, which are by address. A member without a status counts as missing.
+
+    `problems` are those that the statuses do not show.
+    """
     untrusted = [address for address, status in statuses.items() if status.get("refusal", "").startswith(TLS_REFUSAL)]
     if untrusted:
-        summary = summarize_health({**statuses, **{address: {} for address in untrusted}}, discarded)
+        summary = summarize_health({**statuses, **{address: {} for address in untrusted}}, discarded, problems)
         cause = explain_not_serving(str(HostPort(*untrusted[0])), statuses[untrusted[0]])
         return replace(summary, reason="; ".join(filter(None, (summary.reason, cause))))
     if any("refusal" in status for status in statuses.values()):
@@ -51,7 +56,7 @@ def summarize_health(
     if not any(status.get("nodes") for status in statuses.values()):
         return _summarize_without_cluster({str(HostPort(*address)): status for address, status in statuses.items()})
     observed = build_observed_cluster(statuses)
-    verdict = judge_cluster(observed, find_problems(observed), discarded)
+    verdict = judge_cluster(observed, [*find_problems(observed), *problems], discarded)
     ports = {member.host.port for member in observed.members.values()}
     removed = [(host, port) for host, port in statuses if port not in ports]
     return HealthSummary(verdict.health, _explain_causes(observed, verdict.causes), verdict.remedies, removed)

@@ -77,6 +77,14 @@ class StatusProbe:
             self.close()
             return None
 
+    def has_key(self, key: bytes) -> bool:
+        """Return whether the node replies that it has `key`."""
+        try:
+            return self._ensure_connected().execute_all([[b"EXISTS", key]]) == [1]
+        except OSError:
+            self.close()
+            return False
+
     def fail_over(self, option: str) -> None:
         """Send CLUSTER FAILOVER with `option` on the connection of the last query. The next status shows the outcome."""
         try:

@@ -17,7 +17,7 @@ from pathlib import Path
 from hashslot.admin import display
 from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition
 from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, ShardBackup, encode_manifest
-from hashslot.admin.backup.shard_file import MARKER_KEY, ShardFile
+from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.discarded_sets import list_sets
@@ -28,6 +28,7 @@ from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.quantities import format_bytes
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster
+from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.base.files import fsync_directory, open_descriptor, sync_file, write_atomically
 
 _UNFINISHED_SUFFIX = ".part"

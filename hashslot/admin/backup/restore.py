@@ -12,7 +12,6 @@ from typing import Literal, cast
 
 from hashslot.admin import display
 from hashslot.admin.backup.definitions import DefinitionRestorer
-from hashslot.admin.backup.shard_file import MARKER_KEY
 from hashslot.admin.backup.source import AOF_ADVICE, RestoreSource
 from hashslot.admin.byte_progress import show_progress
 from hashslot.admin.connection import AdminConnection, AdminError
@@ -26,6 +25,7 @@ from hashslot.admin.restoring.tally import KeyExamples, RestoreTally
 from hashslot.admin.restoring.writer import KeyWriter
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
+from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.raw_values import KeyBatch, RawValue
 from hashslot.node.persistence.records import RawKeyTable

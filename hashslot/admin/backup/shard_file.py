@@ -12,15 +12,13 @@ from hashslot.admin.connection import AdminError
 from hashslot.cluster.slots import SlotRange, expand_ranges, key_slot
 from hashslot.formats.input_file import BLOCK_BYTES, InputFile, UnreadableFileError
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import ModulePart
 from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader, list_records
 from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RawKeyTable, RdbRecord, SlotImport
 
 ALL_SLOTS = [(0, SLOT_COUNT - 1)]
-
-MARKER_KEY = b"hashslot:restore-in-progress"
-"""Exists on the target of an unfinished restore, and identifies its files. It is never restored itself."""
 
 
 def compute_sha256(path: Path, advance: Advance) -> str:

@@ -16,9 +16,10 @@ import pytest
 from hashslot.admin.backup import create
 from hashslot.admin.backup.download import SnapshotDownload
 from hashslot.admin.backup.restore import BackupRestorer
-from hashslot.admin.backup.shard_file import MARKER_KEY
 from hashslot.admin.restoring.large_keys import LargeKey
 from hashslot.admin.restoring.writer import KeyWriter
+from hashslot.health.restore_marker import MARKER_KEY
+from hashslot.local.survey import survey_health
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
 from tests.support.admin_tool import run
@@ -315,10 +316,12 @@ def test_restore_is_complete_only_when_the_aof_is_fsynced(backup, single):
 
 
 def test_terminated_restore_is_reported_until_it_is_finished(backup, cluster, monkeypatch, tmp_path):
-    address = cluster().servers[0].address
+    server = cluster().servers[0]
+    address = server.address
     inject(monkeypatch, KeyWriter, "_write_whole_keys", lambda: signal.raise_signal(signal.SIGTERM), call=2)
     assert "The restore is unfinished" in run("restore", address, backup, "--yes", status=130).output
     assert "a restore has not finished" in run("check", address, status=1).output
+    assert "a restore has not finished" in survey_health([("127.0.0.1", server.port)], [()], None).reason
     assert "pass --allow-incomplete" in run("backup", address, tmp_path / "half", status=1).output
     assert "has not finished" in run("backup", address, tmp_path / "half", "--allow-incomplete").output
     run("restore", address, backup, "--yes")
