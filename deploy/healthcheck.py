@@ -1,8 +1,8 @@
 """Report through the exit status whether the node in this container is usable (HEALTHCHECK, readiness probes).
 
-A node is usable if it responds, serves a cluster that knows it, and, for a replica, its link to the primary is up. With
-`--live` (liveness probes) any response is enough, because a restart helps neither a node that is loading nor one whose
-cluster is down.
+A node is usable if it responds, serves a cluster that knows it, has started its replication mode, and, for a replica, its
+link to the primary is up. With `--live` (liveness probes) any response is enough, because a restart helps neither a node
+that is loading nor one whose cluster is down.
 
 The entry point and `redis-server` record where the server listens, and which `check` applies:
 
@@ -92,6 +92,8 @@ def find_problem(info: str) -> str:
         return f"the node does not serve ({fields['cluster_down_reason']}): run `hashslot cluster check`"
     if fields.get("cluster_state", "ok") != "ok":
         return f"cluster_state is {fields['cluster_state']}"
+    if "not-started" in fields.get("sync_warnings", ""):
+        return "synchronous replication has not started"
     # INFO shows a replica as a primary until it knows its primary's address.
     if (fields["role"] == "slave" or " myself,slave" in info) and fields.get("master_link_status") != "up":
         return "the link to the primary is down"

@@ -186,11 +186,14 @@ class SynchronousReplication(SynchronousFields):
         if not cluster.settings.sync_eligible and not in_sync_set.is_synchronous(cluster):
             return {}
         members = in_sync_set.list_in_sync_replicas(cluster, cluster.shard_primary(cluster.myself))
+        state = sync_waits.get_state_name(cluster)
         warnings = ["foreign-voters"] if sync_queries.list_foreign_voters(cluster) else []
         if members == ():
             warnings.append("one-copy")
+        if not warnings and cluster.myself.owns_slots and sync_queries.is_wanted(cluster) and state == "off":
+            warnings.append("not-started")
         return {
-            "sync_state": sync_waits.get_state_name(cluster),
+            "sync_state": state,
             "sync_epoch": sync_state.get_epoch_number(cluster.sync.held),
             "sync_committed_offset": min(in_sync_set.get_committed_offset(cluster), self._replication.offset),
             "sync_replicas": len(members or ()),

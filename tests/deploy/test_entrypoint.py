@@ -345,6 +345,11 @@ def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
     [
         ("cluster_state:ok\r\nrole:master\r\n", ""),
         ("cluster_state:fail\r\nrole:master\r\n", "cluster_state is fail"),
+        ("role:master\r\nsync_warnings:one-copy\r\n", ""),
+        (
+            "role:master\r\nsync_warnings:not-started\r\n",
+            "synchronous replication has not started",
+        ),
         ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:down\r\n", "the link to the primary is down"),
         ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:up\r\n", ""),
         ("cluster_state:ok\r\nabc :7003@17003 myself,slave def\nrole:master\r\n", "the link to the primary is down"),

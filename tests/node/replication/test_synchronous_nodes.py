@@ -226,3 +226,17 @@ def test_node_that_cannot_record_the_end_of_its_aof_acknowledges_no_write(shards
     assert shards.pipeline(ME, "CONFIG SET appendonly no") == [b"OK"]
     assert client.replies[0].startswith("-UNCOMMITTED")
     assert shards.pipeline(ME, f"INCR {KEY}")[0].startswith("-MISCONF")
+
+
+# The start of the mode ------------------------------------------------------------------------------------------------
+
+
+def test_primary_warns_until_the_mode_has_started():
+    shards = Shards(appendonly="yes")
+    shards.advance(5000)
+    shards.kill(B, C)
+    _, info = shards.pipeline(ME, "CONFIG SET sync-eligible yes", "INFO replication")
+    assert b"sync_warnings:not-started" in info
+    shards.start_again(B, C)
+    shards.until(lambda: in_sync_set.is_synchronous(shards.nodes[ME].node.cluster), 30_000)
+    assert b"not-started" not in shards.pipeline(ME, "INFO replication")[0]
