@@ -34,6 +34,7 @@ class QuietRound:
         self._key = random.choice(KEYS)
         self._shard: list[Host] = []
         self._restarted: set[str] = set()
+        self._promoted: set[str] = set()
         self._excused: set[str] = set()
         """The hosts that may have lost their place for a good reason (`_record_excuse`)."""
 
@@ -66,13 +67,15 @@ class QuietRound:
         return not is_moving and len(self._faults.list_owners()) >= _MIN_SHARDS
 
     def _record_excuse(self, name: str, line: str) -> None:
-        """Excuse a host that gives up its copy in a full sync, and the others of a host that is promoted after a restart.
+        """Excuse a host that gives up its copy in a full sync, and the others of a host that is promoted and restarted.
 
-        That one does not know what was committed, and the other shards read its search indexes at once.
+        A restarted host does not know what was committed, and the other shards read a new owner's search indexes at once.
         """
         if "Full resync from master" in line:
             self._excused.add(name)
-        elif "Failover election won" in line and name in self._restarted:
+        elif "Failover election won" in line:
+            self._promoted.add(name)
+        if name in self._promoted & self._restarted:
             self._excused.update(host.name for host in self._shard if host.name != name)
 
     def _find_server(self, hosts: list[Host]) -> Host | None:
