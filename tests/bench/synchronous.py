@@ -83,7 +83,14 @@ def measure_all(rounds: int, seconds: float, appendonly: str) -> dict[tuple[int,
 def build_table(best: dict[tuple[int, str], WriteRate], appendonly: str) -> ResultTable:
     table = ResultTable(
         f"SET from {CLIENTS} clients on a primary with one replica, `appendonly {appendonly}`",
-        ["Pipeline depth", "Server", "SETs/s", "Share of default", "Primary CPU, µs per SET", "Replica CPU, µs per SET"],
+        [
+            "Pipeline depth",
+            "Server",
+            "SETs/s",
+            "Relative rate",
+            "Primary CPU, µs per SET",
+            "Replica CPU, µs per SET",
+        ],
         text_columns=2,
     )
     for (depth, name), rate in best.items():
