@@ -108,7 +108,7 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
         members.require_own_port(config, environ.get("HASHSLOT_PORT", ""))
     write_target({"check": members.choose_health_check(config)})
     options = read_own_settings(environ) | take_rotation_settings(variables)
-    options |= members.prepare_member(config, hostname, directory)
+    options |= members.prepare_member(config, hostname, directory) | {"keep-memory-settings": "yes"}
     arguments = _respell_sync_option(arguments, environ)
     arguments = [*format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
     return ["hashslot", "node", *complete_mode(arguments, directory, is_new=is_new)]

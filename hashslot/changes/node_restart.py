@@ -26,6 +26,7 @@ from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.node_options import group_options
 from hashslot.local.supervisor import STOP_TIMEOUT_S, is_process_running
+from hashslot.node.runtime import kept_settings
 
 _POLL_S = 0.02
 _REPORT_AFTER_S = 5.0
@@ -50,6 +51,7 @@ class NodeRestart:
         has_aof = build_node_config(cluster.setup, child).appendonly
         if has_aof and not is_aof_on(connection):  # CONFIG SET has turned it off, or it has crashed during the switch.
             turn_aof_on(connection, child)
+        (child.directory / kept_settings.FILE_NAME).unlink(missing_ok=True)  # The user has named each that differs.
         pid = cluster.launcher.send_order("restart", child)[child.name]
         try:
             with suppress(NodeUnreachable):  # The node closes the connection when it exits. A large save may take longer.

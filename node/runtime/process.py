@@ -44,6 +44,7 @@ from hashslot.node.net.server import NodeServer, new_event_loop
 from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transport.sockets import RESERVED_FDS, ClientSockets, ListenError, raise_open_files_limit
 from hashslot.node.net.transport.transports import get_bus_port
+from hashslot.node.runtime import kept_settings
 from hashslot.node.runtime.configuration import STDIN
 from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
 from hashslot.node.runtime.early_ports import open_missing_ports
@@ -195,6 +196,11 @@ def _create_server(config: Config, arguments: Sequence[str], early_sockets: Clie
     if warning := describe_ineffective_settings(config):
         log.warning("%s", warning)
     _log_target(config)
+    if config.keep_memory_settings:
+        try:
+            kept_settings.keep_memory_settings(config)
+        except ValueError as error:
+            raise StartError(f"{Path(kept_settings.FILE_NAME).absolute()} is damaged ({error}). Delete it.") from None
     set_cpu_affinity(config.server_cpulist)
     _check_unused_aof(config)
     # Ports come before locks. Of two servers that start together, one could otherwise get each, and both would exit.
@@ -255,8 +261,8 @@ def _warn_about_sync_without_aof(config: Config) -> None:
 def _check_unused_aof(config: Config) -> None:
     """Log a warning if AOF files exist while `appendonly` is off, because they may hold newer data than the RDB file.
 
-    Raises: StartError if they are newer, and `appendonly` is off only by default. Redis starts without their keys, but this
-        node's next snapshot would also make later starts ignore them (`AofDirectory.mark_as_outdated`). A test's
+    Raises: StartError if they may be newer, and `appendonly` is off only by default. Redis starts without their keys, but
+        this node's next snapshot would also make later starts ignore them (`AofDirectory.mark_as_outdated`). A test's
         server starts as Redis does, because the test may be about that loss.
     """
     directory = AofDirectory(config)

@@ -658,6 +658,7 @@ class ClusterSetup:
             options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
         else:
             options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
+            options["keep-memory-settings"] = "yes"
         if child in self.children[: self.requested.sentinels]:
             shared = {name: self.settings.format_value(name) for name in _SENTINEL_SETTINGS}
             return format_arguments(options | shared | {"rehearse-sentinel": "yes"} | self.requested.sentinel_settings)
