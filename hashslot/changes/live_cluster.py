@@ -36,6 +36,7 @@ from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.records.description import build_cluster_record, describe_cluster
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import find_cluster_record, update_record
+from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
 
 _PORT_ATTEMPTS = 100
@@ -189,12 +190,20 @@ class LiveCluster:
         setup.save_manifest()
         return get_host_port(child)
 
+    def _keep_discarded_files(self, child: ChildNode) -> None:
+        """Move what `child` has set aside out of its directory, because that may be the only copy of some writes."""
+        discarded = child.directory / DISCARDED_DIRECTORY
+        if discarded.is_dir() and any(discarded.iterdir()):
+            kept = discarded.rename(self.setup.directory / f"{DISCARDED_DIRECTORY}-{child.address.port}-{child.id[:8]}")
+            display.print_line(f"The files that {child.name} has set aside are kept in {kept}.")
+
     def remove_node(self, child: ChildNode, *, keeps_files: bool = False) -> None:
         """Stop the node `child`, which is not a member of the cluster, and delete its files unless it `keeps_files`."""
         setup = self.setup
         port = child.address.port
         self.launcher.send_order("remove", child)
         if not keeps_files:
+            self._keep_discarded_files(child)
             shutil.rmtree(child.directory, ignore_errors=True)
         setup.children[:] = [other for other in setup.children if other.name != child.name]
         setup.manifest = replace(

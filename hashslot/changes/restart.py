@@ -78,7 +78,8 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
             dict.fromkeys(change for child in children.values() for change in fetch_changes(setup, remote, child))
         )
         requested = {BY_NAME[name].name for name in settings if name in BY_NAME}
-        requested |= setting_changes.list_chosen_indirectly(changes, requested, setup.settings, setup.required_storage)
+        included = cluster.parse_options(["--include", settings["include"]]).given_names if "include" in settings else ()
+        requested |= setting_changes.list_chosen_indirectly(changes, requested, included, setup.required_storage)
         lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), changes, requested)]
         needed_replicas = max(get_replica_minimums(setup.settings).values())
         lines += describe_restarts(remote.observed, children, needed_replicas)

@@ -71,17 +71,15 @@ def list_changes(running: Mapping[str, str], config: Config) -> list[SettingChan
 
 
 def list_chosen_indirectly(
-    changes: Collection[SettingChange], named: Collection[str], settings: Config, required_storage: Collection[str]
+    changes: Collection[SettingChange], named: Collection[str], included: Collection[str], required_storage: Collection[str]
 ) -> set[str]:
-    """Return the names of the `changes` that follow from the replication mode, or from a file that the user has `named`.
+    """Return the names of the `changes` that follow from the `named` settings, or from synchronous mode.
 
-    The nodes restart with `settings`, and with the settings `required_storage` of synchronous mode.
+    `included` has the settings in a file that the user has named, and `required_storage` those that the mode needs.
     """
-    chosen = set(required_storage)
-    if any(name in named for name in MODE_SETTINGS):
-        chosen.add("appendfsync")  # The end of the mode brings back the stored value.
-    if "include" in named:
-        chosen |= settings.included_settings & _KEEP_DATA
+    chosen = {*required_storage, *_KEEP_DATA.intersection(included)}
+    if any(name in named for name in (*MODE_SETTINGS, "appendonly")):
+        chosen.add("appendfsync")  # Its default depends on these.
     return chosen & {change.name for change in changes}
 
 

@@ -193,6 +193,30 @@ def test_restart_does_not_undo_a_raised_maxmemory_unless_it_is_named(cluster, tm
     cluster.assert_complete()
 
 
+def test_raised_maxmemory_outlasts_a_stop_until_the_user_chooses_another_limit(cluster, tmp_path):
+    cluster.start("--nodes", 1, "--maxmemory", "10mb", "--maxmemory-policy", "allkeys-lru", "--dir", tmp_path / "data")
+    for lower_limit in (("restart", "--maxmemory", "10mb", "--yes"), ("up", "--detach", "--maxmemory", "9mb")):
+        cluster.execute(cluster.port, "CONFIG", "SET", "maxmemory", "100mb")
+        run("down")
+        run("up", "--detach", "--dir", cluster.directory)
+        assert cluster.read_info("maxmemory") == [100 << 20]
+        if "up" in lower_limit:
+            run("down")
+        run(*lower_limit, "--dir", cluster.directory)
+        assert cluster.read_info("maxmemory")[0] <= 10 << 20
+
+
+def test_scale_keeps_the_files_that_a_removed_node_has_set_aside(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 1, "--dir", tmp_path / "data")
+    (discarded := cluster.directory / str(cluster.port + 1) / "discarded").mkdir()
+    (discarded / "dump.rdb").write_bytes(b"lost writes")
+    assert "has set aside are kept in" in run("scale", "--replicas", 0, "--yes")
+    assert [path.read_bytes() for path in cluster.directory.glob("discarded-*/dump.rdb")] == [b"lost writes"]
+    run("down")
+    run("up", "--detach", "--dir", cluster.directory)
+    cluster.assert_complete()
+
+
 def test_restart_changes_the_minimum_of_replicas_together_with_the_mode(cluster, tmp_path):
     cluster.start("--shards", 1, "--replicas", 1, "--async", "--dir", tmp_path / "data", password="secret")
     for eligible, minimum in (("yes", 1), ("no", 0)):
