@@ -76,7 +76,7 @@ class AofDirectory:
         Raises: ManifestError if the manifest is invalid.
         """
         self._upgrade_legacy_file()
-        if self._is_outdated():
+        if self._is_described_by(self._outdated_marker):
             self._set_aside()
         if self.path.is_dir():
             remove_stale_temp_files(self.path)
@@ -230,18 +230,22 @@ class AofDirectory:
             return False
 
     def has_unsaved_writes(self) -> bool:
-        """Return whether an AOF, or the single file of Redis before 7, may have writes that the snapshot lacks."""
+        """Return whether an AOF, or the single file of Redis before 7, may have writes that the snapshot lacks.
+
+        Only a marker proves otherwise for an AOF directory, because a copy changes the times of its files.
+        """
         snapshot, legacy = (Path(self._config.dir, name) for name in (self._config.dbfilename, self._base_name))
         if self.manifest_path.exists():
-            return self.is_newer_than(snapshot) and not self._is_outdated()
+            return not (self._is_described_by(self._covered_marker) or self._is_described_by(self._outdated_marker))
         return legacy.is_file() and (not snapshot.exists() or legacy.stat().st_mtime_ns > snapshot.stat().st_mtime_ns)
 
     def mark_as_covered_by(self, snapshot: Path) -> None:
-        """Make `is_newer_than` false for the RDB file `snapshot`, which has all data of the AOF. Errors leave it true.
+        """Make `is_newer_than` and `has_unsaved_writes` false, because the RDB file `snapshot` has all data of the AOF.
 
-        File times are coarse, and the last write of a shutdown can follow its snapshot.
+        File times are coarse, and the last write of a shutdown can follow its snapshot. Errors leave both true.
         """
-        with suppress(OSError):
+        with suppress(OSError, ManifestError):
+            write_atomically(self._covered_marker, self._describe_files())
             status = snapshot.stat()
             later_ns = max(self._list_write_times_ns(), default=0) + 1000
             if later_ns > status.st_mtime_ns:
@@ -255,7 +259,7 @@ class AofDirectory:
         """
         with suppress(OSError, ManifestError):
             description = self._describe_files()
-            if not self._is_outdated():
+            if not self._is_described_by(self._outdated_marker):
                 write_atomically(self._outdated_marker, description)
 
     @property
@@ -263,16 +267,21 @@ class AofDirectory:
         """The path of the file that `mark_as_outdated` writes. Its name keeps it out of `_list_write_times_ns`."""
         return self.path / f"outdated.{self._base_name}"
 
+    @property
+    def _covered_marker(self) -> Path:
+        """The path of the file that `mark_as_covered_by` writes."""
+        return self.path / f"covered.{self._base_name}"
+
     def _describe_files(self) -> bytes:
         """Return the snapshot's name, and the name and size of each data file on disk. Raises: OSError or ManifestError."""
         entries = parse_manifest(self.manifest_path.read_bytes()).data_files
         sizes = [f"{entry.name} {self.file_path(entry).stat().st_size}" for entry in entries]
         return os.fsencode("\n".join([self._config.dbfilename, *sizes, ""]))
 
-    def _is_outdated(self) -> bool:
-        """Return whether the AOF is unchanged since `mark_as_outdated`, and there still is a snapshot."""
+    def _is_described_by(self, marker: Path) -> bool:
+        """Return whether the AOF is unchanged since `marker` was written, and there still is a snapshot."""
         try:
-            is_marked = self._outdated_marker.read_bytes() == self._describe_files()
+            is_marked = marker.read_bytes() == self._describe_files()
             return is_marked and (Path(self._config.dir) / self._config.dbfilename).is_file()
         except (OSError, ManifestError):
             return False

@@ -98,6 +98,18 @@ def test_start_that_forgets_appendonly_is_refused_beside_a_newer_aof(tmp_path, i
         _check_unused_aof(read_config(["--dir", str(tmp_path), *option]))
 
 
+def test_only_a_shutdown_and_no_file_time_shows_that_the_snapshot_has_all_of_the_aof(tmp_path):
+    server = start_with_old_value(tmp_path)
+    save(server, "SAVE")
+    server.run("SET", "k", "new")
+    os.utime(tmp_path / "dump.rdb", (2**32, 2**32))  # As a copy may.
+    with pytest.raises(StartError, match="Pass --appendonly yes"):
+        _check_unused_aof(read_config(["--dir", str(tmp_path)]))
+    server.run("SHUTDOWN", "SAVE")
+    os.utime(tmp_path / "dump.rdb", (1, 1))
+    _check_unused_aof(read_config(["--dir", str(tmp_path)]))
+
+
 def test_start_needs_no_option_beside_an_aof_that_is_outdated_or_in_use(tmp_path):
     server = start_with_old_value(tmp_path)
     with lock_aof(tmp_path / "appendonlydir", "appendonly.aof"):
