@@ -7,11 +7,12 @@ So a start without those needs the user's consent, like one without the primary'
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from hashslot.cluster.slots import bitmap_to_ranges, expand_ranges
 from hashslot.cluster.startup.saved_state import SavedState
+from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching import cluster_dir
@@ -25,12 +26,13 @@ from hashslot.node.settings.config import Config
 def check_files(directory: Path, children: Sequence[ChildNode], settings: Config, *, accepts_loss: bool) -> list[str]:
     """Check the AOFs of those `children` of the cluster in `directory` that are about to start. Return notices.
 
-    Raises: LaunchError if an asynchronous primary lacks data, unless the user `accepts_loss`.
+    Raises: LaunchError if an asynchronous primary or a whole shard lacks data, unless the user `accepts_loss`.
     """
     states = dict(cluster_dir.read_saved_states(directory))
     aofs = {child: _open_aof(child, settings) for child in children if child.directory in states}
     has_used_aofs = any(aof.manifest_path.exists() for aof in aofs.values())
     notices = []
+    damaged: dict[NodeId, tuple[SavedState, str]] = {}
     for child, aof in aofs.items():
         if child.is_left_running:
             continue
@@ -45,7 +47,9 @@ def check_files(directory: Path, children: Sequence[ChildNode], settings: Config
             damage = f"append-only file in {child.directory} is missing"
         else:
             continue
-        slots = _list_unprotected_slots(own, cluster_dir.choose_newest(list(states.values())))
+        damaged[cluster_dir.find_myself(own).id] = own, damage
+    for own, damage in damaged.values():
+        slots = _list_unprotected_slots(own, cluster_dir.choose_newest(list(states.values())), damaged)
         if slots and not accepts_loss:
             raise LaunchError(
                 f"The {damage}, and no other copy is known to have all acknowledged writes of {format_slots(slots)}. "
@@ -54,11 +58,15 @@ def check_files(directory: Path, children: Sequence[ChildNode], settings: Config
     return notices
 
 
-def _list_unprotected_slots(own: SavedState, newest: SavedState) -> list[int]:
-    """Return the slots of the node whose nodes.conf is `own`, according to the `newest` one, unless it is synchronous."""
+def _list_unprotected_slots(own: SavedState, newest: SavedState, damaged: Collection[NodeId]) -> list[int]:
+    """Return the slots of the node whose nodes.conf is `own`, according to the `newest` one.
+
+    Returns [] if it is synchronous and has a replica that is not among the `damaged` nodes.
+    """
     myself = cluster_dir.find_myself(own)
     records = own.sync.records if own.sync else ()
-    if any(record.shard == myself.shard_id and record.required for record in records):
+    is_synchronous = any(record.shard == myself.shard_id and record.required for record in records)
+    if is_synchronous and any(node.primary == myself.id and node.id not in damaged for node in newest.nodes):
         return []
     return [slot for node in newest.nodes if node.id == myself.id for slot in expand_ranges(bitmap_to_ranges(node.slots))]
 

@@ -323,6 +323,21 @@ def test_other_of_two_shards_shows_whether_the_replica_of_a_lost_primary_is_comp
         assert "not known to have all acknowledged writes" in service.up(status=2)
 
 
+@for_both_modes
+def test_start_that_is_refused_for_missing_files_succeeds_once_they_are_back(service, mode, tmp_path):
+    service.create("--shards", 1, "--replicas", 1, *mode)
+    service.down()
+    places = {path: tmp_path / f"moved-{path.parent.name}" for path in service.directory.glob("*/appendonlydir")}
+    for path, moved in places.items():
+        path.rename(moved)
+        (path.parent / "dump.rdb").unlink(missing_ok=True)
+    assert "Put the complete file back" in service.up(status=2)
+    for path, moved in places.items():
+        moved.rename(path)
+    service.up()
+    service.assert_complete(nodes=2)
+
+
 def test_node_that_cannot_start_fails_the_command_and_the_others_keep_running(service):
     service.create("--shards", 1, "--replicas", 1)
     service.kill(1)
