@@ -85,9 +85,15 @@ def begin_probation(core: ClusterCore, link: int, now_ms: int) -> None:
 
 
 def is_on_probation(core: ClusterCore, link: int, now_ms: int) -> bool:
-    """Return whether the replica on `link` has stalled too recently to join the in-sync set."""
+    """Return whether the replica on `link` has stalled too recently to join the in-sync set.
+
+    A shard that has had no write for a while takes it back, because it then delays nobody and may have to take over.
+    """
     probation = core.sync.probations.get(link)
-    return probation is not None and now_ms < probation.until_ms
+    if probation is None or now_ms >= probation.until_ms:
+        return False
+    idle_ms = core.sync.recent_offsets.count(core.data_end) * TICK_MS
+    return idle_ms < FIRST_PROBATION_MS
 
 
 def _advance_probes(core: ClusterCore) -> None:

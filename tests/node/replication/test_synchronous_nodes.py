@@ -93,6 +93,19 @@ def test_replica_that_is_slow_again_and_again_stays_out_until_it_keeps_up(shards
     shards.until(lambda: shards.has_member(ME), 30_000)
 
 
+def test_replica_on_probation_takes_over_once_its_shard_has_been_idle(shards):
+    for _ in range(4):
+        shards.until(lambda: shards.has_member(ME), 30_000)
+        shards.nodes[D].loop.suspend()
+        shards.pipeline(ME, f"INCR {KEY}")
+        shards.nodes[D].loop.resume()
+        shards.advance(100)
+    shards.advance(2500)
+    shards.kill(ME)
+    shards.until(lambda: shards.serves(D), 3 * TIMEOUT_MS)
+    assert shards.pipeline(D, f"GET {KEY}") == [b"5"]
+
+
 def test_idle_primary_runs_no_full_step_for_a_write_or_a_heartbeat(shards):
     before = [shards.nodes[node_id].node.cluster.routine for node_id in (ME, B, C, D)]
     for _ in range(20):
