@@ -36,8 +36,8 @@ def use_compiled_modules(names: Collection[str], library: str) -> None:
 @cache  # Python leaks the state of an extension module that is created again.
 def load_compiled_module(name: str, library: str) -> ModuleType:
     """Return the module `name` of the file `library`, even if its Python source has been imported already."""
-    if getattr(sys.modules.get(name), "__file__", None) == library:
-        return sys.modules[name]
+    if (imported := sys.modules.get(name)) is not None and imported.__file__ == library:
+        return imported
     loader = ExtensionFileLoader(name, library)
     module = module_from_spec(ModuleSpec(name, loader, origin=library))
     loader.exec_module(module)

@@ -798,11 +798,3 @@ class Replication(ReplicationFields):
             "repl_backlog_histlen": backlog.length + self._pending_bytes if backlog else 0,
         }
         return fields if self.synchronous is None else fields | self.synchronous.info()
-
-    def role(self) -> list[resp.Reply]:
-        """Return the reply to ROLE."""
-        if self.replica_side is not None:
-            return self.replica_side.role()
-        online = [replica for replica in self.primary_side.replicas.values() if replica.phase.value == "online"]
-        replicas = [[*(str(part).encode() for part in replica.address), b"%d" % replica.acked_offset] for replica in online]
-        return [b"master", self.offset, replicas]

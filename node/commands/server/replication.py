@@ -98,7 +98,12 @@ def _change_primary(ctx: Context, args: Args) -> Reply:
 )
 def role(ctx: Context, args: Args) -> Reply:
     """Handle ROLE: reply with this server's replication role, and its primary or its replicas."""
-    return ctx.node.replication.role()
+    replication = ctx.node.replication
+    if replication.replica_side is not None:
+        return replication.replica_side.role()
+    online = [replica for replica in replication.primary_side.replicas.values() if replica.phase.value == "online"]
+    replicas = [[*(str(part).encode() for part in replica.address), b"%d" % replica.acked_offset] for replica in online]
+    return [b"master", replication.offset, replicas]
 
 
 # Commands that replicas send ------------------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ def play(seed, *, native):
             offset = node.replication.offset - chance.choice([0, 37, 38, 100])
             log.append(chance.choice(replicas).execute("REPLCONF " + chance.choice(ACKS).format(offset)))
         served.run_pending()
-        log.append([each.take() for each in clients + replicas] + [node.replication.role()[1], {**node.reply_gate.on_disk}])
+        log.append([each.take() for each in clients + replicas] + [node.replication.offset, {**node.reply_gate.on_disk}])
     for each in [*clients, *replicas, controller]:
         each.close()
     served.run_pending()
