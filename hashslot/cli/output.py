@@ -68,6 +68,8 @@ def print_connect_hints(
         if config.appendonly and not any(child.is_left_running for child in setup.children):  # Those keep their settings.
             is_active = all(status.get("sync_state") == "active" for status in statuses.values() if status["slots"])
             click.echo(describe_promise(config, is_active=is_active))
+        if sum(bool(status["slots"]) for status in statuses.values()) < 3 and setup.manifest.replicas:
+            click.echo("Note: a replica replaces a failed primary by itself only with --shards 3 or more.")
     else:
         click.echo("Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else ""))
     if FALLBACK_REASON:

@@ -152,7 +152,7 @@ class ClusterBus:
     async def start(self) -> None:
         """Listen on the cluster bus port, write nodes.conf, and run the cluster state machine's periodic work once.
 
-        Raises: ListenError if the port is unavailable.
+        Raises: ListenError if the port is unavailable; OSError if nodes.conf cannot be written.
         """
         config = self._node.config
         hosts = config.bind
@@ -161,7 +161,10 @@ class ClusterBus:
             self._loop, hosts, port, lambda: self._transports.accept_node(self._accept), config.tcp_backlog, "cluster bus"
         )
         enforce_bus_protection(config, port)
-        self._persist(events.Persist())
+        try:
+            self._persist(events.Persist())
+        except OSError as error:  # Without a first save, there is no state that it could announce while it abstains.
+            raise OSError(f"Cannot write {self._nodes_conf.absolute()}, which a start needs: {error.strerror}") from None
         self._cluster.on_saved()
         self.tick()
 

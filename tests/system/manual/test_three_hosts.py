@@ -24,7 +24,7 @@ def test_cluster_on_three_hosts_survives_the_loss_of_one(tmp_path_factory):
         terminals[host].run_block(ShellBlock("", "sh", text))
 
     def connect():
-        return redis.RedisCluster(hosts.ip(1), 7000, password="secret", socket_timeout=1, socket_connect_timeout=1)
+        return redis.RedisCluster(hosts.ip(2), 7000, password="secret", socket_timeout=1, socket_connect_timeout=1)
 
     def serves_all_keys():
         try:
@@ -56,3 +56,8 @@ def test_cluster_on_three_hosts_survives_the_loss_of_one(tmp_path_factory):
         run(0, "host")
         terminals[1].run_block(ShellBlock("", "sh", f"hashslot cluster check {hosts.ip(0)}:7000  # after the sync\n"))
         assert serves_all_keys()
+
+        terminals[1].run_block(ShellBlock("", "sh", f"hashslot cluster failover {hosts.ip(0)}:7000 {hosts.ip(0)}:7000\n"))
+        hosts.partition([1])
+        terminals[1].close()
+        until(serves_all_keys, "serving without the host that had two primaries", 90, interval_s=0.5)
