@@ -63,7 +63,7 @@ def test_replica_that_was_paused_for_longer_than_its_validity_does_not_take_over
 
 
 def test_primary_that_restarts_after_a_failed_fsync_waits_for_the_other_copy(tmp_path):
-    with create_cluster(tmp_path, SYNC) as nodes:
+    with create_cluster(tmp_path, SYNC | {"appendfsync": "everysec"}) as nodes:
         primary, replica = find_roles(nodes)
         write(nodes, primary, "old")
         until(lambda: nodes.info(primary)["sync_replicas"] == 1, "at two copies")
@@ -133,11 +133,12 @@ def cut_power(cluster, directory):
 
 def test_up_serves_after_a_power_loss_or_else_says_how_to_accept_the_data(tmp_path):
     options = ("--dir", str(tmp_path / "cluster"), "--replicas", "1")
-    with UpProcess(*options, "--sync", nodes=2) as cluster, cluster.connect() as client:
+    with UpProcess(*options, "--appendfsync", "everysec", "--sync", nodes=2) as cluster, cluster.connect() as client:
         assert client.incr(KEY) == 1
         cut_power(cluster, tmp_path / "cluster")
     again = {"nodes": 2, "port": cluster.port}
-    with UpProcess(*options, "--appendfsync", "everysec", **again) as cluster, cluster.connect() as client:
+    with UpProcess(*options, **again) as cluster, cluster.connect() as client:
+        client.config_set("appendfsync", "everysec", target_nodes="all")
         assert client.incr(KEY) == 2
         cut_power(cluster, tmp_path / "cluster")
     with UpProcess(*options, wait=False, **again) as cluster:
@@ -146,10 +147,10 @@ def test_up_serves_after_a_power_loss_or_else_says_how_to_accept_the_data(tmp_pa
         with redis.RedisCluster("127.0.0.1", cluster.port) as client:
             assert client.incr(KEY) == 3
         assert cluster.finish() == 0
-    with UpProcess(*options, "--appendonly", "no", **again) as cluster:  # A clean stop has also saved a snapshot.
+    with UpProcess(*options, "--async", "--appendonly", "no", **again) as cluster:  # A clean stop has saved a snapshot.
         with redis.RedisCluster("127.0.0.1", cluster.port) as client:
             assert client.incr(KEY) == 4
-        assert "appendonly is no" in (tmp_path / "cluster" / str(cluster.port) / "node.log").read_text()
+        assert "Only snapshots are saved" in cluster.text()
 
 
 def test_primary_that_lost_its_files_is_replaced_by_its_in_sync_replica(tmp_path):
