@@ -138,7 +138,9 @@ def test_up_serves_after_a_power_loss_or_else_says_how_to_accept_the_data(tmp_pa
         cut_power(cluster, tmp_path / "cluster")
     again = {"nodes": 2, "port": cluster.port}
     with UpProcess(*options, **again) as cluster, cluster.connect() as client:
-        client.config_set("appendfsync", "everysec", target_nodes="all")
+        for port in (cluster.port, cluster.port + 1):
+            with redis.Redis(port=port) as node:
+                node.config_set("appendfsync", "everysec")
         assert client.incr(KEY) == 2
         cut_power(cluster, tmp_path / "cluster")
     with UpProcess(*options, wait=False, **again) as cluster:

@@ -126,7 +126,7 @@ def test_replica_that_joins_valkey_during_an_import_hides_the_imported_keys(tmp_
         for node in cluster.servers:
             node.client.config_set("cluster-node-timeout", 15_000)
         cluster.migrate(0, 1)
-        until(lambda: cluster.jobs(1) and cluster.jobs(1)[0][b"state"] == b"receiving-snapshot", "begun")
+        until(lambda: cluster.jobs(1) and cluster.jobs(1)[0][b"state"] == b"receiving-snapshot", "begun", interval_s=0)
         source.process.send_signal(signal.SIGSTOP)
         try:
             newcomer.client.execute_command("CLUSTER", "REPLICATE", cluster.ids[1])

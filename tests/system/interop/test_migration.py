@@ -238,7 +238,7 @@ def test_large_keys_stay_hidden_on_the_target_until_it_owns_them(ours: ThreePrim
         pipe.zadd(TAG + b"scores", {f"member{number}": number for number in range(at, at + 5000)})
     pipe.execute()
     ours.migrate(0, 1)
-    until(lambda: ours.jobs(1) and ours.jobs(1)[0][b"state"] == b"receiving-snapshot", "begun")
+    until(lambda: ours.jobs(1) and ours.jobs(1)[0][b"state"] == b"receiving-snapshot", "begun", interval_s=0)
     seen = {second.client.dbsize(), len(second.client.keys("*")), len(second.client.scan(0)[1])}
     assert seen == {0} and second.client.randomkey() is None
     with pytest.raises(redis.ResponseError, match="Slot export in progress"):
@@ -258,7 +258,7 @@ def test_large_keys_stay_hidden_on_the_target_until_it_owns_them(ours: ThreePrim
 def test_flushall_ends_a_migration(ours: ThreePrimaries) -> None:
     fill(ours.nodes[0], group_by_slot(find_migrating_keys(40_000)))
     ours.migrate(0, 1)
-    until(lambda: ours.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting")
+    until(lambda: ours.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting", interval_s=0)
     ours.nodes[0].client.flushall()
     assert ours.until_state(0, b"failed")[b"message"] == b"Data was flushed"
     ours.until_state(1, b"failed")
@@ -295,13 +295,13 @@ def test_either_side_dies_in_the_middle(tmp_path: Path) -> None:
         slots = group_by_slot(find_migrating_keys(40_000))
         fill(first, slots)
         cluster.migrate(0, 1)
-        until(lambda: cluster.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting")
+        until(lambda: cluster.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting", interval_s=0)
         second.kill()
         cluster.until_state(0, b"failed")
         assert count_wrong_keys(first.client, slots) == 0
         assert first.client.set(next(iter(slots.values()))[0], "new")
         cluster.migrate(0, 2)
-        until(lambda: cluster.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting")
+        until(lambda: cluster.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting", interval_s=0)
         first.kill()
         until(lambda: cluster.jobs(2)[0][b"state"] == b"failed", "cleaned up")
         assert b"Connection lost to source" in cluster.jobs(2)[0][b"message"]

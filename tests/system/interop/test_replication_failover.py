@@ -58,6 +58,7 @@ def test_failover_swaps_roles_without_losing_writes(kinds: tuple[str, str], tmp_
         follow(replica, primary)
         replica.until_in_sync()
         replica.until_caught_up(primary)
+        primary.until(lambda: primary.client.info("replication")["slave0"]["state"] == "online", "aware of its replica")
         assert state(primary) == "no-failover"
         writer = CounterWriter(primary)
         writer.start()
