@@ -179,7 +179,9 @@ def _choose_for_target(core: ClusterCore, request: SetSlotRequest, now_ms: int) 
         is_numbered = not any(replica.lacks_numbers for replica in myself.replicas)
     else:
         is_numbered = handovers.is_numbered_move(core, owner)
-        can_ask_owner = slot in core.slotmap.importing and not owner.is_failed and request.may_wait
+        # The FAIL flag outlasts a node's return, and the claims of a running owner could undo an override.
+        is_gone = owner.is_failed and now_ms - owner.acked_ping_ms > core.settings.node_timeout_ms
+        can_ask_owner = slot in core.slotmap.importing and not is_gone and request.may_wait
         if is_numbered and can_ask_owner:
             return Procedure.REQUEST
     if has_slot(core.handovers.pending_bits, slot):
