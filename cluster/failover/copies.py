@@ -8,7 +8,8 @@ So each history has a number, which is higher than those of the shard's earlier 
 the time. A promotion raises the epoch, and a restart the time. The primary puts the number into its stream before it serves,
 and every copy keeps it in memory and in its files (`node/replication/history.py`).
 
-Redis, Valkey and hashslot 0.6 have no such numbers. If one of two copies has none, only the offsets are compared.
+Redis, Valkey and hashslot 0.6 have no such numbers. If one of two copies has none, only the offsets are compared, unless it
+is empty.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ class Copy(Struct, frozen=True):
 
     def is_better_than(self, other: Copy) -> bool:
         """Return whether this copy has later writes than `other`."""
-        if self.history and other.history:
+        is_other_empty = not other.history and not other.offset  # A history can have data at the offset 0.
+        if self.history and (other.history or is_other_empty):
             return (self.history, self.offset) > (other.history, other.offset)
         return self.advertised_offset > other.advertised_offset
 
