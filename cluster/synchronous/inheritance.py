@@ -47,7 +47,7 @@ def _has_work(core: ClusterCore, inheritance: Inheritance) -> bool:
 def is_end_due(core: ClusterCore) -> bool:
     """Return whether this primary must now ask a majority to end the inheritance.
 
-    It must once the running nodes of its shard have joined. If none is running, or one is late, it waits for a reason.
+    It must once all nodes of its shard have joined. If one is not running, or is late, it waits for something to commit.
     """
     inheritance = core.sync.inheritance
     if inheritance is None:
@@ -57,7 +57,7 @@ def is_end_due(core: ClusterCore) -> bool:
     joined = sum(member.sync is not None and member.sync.held >= core.sync.won for member in running)
     if joined < len(running) and joined != core.settings.target_sync_replicas:
         return inheritance.waited_ms > JOIN_WAIT_MS
-    return bool(running) or not peers or _has_work(core, inheritance)
+    return len(running) == len(peers) or _has_work(core, inheritance)
 
 
 def _may_join(member: Member) -> bool:
