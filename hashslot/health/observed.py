@@ -353,9 +353,16 @@ class ObservedCluster(Struct, frozen=True, dict=True):
     def is_outsider(self, member: ObservedNode) -> bool:
         """Return whether `member` answers, but none of the other nodes that answer knows it.
 
-        A node without its own nodes.conf is no witness, because it knows only the members that were planned.
+        A node without its own nodes.conf is no witness, because it knows only the members that were planned. Nor is an
+        outdated one that `member` does not know either.
         """
-        witnesses = [other for other in self.reachable_nodes if other.wait_reason is not Reason.INQUIRING]
+        known = member.view.nodes if member.view else {}
+        witnesses = [
+            other
+            for other in self.reachable_nodes
+            if other.wait_reason is not Reason.INQUIRING
+            and (other.id in known or other.current_epoch >= member.current_epoch)
+        ]
         views = [other.view for other in witnesses if other.view and other.id != member.id]
         return member.is_reachable and bool(views) and not any(member.id in view.nodes for view in views)
 

@@ -96,6 +96,8 @@ class OperatorRun:
                     world.actors.sleep(2 + 2 * world.node_timeout_s)
                 if self._follower.check(host)["ok"]:
                     raise Finding("healthy outsider", f"No other node knew {host.name}, but `check` passes through it.")
+                if self._deployment.damaged:  # The nodes that knew it may have lost their files, so it is as if forgotten.
+                    self._deployment.on_forgotten(host)
                 self._deployment.retire(host)
                 world.actors.sleep(0.1)
         self._deployment.forgotten.clear()
