@@ -71,6 +71,8 @@ class UncommittedWrites:
         The writes of the requests that have run must be in the stream.
         """
         committed = self.update()
+        if slot == ANY_SLOT and self._once_committed > self._limits[_COMMITTED] and not self._replication.is_replica:
+            return True  # A successor may have later writes, and no redirect or CLUSTERDOWN stops a request without keys.
         return self._everything_written > committed or self._written.get(slot, 0) > committed
 
     def update(self) -> int:

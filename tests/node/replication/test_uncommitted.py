@@ -188,6 +188,11 @@ def test_slot_is_readable_once_its_own_write_is_committed(served):
     assert [read(served, f"GET {key}") for key in "ab"] == [b"$3\r\none\r\n", b""]
 
 
+def test_primary_that_has_lost_its_lease_holds_reads_without_keys(served):
+    commit(served, 0)
+    assert [read(served, request) for request in ("GET a", "KEYS *")] == [b"$3\r\nold\r\n", b""]
+
+
 def test_uncommitted_ping_of_the_stream_holds_no_read(served):
     served.node.replication.feed(0, [b"PING"])
     served.node.replication.feed(0, [b"REPLCONF", b"GETACK", b"*"])
