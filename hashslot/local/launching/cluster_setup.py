@@ -222,7 +222,8 @@ class ClusterSetup:
         has_aofs = self.is_persistent and (settings.appendonly or self.required_storage)
         if not has_aofs:
             return []
-        return check_files(self.directory, self.children, settings, accepts_loss=self.requested.accept_data_loss)
+        own_ports = {member["port"] for member in self.manifest.members}
+        return check_files(self.directory, self.children, own_ports, settings, accepts_loss=self.requested.accept_data_loss)
 
     def _warn_of_other_listeners(self) -> list[str]:
         """Return a warning for each node that is about to start on a port that another program uses on another address."""

@@ -23,8 +23,12 @@ from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import Config
 
 
-def check_files(directory: Path, children: Sequence[ChildNode], settings: Config, *, accepts_loss: bool) -> list[str]:
+def check_files(
+    directory: Path, children: Sequence[ChildNode], own_ports: Collection[int], settings: Config, *, accepts_loss: bool
+) -> list[str]:
     """Check the AOFs of those `children` of the cluster in `directory` that are about to start. Return notices.
+
+    `own_ports` are those of the nodes that have run with the cluster's options before. The user has started the others.
 
     Raises: LaunchError if an asynchronous primary or a whole shard lacks data, unless the user `accepts_loss`.
     """
@@ -43,7 +47,7 @@ def check_files(directory: Path, children: Sequence[ChildNode], settings: Config
                 f"Note: the {damage}, so another node of its shard prevails if that has more data. The files that this "
                 f"replaces are kept in {child.directory / 'discarded'}. To undo writes, shorten the files of all its nodes."
             )
-        elif _has_lost_aof(child, aof, own, settings, has_used_aofs=has_used_aofs):
+        elif _has_lost_aof(child, aof, own, settings, has_used_aofs=has_used_aofs and child.address.port in own_ports):
             damage = f"append-only file in {child.directory} is missing"
         else:
             continue
