@@ -26,6 +26,7 @@ from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.node_options import group_options
 from hashslot.local.supervisor import STOP_TIMEOUT_S, is_process_running
+from hashslot.node.base.files import write_atomically
 from hashslot.node.runtime import kept_settings
 
 _POLL_S = 0.02
@@ -40,6 +41,8 @@ class NodeRestart:
         self._cluster, self._node, self._child = cluster, node, child
         self._previous_options = previous_options
         self._previous_endpoint: HostPort | None = None
+        self._kept_path = child.directory / kept_settings.FILE_NAME
+        self._kept_settings = self._kept_path.read_bytes() if self._kept_path.exists() else b""
 
     def stop(self, connection: AdminConnection) -> None:
         """Shut the node down through `connection`, and have the launcher start it again.
@@ -51,7 +54,7 @@ class NodeRestart:
         has_aof = build_node_config(cluster.setup, child).appendonly
         if has_aof and not is_aof_on(connection):  # CONFIG SET has turned it off, or it has crashed during the switch.
             turn_aof_on(connection, child)
-        (child.directory / kept_settings.FILE_NAME).unlink(missing_ok=True)  # The user has named each that differs.
+        self._kept_path.unlink(missing_ok=True)  # The user has named each that differs.
         pid = cluster.launcher.send_order("restart", child)[child.name]
         try:
             with suppress(NodeUnreachable):  # The node closes the connection when it exits. A large save may take longer.
@@ -59,6 +62,7 @@ class NodeRestart:
             self._wait_for_exit(connection, pid)
         except AdminError:
             cluster.setup.set_node_options(self._previous_options)
+            self._restore_kept_settings()
             cluster.launcher.send_order("ready", child)
             raise
 
@@ -100,10 +104,17 @@ class NodeRestart:
         try:
             if child.pid:
                 self._stop_unusable_node(keeps_data=settings.appendonly or bool(settings.save))
+            self._restore_kept_settings()
             self._start_and_wait()
         except (LaunchError, AdminError) as error:
             raise LaunchError(f"{failure} It has not returned with its previous settings either: {error}") from None
         self._finish()
+
+    def _restore_kept_settings(self) -> None:
+        """Let the node's next start apply the changes of CONFIG SET that it had kept before this restart."""
+        if self._kept_settings:
+            with suppress(OSError):  # The restart may have failed because of a full disk.
+                write_atomically(self._kept_path, self._kept_settings)
 
     def _stop_unusable_node(self, *, keeps_data: bool) -> None:
         """Stop the node, by a signal if it rejects the tools. Unless it `keeps_data`, it then saves nothing.

@@ -29,6 +29,15 @@ from hashslot.node.base.logs import log
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from hashslot.node.settings.config import Config
 
+_CHECKSUM_BYTES = 8
+
+
+def _identify_snapshot(path: Path) -> bytes:
+    """Return a line with the size and the checksum of the RDB file at `path`. Raises: OSError."""
+    with path.open("rb") as file:
+        position = file.seek(-_CHECKSUM_BYTES, os.SEEK_END)
+        return f"{position + _CHECKSUM_BYTES} {file.read().hex()}\n".encode()
+
 
 class AofDirectory:
     """The AOF directory of one node. Methods that touch the disk may raise OSError."""
@@ -76,7 +85,7 @@ class AofDirectory:
         Raises: ManifestError if the manifest is invalid.
         """
         self._upgrade_legacy_file()
-        if self._is_described_by(self._outdated_marker):
+        if self._is_outdated():
             self._set_aside()
         if self.path.is_dir():
             remove_stale_temp_files(self.path)
@@ -236,7 +245,7 @@ class AofDirectory:
         """
         snapshot, legacy = (Path(self._config.dir, name) for name in (self._config.dbfilename, self._base_name))
         if self.manifest_path.exists():
-            return not (self._is_described_by(self._covered_marker) or self._is_described_by(self._outdated_marker))
+            return not (self._is_covered_by(snapshot) or self._is_outdated())
         return legacy.is_file() and (not snapshot.exists() or legacy.stat().st_mtime_ns > snapshot.stat().st_mtime_ns)
 
     def mark_as_covered_by(self, snapshot: Path) -> None:
@@ -245,7 +254,7 @@ class AofDirectory:
         File times are coarse, and the last write of a shutdown can follow its snapshot. Errors leave both true.
         """
         with suppress(OSError, ManifestError):
-            write_atomically(self._covered_marker, self._describe_files())
+            write_atomically(self._covered_marker, self._describe_files() + _identify_snapshot(snapshot))
             status = snapshot.stat()
             later_ns = max(self._list_write_times_ns(), default=0) + 1000
             if later_ns > status.st_mtime_ns:
@@ -259,7 +268,7 @@ class AofDirectory:
         """
         with suppress(OSError, ManifestError):
             description = self._describe_files()
-            if not self._is_described_by(self._outdated_marker):
+            if not self._is_outdated():
                 write_atomically(self._outdated_marker, description)
 
     @property
@@ -278,10 +287,17 @@ class AofDirectory:
         sizes = [f"{entry.name} {self.file_path(entry).stat().st_size}" for entry in entries]
         return os.fsencode("\n".join([self._config.dbfilename, *sizes, ""]))
 
-    def _is_described_by(self, marker: Path) -> bool:
-        """Return whether the AOF is unchanged since `marker` was written, and there still is a snapshot."""
+    def _is_covered_by(self, snapshot: Path) -> bool:
+        """Return whether the AOF and the RDB file `snapshot` are unchanged since `mark_as_covered_by`."""
         try:
-            is_marked = marker.read_bytes() == self._describe_files()
+            return self._covered_marker.read_bytes() == self._describe_files() + _identify_snapshot(snapshot)
+        except (OSError, ManifestError):
+            return False
+
+    def _is_outdated(self) -> bool:
+        """Return whether the AOF is unchanged since `mark_as_outdated`, and there still is a snapshot."""
+        try:
+            is_marked = self._outdated_marker.read_bytes() == self._describe_files()
             return is_marked and (Path(self._config.dir) / self._config.dbfilename).is_file()
         except (OSError, ManifestError):
             return False

@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from pathlib import Path
 
 from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.ids import NodeId
@@ -20,6 +21,8 @@ from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.readiness import ReadinessCheck, require_admission
 from hashslot.local.probe import StatusProbe
+from hashslot.node.base.files import write_atomically
+from hashslot.node.runtime import kept_settings
 
 READY_TIMEOUT_S = 30.0
 _EXTRA_NODE_TIMEOUTS = 3
@@ -161,10 +164,14 @@ class ClusterStartup:
     def _start_empty(self, child: ChildNode, state: SavedState, role: str) -> None:
         """Start the node `child`, whose directory was lost, without data and with `state` as its nodes.conf.
 
-        `role` describes the node's role in the message to the user.
+        `role` describes the node's role in the message to the user. A replica gets its primary's eviction settings.
         """
+        primary_id = next(node.primary for node in state.nodes if node.id == child.id)
+        kept = [other.directory / kept_settings.FILE_NAME for other in self._setup.children if other.id == primary_id]
         try:
             cluster_dir.write_nodes_conf(child.directory, state, NodeId(child.id))
+            for path in filter(Path.exists, kept):
+                write_atomically(child.directory / path.name, path.read_bytes())
         except OSError as error:
             raise LaunchError(f"Cannot create {child.directory}: {error.strerror}.") from error
         self._report(f"{child.directory} was missing, so its node starts without data, {role}.")

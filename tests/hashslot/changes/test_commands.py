@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 
@@ -204,6 +205,17 @@ def test_raised_maxmemory_outlasts_a_stop_until_the_user_chooses_another_limit(c
             run("down")
         run(*lower_limit, "--dir", cluster.directory)
         assert cluster.read_info("maxmemory")[0] <= 10 << 20
+
+
+def test_raised_maxmemory_outlasts_a_rollback_and_a_lost_directory(cluster, tmp_path):
+    cluster.start("--shards", 1, "--replicas", 1, "--maxmemory", "10mb", "--dir", tmp_path / "data")
+    run("cluster", "call", cluster.port, "CONFIG", "SET", "maxmemory", "100mb")
+    run("restart", "--maxmemory", "100mb", "--logfile", tmp_path / "missing" / "node.log", "--yes", status=1)
+    assert cluster.read_info("maxmemory") == [100 << 20] * 2
+    run("down")
+    shutil.rmtree(cluster.directory / str(cluster.port + 1))
+    run("up", "--detach", "--dir", cluster.directory)
+    assert cluster.read_info("maxmemory") == [100 << 20] * 2
 
 
 def test_scale_keeps_the_files_that_a_removed_node_has_set_aside(cluster, tmp_path):

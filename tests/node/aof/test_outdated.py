@@ -103,11 +103,15 @@ def test_only_a_shutdown_and_no_file_time_shows_that_the_snapshot_has_all_of_the
     save(server, "SAVE")
     server.run("SET", "k", "new")
     os.utime(tmp_path / "dump.rdb", (2**32, 2**32))  # As a copy may.
+    older = (tmp_path / "dump.rdb").read_bytes()
     with pytest.raises(StartError, match="Pass --appendonly yes"):
         _check_unused_aof(read_config(["--dir", str(tmp_path)]))
     server.run("SHUTDOWN", "SAVE")
     os.utime(tmp_path / "dump.rdb", (1, 1))
     _check_unused_aof(read_config(["--dir", str(tmp_path)]))
+    (tmp_path / "dump.rdb").write_bytes(older)
+    with pytest.raises(StartError, match="Pass --appendonly yes"):
+        _check_unused_aof(read_config(["--dir", str(tmp_path)]))
 
 
 def test_start_needs_no_option_beside_an_aof_that_is_outdated_or_in_use(tmp_path):

@@ -189,6 +189,7 @@ def test_slot_is_readable_once_its_own_write_is_committed(served):
 
 
 def test_primary_that_has_lost_its_lease_holds_reads_without_keys(served):
+    served.node.replication.uncommitted.before_commit(0)
     commit(served, 0)
     assert [read(served, request) for request in ("GET a", "KEYS *")] == [b"$3\r\nold\r\n", b""]
 
