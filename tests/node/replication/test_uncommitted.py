@@ -188,12 +188,6 @@ def test_slot_is_readable_once_its_own_write_is_committed(served):
     assert [read(served, f"GET {key}") for key in "ab"] == [b"$3\r\none\r\n", b""]
 
 
-def test_primary_that_has_lost_its_lease_holds_reads_without_keys(served):
-    served.node.replication.uncommitted.before_commit(0)
-    commit(served, 0)
-    assert [read(served, request) for request in ("GET a", "KEYS *")] == [b"$3\r\nold\r\n", b""]
-
-
 def test_uncommitted_ping_of_the_stream_holds_no_read(served):
     served.node.replication.feed(0, [b"PING"])
     served.node.replication.feed(0, [b"REPLCONF", b"GETACK", b"*"])
@@ -415,6 +409,7 @@ def test_primary_without_a_majority_serves_committed_data_if_reads_are_allowed(w
     world.until(lambda: not world.nodes[ME].node.cluster.ok)
     assert ask(world, ME, "GET {b}old") == b"old"
     assert is_alone or world.pipeline(ME, "GET {f}new")[0].startswith("-TRYAGAIN")
+    assert world.pipeline(ME, "KEYS *")[0].startswith("-TRYAGAIN")
 
 
 @pytest.mark.parametrize("failing", ["write", "sync"])
