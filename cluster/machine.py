@@ -624,14 +624,17 @@ class ClusterMachine(ClusterCore):
             self.sync.served_epoch = status.won
         challenges.check_primary_offset(self, sender, header, now_ms)
 
-    def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId) -> None:
-        """Choose which node to replicate if `primary` is this replica's primary and has moved to the shard `shard_id`.
+    def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId, now_ms: int) -> None:
+        """Keep this node and the slots of its shard in place if `primary` has moved to the shard `shard_id`.
 
-        Called before `shard_id` is recorded for `primary` and its replicas, which would move this replica along unnoticed.
+        Called before `shard_id` is recorded for `primary` and its replicas, which would move them along unnoticed.
         """
-        has_changed = primary is self.myself.primary and primary.shard_id not in (None, shard_id)
-        if has_changed and header.message_flags & MessageFlag.HASHSLOT:  # Redis can change a shard's ID in an upgrade.
+        former_shard = primary.shard_id
+        if former_shard is None or former_shard == shard_id:
+            return
+        if header.message_flags & MessageFlag.HASHSLOT:  # Redis can change a shard's ID in an upgrade.
             roles.on_primary_changed_shard(self, primary, shard_id)
+            handovers.return_slots(self, primary, former_shard, now_ms)
 
     def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
         """Update this node's current epoch and the recorded replication offset of `sender` from a trusted `header`.

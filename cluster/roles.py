@@ -105,11 +105,15 @@ def has_left_shard(core: ClusterCore, shard: str | None) -> bool:
 
 
 def on_primary_changed_shard(core: ClusterCore, primary: Member, shard_id: ShardId) -> None:
-    """Choose which node this replica replicates, now that its `primary` has turned out to lead the shard `shard_id`.
+    """Record that `primary` has turned out to lead the shard `shard_id`.
 
-    The replica switches to the primary of its own shard, where its data and sync epochs count. If it knows no such primary,
-    or has no data of its shard, it follows `primary` into the new shard.
+    If this node is its replica, it switches to the primary of its own shard, where its data and sync epochs count. If it
+    knows no such primary, or has no data of its shard, it follows `primary` into the new shard.
     """
+    if primary is not core.myself.primary:
+        set_shard(primary, shard_id)
+        core.outbox.mark_changed(update_state=False)
+        return
     own_shard = core.shard_name
     primary.shard_id = shard_id
     own_primary = core.find_shard_primary(own_shard)

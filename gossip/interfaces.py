@@ -28,7 +28,7 @@ class ClusterLayer(Protocol):
     def build_sync_status(self, receiver: Member) -> SyncStatus | None:
         """Return this node's synchronous replication status for a ping to `receiver`, or None if the ping needs none."""
 
-    def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId) -> None:
+    def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId, now_ms: int) -> None:
         """Handle the `shard_id` in a trusted ping of `primary`, before it is recorded for that node and its replicas."""
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:

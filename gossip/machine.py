@@ -347,7 +347,7 @@ class Gossip(GossipCore):
         sender.copy = message.extensions.copy
         if header.primary is None and message.extensions.shard_id is not None:
             # Its shard decides whether its claim is a failover, and handover records may name it.
-            self.cluster.on_verified_shard(sender, header, message.extensions.shard_id)
+            self.cluster.on_verified_shard(sender, header, message.extensions.shard_id, now_ms)
             gossip_section.update_shard_id(self, sender, message.extensions.shard_id)
         if message.extensions.sync is not None:
             self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)

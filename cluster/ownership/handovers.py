@@ -520,6 +520,13 @@ def _give_to_shard(core: ClusterCore, bits: int, shard: str, now_ms: int, *, has
         _on_slots_received(core, gained, now_ms)
 
 
+def return_slots(core: ClusterCore, primary: Member, former_shard: str, now_ms: int) -> None:
+    """Take back from `primary` the slots that it was assigned only as the leader of `former_shard`, which it has left."""
+    received = records_to_bits(record for record in core.handovers.table.records if record.shard == former_shard)
+    if bits := received & core.slotmap.unclaimed_bits(primary.id):
+        _give_to_shard(core, bits, former_shard, now_ms, has_grant=False)
+
+
 def _on_slots_received(core: ClusterCore, bits: int, now_ms: int) -> None:
     """Schedule the announcement that the slots in the bitmask `bits` have been handed over to this primary.
 

@@ -9,10 +9,12 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.ownership import transfers
 from hashslot.cluster.ownership.setslot import SlotAction
+from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.handover_status import Record
 from tests.support.fakes.setslot import run_setslot
 from tests.system.simulation.fault_nodes import SLOTS
+from tests.system.simulation.fault_reshards import hand_over
 from tests.system.simulation.shards import LONG_MS, TIMEOUT_MS, Shard, move_slots, serves
 
 MODES = pytest.mark.parametrize("is_synchronous", [False, True])
@@ -172,6 +174,27 @@ def test_replica_returns_to_its_shard_if_its_supposed_primary_leads_another(is_s
     shard.world.run(2 * TIMEOUT_MS)
     assert shard.replica.following[0] == shard.primary.id and cluster.shard_name == shard.primary.cluster.shard_name
     assert shard.write(shard.primary, TIMEOUT_MS) and shard.has_all_acknowledged(shard.replica)
+
+
+@MODES
+def test_primary_of_a_new_shard_is_not_left_with_a_slot_that_was_handed_to_its_former_one(is_synchronous: bool) -> None:
+    shard = Shard(replicas=2, sync_eligible=is_synchronous)
+    world, source = shard.world, shard.primary
+    moving = shard.list_replicas()[0][0]
+    other = next(host for host in world.hosts if host.id == moving.following[0])
+    leave_shard(moving)
+    world.run(TIMEOUT_MS)
+    world.network.partition({source.name}, {moving.name})
+    moving.apply_effects(moving.cluster.operations.replicate(other.id, False, moving.now_ms))
+    slot = max(set(bits_to_slots(source.cluster.slotmap.bits(source.id))) - set(SLOTS))
+    assert hand_over(source, moving, 1 << slot)
+    world.run_until(lambda: source.cluster.slotmap.owner_of(slot) == moving.id, LONG_MS)
+    world.run(TIMEOUT_MS)
+    leave_shard(moving)
+    world.network.heal()
+    world.run_until(lambda: source.cluster.slotmap.owner_of(slot) is None, LONG_MS)
+    source.apply_effects(source.cluster.operations.add_slots([slot], source.now_ms))  # As `fix` does.
+    world.run_until(world.has_converged, LONG_MS)
 
 
 @MODES
