@@ -25,7 +25,7 @@ WRITES = {1: 3000, 50: 30_000}
 """The number of writes per round, by the number of clients."""
 _ALWAYS = (*COMPOSE_OPTIONS, "--appendfsync", "always")
 _SETTINGS = {"no AOF": (), "`appendfsync always`": _ALWAYS}
-"""The second is docker-compose.yml with HASHSLOT_SYNC=yes."""
+"""The second is that of docker-compose.yml."""
 _DURABLE_LOADS = {"1 client": (1, 1, 0.8), "50 clients": (50, 1, 0.5), "50 clients, pipelines of 16": (50, 16, 0.5)}
 """The clients, the SETs per pipeline, and the target for the ratio of the elapsed time."""
 _SLOW_DISK = ", fsyncs of 10 ms"
