@@ -61,8 +61,8 @@ def read_config(arguments: Sequence[str]) -> Config:
     loader = ConfigLoader(config, REDIS_VERSION, lambda name: _find_command(name.encode()) is not None, _validate_user)
     load_command_line(arguments, config, loader, STDIN)
     config.given_names = defaults_loader.loaded_names | loader.loaded_names
-    if config.sync_eligible and config.appendonly and "appendfsync" not in config.given_names:
-        config.load("appendfsync", ["always"])  # Otherwise its shard would wait for an operator after a reboot.
+    if config.needs_durable_default:
+        config.load("appendfsync", ["always"])
     if config.target:
         from hashslot.node.settings.target_file import TargetError, apply_target
 

@@ -71,7 +71,7 @@ class Config(
         self.included_settings: set[str] = set()
         """The names of the settings that an included file has a line for."""
         self.given_names: set[str] = set()
-        """The names of the settings that the node's files or command line have set, even if to their defaults."""
+        """The names of the settings that the node's files, command line or CONFIG SET have set, even to their defaults."""
         self.included_users: set[str] = set()
         self.has_relative_options = False
         """Whether the command line has a relative `dir` or `include`, whose meaning depends on the file's `dir`."""
@@ -141,10 +141,18 @@ class Config(
         except ConfigError:
             self.__dict__.update(old_values)
             raise
+        self.given_names.update(setting.name for _, setting, _ in resolved)
         changed = [attribute for attribute, old in old_values.items() if self.__dict__[attribute] != old]
         for attributes, callback in self._callbacks:
             if not attributes.isdisjoint(changed):
                 callback()
+        if self.needs_durable_default:
+            self.set_many({"appendfsync": "always"})
+
+    @property
+    def needs_durable_default(self) -> bool:
+        """Whether `appendfsync` must become `always`, without which a synchronous shard needs an operator after a reboot."""
+        return self.sync_eligible and self.appendonly and "appendfsync" not in self.given_names
 
     def _resolve_names(self, pairs: Sequence[tuple[str, str]], local: bool) -> list[tuple[str, AnySetting, str]]:
         """Look up the name in each (name, value) pair and return (lower-case name, setting, value) triples.

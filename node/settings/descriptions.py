@@ -32,8 +32,7 @@ SUPPORTED = {
     "appendfilename": "Prefix of the names of the AOF's files.",
     "appendfsync": (
         "When the AOF is fsynced. `always`: before a write is acknowledged. `everysec`: within two seconds. `no`: when "
-        "the operating system decides. A node that starts with `sync-eligible yes` and `appendonly yes` defaults to "
-        "`always`."
+        "the operating system decides. With `sync-eligible yes` and `appendonly yes`, the default is `always`."
     ),
     "appendonly": "Log every write to the append-only file (AOF), which is loaded at the next start.",
     "auto-aof-rewrite-min-size": "Minimum size of the AOF for an automatic rewrite.",

@@ -27,6 +27,19 @@ def test_set_many_changes_nothing_if_one_value_is_invalid() -> None:
     assert (config.timeout, config.maxmemory, config.hz) == (0, 0, 10)
 
 
+@pytest.mark.parametrize("names", [("appendonly", "sync-eligible"), ("sync-eligible", "appendonly")])
+def test_running_node_that_becomes_synchronous_with_an_aof_gets_always_unless_it_has_chosen(names) -> None:
+    config, chosen = Config(), Config()
+    chosen.set_many({"appendfsync": "everysec"})
+    received = []
+    config.on_change("appendfsync", received.append)
+    for name in names:
+        assert config.appendfsync == "everysec"
+        config.set_many({name: "yes"})
+        chosen.set_many({name: "yes"})
+    assert (config.appendfsync, received, chosen.appendfsync) == ("always", ["always"], "everysec")
+
+
 def test_listeners_are_called_only_for_changed_values() -> None:
     config = Config()
     received: list[object] = []
