@@ -72,6 +72,8 @@ class ClusterCore:
     """This node has been restored as a replica, and starts replicating at its next tick."""
     catalog_stamp: Stamp | None = None
     """See `SavedState.catalog_stamp`."""
+    requires_bus_login = False
+    """See `SavedState.requires_bus_login`."""
     custody = KeyCustody()
     """See `SavedState.custody`."""
     data_history: int = 0

@@ -389,6 +389,10 @@ class ClusterMachine(ClusterCore):
         """Record, for the next save of nodes.conf, which keys this node must save before it drops them."""
         self.custody = custody
 
+    def set_bus_login(self, is_required: bool) -> None:
+        """Record, for the next save of nodes.conf, whether bus links must log in."""
+        self.requires_bus_login = is_required
+
     def announce_state(self, now_ms: int) -> list[Effect]:
         """Send this node's state to all members now, instead of with the next pings. Return the effects."""
         effects = self.set_offset(self.stream_end, now_ms)

@@ -91,7 +91,7 @@ def build_saved_state(
     """
     nodes = tuple(_build_saved_node(node, myself, client_address) for node in planned)
     epoch = max(node.config_epoch for node in planned)
-    return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes)
+    return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes, requires_bus_login=True)
 
 
 def _build_saved_node(node: PlannedNode, myself: NodeId, client_address: ClientAddress) -> SavedNode:

@@ -1,4 +1,4 @@
-"""Decide which bus messages to trust. The bus has no authentication, and any client can learn every node ID and epoch.
+"""Decide which bus messages to trust. Without a password, any peer can connect, and any client can learn every node ID.
 
 An inbound connection proves nothing: its peer can use any node ID, and nodes on one host share an address. An outbound
 connection to a member's bus port does lead to that member. So:
@@ -22,8 +22,8 @@ connection to a member's bus port does lead to that member. So:
   link: the first inbound link that named it and has not fallen silent. So no probe may lead to a member's current bus
   address: the member could take it for the established link, and discard what is published on the real one.
 
-One risk remains: a process that can listen on a port can join with MEET, or impersonate a dead member. Only a private
-network or TLS with client certificates prevents that.
+One risk remains: a process that can listen on a port can join with MEET, or impersonate a dead member. Only a password
+(`login.py`), a private network or TLS with client certificates prevents that.
 """
 
 from __future__ import annotations

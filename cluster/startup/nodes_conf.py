@@ -46,6 +46,7 @@ _SYNC = "sync"
 _CATALOG = "catalog"
 _DISPOSABLE = "disposable"
 _ORPHANED = "orphanedShard"
+_BUS_LOGIN = "busLogin"
 _INHERITED = "inheritedEpochs"
 _HEIR = "heir"
 _LEASE = "leaseMs"
@@ -113,6 +114,7 @@ def _format_extra_vars(state: SavedState) -> str:
         _CATALOG: [":".join(map(str, state.catalog_stamp or ()))],
         _DISPOSABLE: [_format_ranges(bits_to_ranges(state.custody.disposable))],
         _ORPHANED: [state.custody.orphaned_shard],
+        _BUS_LOGIN: ["1"] if state.requires_bus_login else [],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
@@ -239,6 +241,7 @@ class _ParsedNodesConf(Struct):
     storage: str = ""
     catalog_stamp: Stamp | None = None
     custody: KeyCustody = field(default_factory=KeyCustody)
+    requires_bus_login: bool = False
 
 
 def parse_nodes_conf(data: bytes) -> SavedState:
@@ -285,6 +288,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         storage=parsed.storage,
         catalog_stamp=parsed.catalog_stamp,
         custody=parsed.custody,
+        requires_bus_login=parsed.requires_bus_login,
     )
 
 
@@ -337,6 +341,7 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         for name in (_DISPOSABLE, _UNCLAIMED, _HINTED)
     )
     parsed.custody = KeyCustody(disposable, _parse_id(values[_ORPHANED], _ORPHANED) if _ORPHANED in values else "")
+    parsed.requires_bus_login = _BUS_LOGIN in values
     parsed.handovers, parsed.pending = (_parse_records(values.get(name, "")) for name in (_HANDOVERS, _PENDING))
     imports = [text for name in (_IMPORTS, _OLD_IMPORTS) if name in values for text in values[name].split(";")]
     parsed.imports = tuple(map(_parse_grant, imports))

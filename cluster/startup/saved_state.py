@@ -95,3 +95,5 @@ class SavedState(Struct, frozen=True):
     """Unfinished imports whose keys this node has received, as the target or as its replica."""
     custody: KeyCustody = field(default_factory=KeyCustody)
     """Which of the node's keys it must save before it drops them."""
+    requires_bus_login: bool = False
+    """Whether all members can log in on the bus, so that a node with a password admits no link that does not."""

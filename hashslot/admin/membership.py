@@ -119,8 +119,10 @@ def check_peer_login(cluster: RemoteCluster, new: ObservedNode, *, allow_weaker:
 def require_compatible_servers(joining: Collection[ObservedNode], members: Collection[ObservedNode] = ()) -> None:
     """Check that the nodes `joining` can share a cluster with each other and with its `members`.
 
-    Raises: AdminError if that would bring Redis and Valkey together, both in version 8 or later.
+    Raises: AdminError if that would bring Redis and Valkey together, both in version 8 or later, or if one of the
+        nodes cannot log in on the bus and another requires that.
     """
+    _require_bus_login_support([*members, *joining])
     for new in filter(_get_conflicting_family, joining):
         for other in (*members, *joining):
             if _get_conflicting_family(other) not in ("", _get_conflicting_family(new)):
@@ -129,6 +131,18 @@ def require_compatible_servers(joining: Collection[ObservedNode], members: Colle
                     "field of Redis 8's pings for an address, and would send clients there. To change between them, "
                     "first replace all nodes with hashslot nodes"
                 )
+
+
+def _require_bus_login_support(nodes: Collection[ObservedNode]) -> None:
+    """Raise AdminError if some of `nodes` require bus links to log in, and another is a server that cannot."""
+    requiring = [node for node in nodes if node.bus_login is not None and node.bus_login.is_required]
+    unable = next((node for node in nodes if node.is_reachable and node.bus_login is None), None)
+    if requiring and unable is not None:
+        raise AdminError(
+            f"{unable.name} ({unable.server}) cannot log in on the cluster bus. To share a cluster with it, set "
+            f"`cluster-bus-port-protected-mode no` on {', '.join(node.name for node in requiring)}, with CONFIG SET and in "
+            "their options. The password then no longer protects their bus ports"
+        )
 
 
 def _get_conflicting_family(node: ObservedNode) -> str:

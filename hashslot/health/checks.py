@@ -70,6 +70,8 @@ def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> l
     found = [
         *_check_unreachable_nodes(observed),
         *_check_failure_flags(observed),
+        *_check_bus_logins(observed),
+        *_check_bus_refusals(observed),
         *_check_outsiders(observed),
         *_check_mutual_membership(observed),
         *_check_slot_coverage(observed),
@@ -153,6 +155,41 @@ def _check_failure_flags(observed: ObservedCluster) -> Iterator[Problem]:
             text = f"{member.name} answers clients, but other nodes flag it as {state}"
             advice = f"check that the other nodes can reach its bus port {member.entry.bus_port}"
             yield Problem("failed", text, advice, nodes=(member.id,))
+
+
+def _check_bus_logins(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a warning if the present password does not protect the bus of some nodes, with the cause."""
+    logins = {member.id: member.bus_login for member in observed.reachable_nodes if member.bus_login is not None}
+    open_nodes = [node for node, login in logins.items() if login.is_open]
+    awaited = {node for login in logins.values() if login.is_open or login.is_required for node in login.waiting_for}
+    if not open_nodes and not awaited:
+        return
+    if open_nodes:
+        names = ", ".join(sorted(map(observed.display_name, open_nodes)))
+        text = f"the bus of {names} is open: whatever reaches that port can join without the password"
+    else:
+        text = "some bus links still use a password that has been revoked"
+    if awaited:
+        names = ", ".join(sorted(map(observed.display_name, awaited)))
+        advice = (
+            f"this ends when {names} can log in like the others: give them the same password, upgrade them, or remove "
+            "them. With Redis or Valkey as members, only tls-cluster protects the bus"
+        )
+    else:
+        advice = "set cluster-bus-port-protected-mode auto, once no member is Redis or Valkey, or set tls-cluster yes"
+    yield Problem("bus-open", text, advice, Severity.WARNING, nodes=tuple(open_nodes))
+
+
+def _check_bus_refusals(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a warning for each reason for which nodes have just refused a bus link."""
+    groups: dict[str, list[ObservedNode]] = defaultdict(list)
+    for member in observed.reachable_nodes:
+        if member.bus_login is not None and member.bus_login.refusal:
+            groups[member.bus_login.refusal].append(member)
+    for refusal, members in sorted(groups.items()):
+        cause, _, advice = refusal.partition(". ")
+        text = f"{', '.join(sorted(member.name for member in members))} refused a bus link: {cause}"
+        yield Problem("bus-refusal", text, advice, Severity.WARNING, nodes=tuple(member.id for member in members))
 
 
 def _check_outsiders(observed: ObservedCluster) -> Iterator[Problem]:

@@ -143,6 +143,18 @@ def _parse_range(text: str) -> SlotRange:
     return start, end
 
 
+class BusLogin(Struct, frozen=True):
+    """The state of a node's bus login, from INFO cluster."""
+
+    is_required: bool
+    is_open: bool
+    """Whether the node has a password, and yet neither that nor TLS protects its bus."""
+    waiting_for: tuple[NodeId, ...] = ()
+    """The members that have not logged in with a present password."""
+    refusal: str = ""
+    """Why it has just refused a link, if it has."""
+
+
 class ObservedNode(Struct, frozen=True):
     """One node of the cluster, and what it reported when queried."""
 
@@ -194,6 +206,8 @@ class ObservedNode(Struct, frozen=True):
     """The error code with which it refuses writes to its slots, such as "MISCONF". "" if it accepts them."""
     unknown_replicas: tuple[str, ...] = ()
     """The addresses of the cluster nodes that replicate it, but that it does not know as members."""
+    bus_login: BusLogin | None = None
+    """None if it cannot log in on the bus, because it is Redis, Valkey or an older version."""
     internal_address: HostPort | None = None
     """Its own address, if `entry` has another one, which it announces to clients (`cluster-announce-client-*`)."""
 
@@ -299,6 +313,19 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         down_waiting_for=tuple(map(NodeId, fields.get("cluster_down_waiting_for", "").split())),
         write_error=fields.get("cluster_write_error", ""),
         unknown_replicas=tuple(fields.get("cluster_unknown_replicas", "").split()),
+        bus_login=_parse_bus_login(fields),
+    )
+
+
+def _parse_bus_login(fields: Mapping[str, str]) -> BusLogin | None:
+    """Return the state of the bus login in the INFO `fields`, or None if they have none."""
+    if "cluster_bus_requires_login" not in fields:
+        return None
+    return BusLogin(
+        is_required=fields["cluster_bus_requires_login"] == "1",
+        is_open=fields["cluster_bus_open"] == "1",
+        waiting_for=tuple(map(NodeId, fields.get("cluster_bus_login_waiting_for", "").split())),
+        refusal=fields.get("cluster_bus_refusal", ""),
     )
 
 

@@ -102,6 +102,8 @@ class Users:
         self._users_by_client: dict[Client, set[str]] = {}
         self.has_unsaved_changes = False
         """Whether a command has changed a user since the start, or since the ACL file was last loaded or saved."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called after each change of the users."""
         self._unrestricted = _list_unrestricted(self.by_name)
         self._permissions: dict[str, list[SelectorPermissions]] = {}
         """Compiled selectors by user name, built on first use and dropped when the user changes."""
@@ -210,6 +212,7 @@ class Users:
             del self.by_name[name]
         self.by_name.update(users)
         self.has_unsaved_changes |= bool(changed)
+        self.on_change()
         self._unrestricted -= changed
         self._unrestricted |= _list_unrestricted({name: users[name] for name in changed if name in users})
         for name in changed:

@@ -470,6 +470,10 @@ class NodeServer:
         """Return the open cluster bus links to known nodes, for CLUSTER LINKS. Empty on a standalone server."""
         return [] if self.bus is None else self.bus.list_bus_links()
 
+    def describe_bus_login(self) -> dict[str, int | str]:
+        """Return the fields of INFO cluster about the login of bus links."""
+        return {} if self.bus is None else self.bus.logins.build_info_fields()
+
     def count_unsent_bus_bytes(self) -> int:
         """Return the size of the send buffers of the cluster bus."""
         return 0 if self.bus is None else self.bus.count_unsent_bytes()

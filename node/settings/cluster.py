@@ -18,7 +18,7 @@ class ClusterModeSettings:
     cluster_config_save_behavior = Choice("sync", "sync best-effort")
     cluster_node_timeout = Int(15000, high=LLONG_MAX)
     cluster_port = Int(0, high=65535, immutable=True)
-    cluster_bus_port_protected_mode = Bool(False)
+    cluster_bus_port_protected_mode = Choice("auto", "auto yes no")
     cluster_announce_ip = Text(check=checks.check_announce_ip)
     cluster_announce_port = Int(0, high=65535)
     cluster_announce_tls_port = Int(0, high=65535)

@@ -77,7 +77,10 @@ SUPPORTED = {
     "cluster-announce-port": "Client port announced to other nodes and clients. 0: the actual port.",
     "cluster-announce-tls-port": "TLS port announced to other nodes and clients. 0: the actual port.",
     "cluster-blacklist-ttl": "Seconds during which a node cannot rejoin after CLUSTER FORGET.",
-    "cluster-bus-port-protected-mode": "Refuse to run in cluster mode unless `tls-cluster` protects the bus.",
+    "cluster-bus-port-protected-mode": (
+        "`auto` makes bus links log in if the node has a password. `yes` also refuses to run without `tls-cluster`. `no` "
+        "admits any link, as Redis and Valkey members need."
+    ),
     "cluster-config-file": "File in `dir` where the node stores the cluster's state. The node maintains it; do not edit it.",
     "cluster-discarded-max-size": (
         "Disk space for the keys that a node saves before it drops them because of another node's claim. Keys that do "

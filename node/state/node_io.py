@@ -96,6 +96,9 @@ class NodeIO(Protocol):
     def list_bus_links(self) -> list[LinkView]:
         """Return the bus links to known nodes, for CLUSTER LINKS."""
 
+    def describe_bus_login(self) -> dict[str, int | str]:
+        """Return the fields of INFO cluster about the login of bus links."""
+
     def count_unsent_bus_bytes(self) -> int:
         """Return the size of the send buffers of the cluster bus."""
 

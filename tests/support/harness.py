@@ -113,6 +113,9 @@ class RecordingIO:
     def list_bus_links(self) -> list[LinkView]:
         return []
 
+    def describe_bus_login(self) -> dict[str, int | str]:
+        return {}
+
     def count_unsent_bus_bytes(self) -> int:
         return sum(link.send_buffer_allocated for link in self.list_bus_links())
 

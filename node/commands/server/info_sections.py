@@ -553,6 +553,7 @@ def _format_cluster_section(node: Node) -> str:
         "cluster_history": node.replication.history,
         "cluster_dir_deleted": int(_is_working_directory_deleted()),
         "cluster_acl_unsaved": int(node.users.has_unsaved_changes),
+        **node.io.describe_bus_login(),
         **build_alert_fields(node),
         **(synchronous.count_for_alerts() if synchronous else {}),
     }

@@ -1,6 +1,6 @@
 """The cluster bus: feeds messages and ticks to the cluster state machine, and applies its effects. Performs I/O.
 
-`bus_connection.py` decodes the messages of each connection.
+`bus_connection.py` decodes the messages of each connection, and `bus_logins.py` decides which connections count.
 """
 
 from __future__ import annotations
@@ -27,11 +27,13 @@ from hashslot.gossip.codec import (
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import LightPublish, Message, Ping
 from hashslot.gossip.outbox import message_type
+from hashslot.node.access.bus_keys import has_password
 from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.net.clock import monotonic_ms
-from hashslot.node.net.cluster_bus.bus_connection import BusConnection
+from hashslot.node.net.cluster_bus.bus_connection import UNKNOWN_PEER_MAX_BYTES, BusConnection
+from hashslot.node.net.cluster_bus.bus_logins import BusLogins
 from hashslot.node.net.cluster_bus.bus_protection import enforce_bus_protection
 from hashslot.node.net.cluster_bus.cluster_settings import WATCHED_SETTINGS, build_cluster_settings
 from hashslot.node.net.cluster_bus.delegated_confirmation import DelegatedConfirmation
@@ -48,8 +50,6 @@ from hashslot.node.state.client import SlowPathFlags
 if TYPE_CHECKING:
     from hashslot.node.native.core import NativeBus, StreamProbe
 
-_UNKNOWN_PEER_FRAME_MAX = 64 * 1024
-"""The maximum frame size on a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""
 _SYNC_AFTER_MS = 1000
 """How long nodes.conf may stay without fsync. Only importing and migrating marks are written that way."""
 _SILENT_LINK_GRACE_S = 0.1
@@ -91,6 +91,7 @@ class ClusterBus:
         assert node.replication.synchronous is not None
         self._synchronous = node.replication.synchronous
         self._links: dict[int, BusConnection] = {}
+        self.logins = BusLogins(node.config, node.users, node.cluster, self._links, self._loop, self._persist_if_possible)
         self.gossip_links = self._cluster.gossip.links
         self.native: NativeBus | None = None
         self.delegation: DelegatedConfirmation | None = None
@@ -113,25 +114,7 @@ class ClusterBus:
         """Its number of ticks when the terms of `delegation` were last renewed."""
         self._applied_confirmation: tuple[int | None, ...] = ()
         self._confirmation_timer: asyncio.TimerHandle | None = None
-        self._handlers: dict[type, Callable[..., None]] = {
-            events.SendMessage: self._send,
-            events.SendLightMessages: self._send_light_messages,
-            events.Connect: self._connect,
-            events.CloseLink: self._close,
-            events.Persist: self._persist_or_abstain,
-            events.Log: self._log,
-            events.RoleChanged: self._on_role_changed,
-            events.SlotsLost: self._on_slots_lost,
-            events.SlotsClosed: lambda effect: node.migrations.marks.propagate_closed_slots(effect.slots),
-            events.DataDropped: self._on_data_dropped,
-            events.StateChanged: self._on_state_changed,
-            events.DeliverPublish: self._deliver,
-            events.PauseWrites: self._pause_writes,
-            events.ResumeWrites: lambda effect: node.pause.pause_for_failover(0),
-            events.RequestReplicaAcks: self._request_replica_acks,
-            events.DropSilentLink: self._drop_silent_link,
-            events.InquiryEnded: self._on_inquiry_ended,
-        }
+        self._handlers = self._build_handlers()
         node.replication.attach_cluster(
             accepts_history=self._can_accept_full_sync,
             on_link_up=self._on_replication_link_up,
@@ -140,6 +123,28 @@ class ClusterBus:
         self._custody = node.migrations.cleaner.custody
         self._custody.attach_config_file(self._persist_if_possible)
         node.config.after_change(WATCHED_SETTINGS, self._apply_settings)
+
+    def _build_handlers(self) -> dict[type, Callable[..., None]]:
+        """Return the function that applies each type of effect."""
+        return {
+            events.SendMessage: self._send,
+            events.SendLightMessages: self._send_light_messages,
+            events.Connect: self._connect,
+            events.CloseLink: self._close,
+            events.Persist: self._persist_or_abstain,
+            events.Log: self._log,
+            events.RoleChanged: self._on_role_changed,
+            events.SlotsLost: self._on_slots_lost,
+            events.SlotsClosed: lambda effect: self._node.migrations.marks.propagate_closed_slots(effect.slots),
+            events.DataDropped: self._on_data_dropped,
+            events.StateChanged: self._on_state_changed,
+            events.DeliverPublish: self._deliver,
+            events.PauseWrites: self._pause_writes,
+            events.ResumeWrites: lambda effect: self._node.pause.pause_for_failover(0),
+            events.RequestReplicaAcks: self._request_replica_acks,
+            events.DropSilentLink: self._drop_silent_link,
+            events.InquiryEnded: self._on_inquiry_ended,
+        }
 
     def attach_native(self, native: NativeBus, probe: StreamProbe) -> None:
         """Let the native engine deliver the pub/sub messages that arrive on bus connections opened from now on.
@@ -157,10 +162,11 @@ class ClusterBus:
         config = self._node.config
         hosts = config.bind
         port = self._cluster.settings.bus_port
+        self.logins.start()
         self._listeners = await open_listeners(
             self._loop, hosts, port, lambda: self._transports.accept_node(self._accept), config.tcp_backlog, "cluster bus"
         )
-        enforce_bus_protection(config, port)
+        enforce_bus_protection(config, port, has_password=has_password(self._node.users, config))
         try:
             self._persist(events.Persist())
         except OSError as error:  # Without a first save, there is no state that it could announce while it abstains.
@@ -174,6 +180,7 @@ class ClusterBus:
             self._postponed_effects.clear()
             self._persist_if_possible()
         self._resolver.close()
+        self.logins.close()
         for listener in self._listeners:
             listener.close()
         for link in list(self._links.values()):
@@ -398,16 +405,17 @@ class ClusterBus:
 
     def on_link_lost(self, link: BusConnection) -> None:
         """Remove a closed link, and report it to the state machine."""
+        self.logins.on_lost(link)
         if self._links.pop(link.id, None) is not None:
             self.step(events.LinkClosed(link.id))
 
-    def get_frame_limit(self, link: int) -> int:
-        """Return the size limit in bytes of a bus message on the connection with ID `link`.
+    def get_frame_limit(self, link: BusConnection) -> int:
+        """Return the size limit in bytes of a bus message on `link`.
 
         It is 64 KiB until the peer is known to be a cluster member, and then twice `proto-max-bulk-len`.
         """
-        known = self._cluster.member_of_link(link) is not None
-        return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
+        known = link.is_admitted and self._cluster.member_of_link(link.id) is not None
+        return self._node.config.proto_max_bulk_len * 2 if known else UNKNOWN_PEER_MAX_BYTES
 
     def deliver_light_messages(self, link: int, data: bytes) -> bytes:
         """Deliver the pub/sub messages at the start of `data`, received on the bus `link`, and return the remaining bytes.
@@ -499,6 +507,7 @@ class ClusterBus:
         """Close a link at the state machine's request, or cancel its connection attempt."""
         link = self._links.pop(effect.link, None)
         if link is not None:
+            self.logins.on_given_up(link)
             # Close gracefully, so that messages just written are still sent.
             if link.is_open:
                 link.transport.close()
@@ -514,7 +523,7 @@ class ClusterBus:
         views = []
         for link in self._links.values():
             member = self._cluster.member_of_link(link.id)
-            if member is None or not link.is_open:
+            if member is None or not link.is_admitted:
                 continue
             unsent = link.unsent_bytes
             views.append(LinkView(member.id, link.outgoing, link.created_ms, "rw" if unsent else "r", unsent, unsent))

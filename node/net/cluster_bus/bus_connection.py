@@ -1,8 +1,13 @@
-"""One connection of the cluster bus: splits its input into frames, and decodes them for `bus.py`. Performs I/O."""
+"""One connection of the cluster bus: splits its input into frames, and decodes them for `bus.py`. Performs I/O.
+
+The state machine learns of a connection only once it is *admitted* (`bus_logins.py`). Until then, nothing but the login is
+sent on it or taken from it.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import os
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
@@ -10,9 +15,12 @@ from hashslot.gossip.codec import (
     HEADER_BYTES,
     LinkDecoder,
     LinkEncoder,
+    encode,
     frame_length,
 )
 from hashslot.gossip.fields import CodecError
+from hashslot.gossip.login import MODULE_ID, NONCE_BYTES, LinkLogin
+from hashslot.gossip.messages import Message, ModuleMessage
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.net import clock
 from hashslot.node.net.faults.delayed_input import DelayedInput
@@ -23,6 +31,8 @@ if TYPE_CHECKING:
     from hashslot.node.net.cluster_bus.bus import ClusterBus
 
 _BUS_ENTRY = EntryCause.BUS
+UNKNOWN_PEER_MAX_BYTES = 64 * 1024
+"""The most input kept for a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""
 
 
 class BusConnection(NodeConnection):
@@ -41,14 +51,34 @@ class BusConnection(NodeConnection):
         self._decoder = LinkDecoder()
         self.encoder = LinkEncoder()
         self._pending_writes: list[bytes] = []
+        self.login = LinkLogin(os.urandom(NONCE_BYTES), is_connector=outgoing)
+        self.is_admitted = False
+        self._early_frames = bytearray()
+        """The messages that a peer which does not require the login has sent while it was logging in."""
+        self._bytes_before_admission = 0
         self.delayed_input: DelayedInput | None = None
         """Set once a test has made this node slow."""
         self._reader = None if bus.native is None else bus.native.create_reader(self.data_received)
         if self._reader is not None:
             vars(self)["data_received"] = self._reader
 
+    @property
+    def peer(self) -> str:
+        """The other end's IP address and, if this node has opened the connection, its bus port."""
+        ip, port, *_ = self.transport.get_extra_info("peername") or ("", 0)
+        return f"{ip}:{port}" if self.outgoing else str(ip)
+
     def on_open(self) -> None:
-        """Report the new connection to the cluster state machine, and send the data queued while connecting."""
+        """Start the login of the new connection."""
+        self._bus.logins.on_open(self)
+
+    def admit(self) -> None:
+        """Report the connection to the cluster state machine, and release the messages that have waited for that."""
+        if self.is_admitted:
+            return
+        self.is_admitted = True
+        self._buffer[:0] = self._early_frames
+        self._early_frames.clear()
         peer = self.transport.get_extra_info("peername") or ("",)
         own = self.transport.get_extra_info("sockname") or ("",)
         if self.outgoing:
@@ -66,6 +96,7 @@ class BusConnection(NodeConnection):
         if self.delayed_input is not None:
             self.delayed_input.take()
             self.delayed_input = None
+        self.is_admitted = False
         self._reader = None  # It forms a cycle with this object.
         vars(self).pop("data_received", None)
         self._bus.on_link_lost(self)
@@ -85,7 +116,7 @@ class BusConnection(NodeConnection):
         """
         buffer = self._buffer
         self._bus.python_entries.record(_BUS_ENTRY)
-        if not buffer:
+        if not buffer and self.is_admitted:
             if len(data) >= HEADER_BYTES and (ping := self._decoder.recognize(data)) is not None:
                 self._bus.on_message(self, ping, len(data))
                 return
@@ -93,32 +124,53 @@ class BusConnection(NodeConnection):
                 if self._reader is not None and not self.delayed_input and (link := self._bus.gossip_links.get(self.id)):
                     self._reader.allow(link)
                 return
-        is_split = bool(buffer)
+        is_split = bool(buffer) and self.is_admitted
         buffer += data
         try:
-            while (length := frame_length(buffer, self._bus.get_frame_limit(self.id))) is not None:
+            while (length := frame_length(buffer, self._bus.get_frame_limit(self))) is not None:
                 if len(buffer) < length:
                     return
                 frame = bytes(memoryview(buffer)[:length])
                 del buffer[:length]
-                self._bus.on_message(self, self._decoder.decode(frame), length)
-                if not self.is_open:
+                self._on_message(self._decoder.decode(frame), frame)
+                if not self.is_open or (not self.is_admitted and self.transport.is_closing()):
                     return
                 if is_split:  # The frame that the last chunk has split is complete, and a run of messages may follow.
                     buffer[:], is_split = self._bus.deliver_light_messages(self.id, bytes(buffer)), False
         except CodecError as error:
-            peer = self.transport.get_extra_info("peername") if self.is_open else None
-            log.log(NOTICE, "Closing bus link %s: %s", peer[0] if peer else "", error)
+            log.log(NOTICE, "Closing bus link %s: %s", self.peer if self.is_open else "", error)
             self.abort()
 
+    def _on_message(self, message: Message, frame: bytes) -> None:
+        """Pass `message` to the login or to the bus, or keep its `frame` until the login has ended.
+
+        Raises: CodecError if it is a wrong step of the login, or too much has arrived during the login.
+        """
+        if not self.is_admitted:
+            self._bytes_before_admission += len(frame)
+            if self._bytes_before_admission > UNKNOWN_PEER_MAX_BYTES:
+                raise CodecError("too many messages before the login")
+        if type(message) is ModuleMessage and message.module_id == MODULE_ID:
+            self._bus.logins.on_login_message(self, message)
+        elif self.is_admitted:
+            self._bus.on_message(self, message, len(frame))
+        elif self.login.is_supported:
+            self._early_frames += frame
+        else:
+            self._bus.logins.on_message_without_login(self)
+
+    def send_login(self, message: ModuleMessage) -> None:
+        """Send a step of the login, even if the link is not admitted."""
+        super().write(encode(message))
+
     def write(self, data: bytes) -> None:
-        """Send `data`, or queue it until the link is connected."""
-        if not self.is_open:
+        """Send `data`, or queue it until the link is admitted."""
+        if not self.is_admitted:
             self._pending_writes.append(data)
         elif not self.transport.is_closing():
             self.transport.write(data)
 
     @property
     def unsent_bytes(self) -> int:
-        """The number of bytes waiting to be sent on this link, including those queued while it is still connecting."""
-        return self.transport.get_write_buffer_size() if self.is_open else sum(map(len, self._pending_writes))
+        """The number of bytes waiting to be sent on this link, including those queued until it is admitted."""
+        return self.transport.get_write_buffer_size() if self.is_admitted else sum(map(len, self._pending_writes))

@@ -216,7 +216,8 @@ class ProcessCluster(ClosedOnExit):
         self._log_paths.append(log_path := self.directory / f"{key}.{len(self._log_paths)}.log")
         if key in self.nodes:
             self.nodes[key].client.close()
-        node = ServerProcess(kind, options, port, directory, host=ip, log_path=log_path, spawn=self._choose_spawn(key))
+        password, spawn = self._client_options.get("password", ""), self._choose_spawn(key)
+        node = ServerProcess(kind, options, port, directory, password, host=ip, log_path=log_path, spawn=spawn)
         node.client = node.connect(**self._client_options)
         self.nodes[key] = node
 
@@ -259,7 +260,8 @@ class ProcessCluster(ClosedOnExit):
     def client(self, key: Key, timeout_s: float = 1.0, **options: Any) -> Any:
         """Return a new client of a node that does not retry. The calling thread must be on a host that can reach it."""
         timeouts = {"socket_timeout": timeout_s, "socket_connect_timeout": timeout_s}
-        return redis.Redis(*self.addresses[key], retry=Retry(NoBackoff(), 0), **timeouts, **options)
+        login = {"password": self._client_options.get("password")}
+        return redis.Redis(*self.addresses[key], retry=Retry(NoBackoff(), 0), **timeouts | login | options)
 
     def execute(self, key: Key, *args: object) -> Any:
         """Send one request to a node on a new connection, and return the reply."""

@@ -53,8 +53,21 @@ class SequentialRun:
         operations.wait_until_healthy()
         operations.wait_for_replica_migrations()
         operations.run_tool("check", world.list_members()[0])
+        if world.features.acl:
+            self._check_bus_logins()
         self._check_data()
         self._check_memory(initial_memory)
+
+    def _check_bus_logins(self) -> None:
+        """Require that no node admits a bus link without a login."""
+        world = self._world
+
+        def list_open_nodes() -> list[str]:
+            members = world.list_members()
+            return [host.name for host in members if world.read_info(host, "cluster")["cluster_bus_requires_login"] != "1"]
+
+        if not world.actors.poll(lambda: not list_open_nodes(), 20, 0.3):
+            raise Finding("open bus", f"{list_open_nodes()} do not require the login")
 
     def _check_data(self) -> None:
         """Require the oracle's keys, and no others, on every primary and replica."""

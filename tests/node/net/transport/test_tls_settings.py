@@ -229,7 +229,7 @@ def test_bus_protected_mode_requires_tls_cluster(caplog: pytest.LogCaptureFixtur
     config = Config()
     config.load("cluster-enabled", ["yes"])
     assert validate_bus_protection(config) == ""
-    enforce_bus_protection(config, 17000)
+    enforce_bus_protection(config, 17000, has_password=False)
     assert not caplog.records  # The bus is reachable only from this machine.
     with pytest.raises(ConfigError, match="can't enable cluster-bus-port-protected-mode while tls-cluster is disabled"):
         config.set_many({"cluster-bus-port-protected-mode": "yes"})
@@ -242,7 +242,7 @@ def test_bus_protected_mode_requires_tls_cluster(caplog: pytest.LogCaptureFixtur
         "The cluster bus port is not authenticated"
     ]
     config.load("cluster-bus-port-protected-mode", ["yes"])
-    assert "'cluster-bus-port-protected-mode no'" in validate_bus_protection(config)
+    assert "'cluster-bus-port-protected-mode auto'" in validate_bus_protection(config)
 
 
 @pytest.mark.real
