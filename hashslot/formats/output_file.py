@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 from hashslot.node.base.files import remove_unneeded_file, sync_file
 
 
-def write_output_file(path: Path, parts: Iterable[bytes]) -> int:
+def write_output_file(path: Path, parts: Iterable[bytes], mode: int = 0o666) -> int:
     """Write `parts` to `path`, and return their size. A path that cannot be replaced is written in place.
+
+    A new file gets the permissions `mode`, less the umask.
 
     Raises: OSError if the file cannot be written.
     """
+    opener = partial(os.open, mode=mode)
     if not _is_replaceable(path):
-        with path.open("wb") as file:
+        with open(path, "wb", opener=opener) as file:
             return sum(map(file.write, parts))
     draft = path.with_name(f"hashslot-{os.urandom(6).hex()}.tmp")
     try:
-        with draft.open("xb") as file:
+        with open(draft, "xb", opener=opener) as file:
             if path.exists():
                 draft.chmod(path.stat().st_mode)
             size = sum(map(file.write, parts))

@@ -111,7 +111,7 @@ def save_rdb(session: ConsoleSession) -> int:
     print_note(f"SYNC sent to master, writing to '{path}'")
     parts = _receive_snapshot(connection)
     try:
-        size = _print_parts(parts) if path == "-" else write_output_file(Path(path), parts)
+        size = _print_parts(parts) if path == "-" else write_output_file(Path(path), parts, 0o600)
     except OSError as error:
         raise ConsoleError(f"Error writing '{path}': {error.strerror}") from None
     print_note(f"Transfer finished with success after {size} bytes")

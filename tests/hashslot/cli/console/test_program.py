@@ -227,6 +227,7 @@ def test_rdb_replaces_the_file_only_with_a_complete_snapshot(server, cli, tmp_pa
     server.execute("ACL", "SETUSER", "guest", "on", "nopass", "+info")
     server.execute("SET", "saved-key", 1)
     assert cli(server.port, "--rdb", path).status == 0
+    assert path.stat().st_mode & 0o077 == 0
     snapshot = path.read_bytes()
     assert snapshot.startswith(b"REDIS") and b"saved-key" in snapshot and snapshot[-9] == 0xFF
     assert b"NOPERM" in cli(server.port, "--user", "guest", "--rdb", path).errors
