@@ -6,7 +6,7 @@
 # node-1:7001 and node-2:7002, with dynamic_startup_nodes=False so that it finds them again at new addresses.
 # Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
-# address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
+# address, and a password, in the file .env: HASHSLOT_ADDRESS=192.0.2.7 and HASHSLOT_PASSWORD=...
 # `docker compose exec node-0 hashslot cli` opens a prompt, with nothing installed on the host.
 # Replication is synchronous, with `appendfsync always`. For a cache, HASHSLOT_SYNC=no turns that off (docs/durability.md).
 # HASHSLOT_REDIS_VERSION=7.2 emulates that version of Redis, and HASHSLOT_VALKEY_VERSION=8.1 of Valkey (docs/compatibility.md).
@@ -26,6 +26,7 @@ x-environment: &environment
   HASHSLOT_VALKEY_VERSION: ${HASHSLOT_VALKEY_VERSION:-}
   HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
   HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
+  HASHSLOT_NO_PASSWORD: ${HASHSLOT_NO_PASSWORD:-}  # `yes` removes the password, or serves other machines without one.
   HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `hashslot cli` and `hashslot cluster` in the container.
   # Nodes also accept these two, while deploy/rotate_password replaces the password.
   HASHSLOT_NEW_PASSWORD: ${HASHSLOT_NEW_PASSWORD:-}
@@ -108,6 +109,7 @@ services:
       HASHSLOT_VALKEY_VERSION: ${HASHSLOT_VALKEY_VERSION:-}
       HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
       HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
+      HASHSLOT_NO_PASSWORD: ${HASHSLOT_NO_PASSWORD:-}
       HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7100-7105:7100-7105"]
     volumes: ["tls:/data"]

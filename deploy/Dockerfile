@@ -43,8 +43,7 @@ FROM python:3.12-slim AS common
 # and the links are for files written for the official image, Valkey's, Redis Stack's, Grokzen's or Bitnami's.
 RUN printf '%s:x:%s:%s::/data:/usr/sbin/nologin\n' hashslot 10001 10001 redis 999 999 valkey 999 999 >> /etc/passwd \
  && printf '%s:x:%s:\n' hashslot 10001 redis 999 valkey 999 >> /etc/group \
- && mkdir -p /data /bitnami/redis/data \
- && chown hashslot:hashslot /data /bitnami/redis/data && chmod 777 /data /bitnami/redis/data \
+ && install -d -o hashslot -g hashslot -m 777 /data /bitnami/redis/data /bitnami/valkey/data \
  && for bin in /usr/local/bin /redis/src /opt/bitnami/redis/bin /opt/redis-stack/bin /usr/bin; do \
       mkdir -p $bin && ln -s /opt/hashslot/bin/redis-server /opt/hashslot/bin/redis-cli $bin || exit; \
     done \

@@ -16,16 +16,18 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from deploy.image import bitnami_start, grokzen, members, network
+from deploy.image import access, bitnami_start, grokzen, members, network
 from deploy.image.bitnami import read_bitnami_node
 from deploy.image.health_target import remove_target, write_target
 from deploy.image.modes import Mode, choose_mode, find_directory, find_option
-from deploy.image.mounts import BITNAMI_DIRECTORY, OFFICIAL_DIRECTORY, is_mounted, read_mounts
+from deploy.image.mounts import BITNAMI_DIRECTORIES, OFFICIAL_DIRECTORY, is_mounted, read_mounts
 from deploy.image.single_server import build_server_arguments, choose_directory
 from deploy.image.target_tls import choose_target_tls
 from deploy.image.users import find_configured_directory, leave_root
 from deploy.image.variables import (
     GROKZEN_VARIABLES,
+    NO_PASSWORD,
+    ROTATION_VARIABLES,
     ContainerConfigError,
     Variables,
     is_server_image,
@@ -33,7 +35,7 @@ from deploy.image.variables import (
     read_own_settings,
     take_rotation_settings,
 )
-from hashslot.local.launching.node_options import format_arguments, list_option_names
+from hashslot.local.launching.node_options import format_arguments, list_option_names, may_restrict_default_user
 from hashslot.node.base.hidden_passwords import hide_passwords
 
 _OFFICIAL_IMAGE_HINT = (
@@ -55,6 +57,7 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     options = read_own_settings(environ) | cluster.options
     if list_option_names(arguments) & {"sync", "async"}:
         options.pop("sync-eligible", None)
+    access.protect_whole_cluster([*format_arguments(options), *arguments], environ)
     for port in cluster.standalone_ports:
         _start_standalone_server(port, options)
     options |= network.build_launcher_options(network.lookup_ipv4(socket.gethostname()), client_ip, network.read_routes())
@@ -64,6 +67,8 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     flags = ["--tls"] if read_flag(environ, "HASHSLOT_TLS") else []
     if (uses_tls := choose_target_tls(arguments, environ)) is not None:
         flags, target["tls"] = (["--tls"], "yes") if uses_tls else (["--no-tls"], "no")
+    if read_flag(environ, NO_PASSWORD):
+        flags += ["--no-password", "--masterauth", ""]
     write_target(target)
     environ["HASHSLOT_READY_LINE"] = grokzen.READY_LINE
     return ["hashslot", "up", *flags, *format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
@@ -97,7 +102,8 @@ def _start_standalone_server(port: int, cluster_options: Mapping[str, str]) -> N
 
 def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     """Write the nodes.conf of one of HASHSLOT_MEMBERS or of a node added to them, and return its node's command line."""
-    from deploy.image.member_mode import complete_mode  # Imported late, because it delays the start of a single server.
+    # Imported late, because it delays the start of a single server.
+    from deploy.image.member_mode import complete_mode, expand_options, parse_options
 
     environ = variables.remaining
     directory = Path(environ.get("HASHSLOT_DIR") or "/data")
@@ -106,10 +112,19 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     config = members.read_container_config(environ, hostname)
     if is_new := not members.has_nodes_conf(directory):
         members.require_own_port(config, environ.get("HASHSLOT_PORT", ""))
-    write_target({"check": members.choose_health_check(config)})
-    options = read_own_settings(environ) | take_rotation_settings(variables)
-    options |= members.prepare_member(config, hostname, directory) | {"keep-memory-settings": "yes"}
-    arguments = _respell_sync_option(arguments, environ)
+    arguments = expand_options(_respell_sync_option(arguments, environ))
+    options = read_own_settings(environ) | {"dir": str(directory), "cluster-enabled": "yes"}
+    has_own_users = may_restrict_default_user(parse_options([*format_arguments(options), *arguments], {}))
+    if (rotation := take_rotation_settings(variables)) and has_own_users:
+        raise ContainerConfigError(
+            f"The command has an aclfile or defines the default user. Remove {' and '.join(ROTATION_VARIABLES)}, "
+            "and change the password in that user's rules."
+        )
+    options |= rotation
+    access.protect_member(parse_options([*format_arguments(options), *arguments], {}), directory, environ)
+    # deploy/rotate_password reads the second field.
+    write_target({"check": members.choose_health_check(config), "own_users": "yes" if has_own_users else "no"})
+    options |= members.prepare_member(config, hostname, directory) | {"keep-changes": "yes"}
     arguments = [*format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
     return ["hashslot", "node", *complete_mode(arguments, directory, is_new=is_new)]
 
@@ -154,7 +169,6 @@ def prepare_server(program: str, arguments: Sequence[str], variables: Variables)
         arguments = build_server_arguments(program, arguments, variables, Path.cwd(), read_mounts())
         if has_own_directory:
             os.makedirs(find_option(arguments, "dir") or ".", exist_ok=True)
-        _make_new_files_private()
     directory = find_option(arguments, "dir") or find_configured_directory(arguments) or Path.cwd()
     remove_target()
     leave_root(Path(directory), arguments, variables.remaining)
@@ -175,7 +189,7 @@ def _make_new_files_private() -> None:
     In Bitnami's data directory the umask stays unchanged, as in Bitnami's image.
     """
     previous = os.umask(0o077)
-    if previous != 0o022 or Path.cwd() == BITNAMI_DIRECTORY:
+    if previous != 0o022 or Path.cwd() in BITNAMI_DIRECTORIES:
         os.umask(previous)
 
 
@@ -187,7 +201,7 @@ def prepare_command(command: Sequence[str], variables: Variables) -> list[str]:
 
     Raises: ContainerConfigError if the variables are invalid; OSError if a file cannot be read or written.
     """
-    for name in ("HASHSLOT_SYNC", "HASHSLOT_TLS"):  # The server and the health check read them only later.
+    for name in ("HASHSLOT_SYNC", "HASHSLOT_TLS", NO_PASSWORD):  # The server and the health check read them only later.
         read_flag(variables.remaining, name)
     mode, arguments = choose_mode(command, variables, _is_program)
     if is_server_image(variables.remaining) and mode in (Mode.SERVER, Mode.PROGRAM):
@@ -206,8 +220,6 @@ def prepare_command(command: Sequence[str], variables: Variables) -> list[str]:
             write_target({"check": "usable"})
             return ["hashslot", *arguments]
         case Mode.PROGRAM:  # As in the official image, a script runs as root, and may start redis-server.
-            if is_server_image(variables.remaining):
-                _make_new_files_private()
             write_target({"check": "nothing", "awaits_server": "yes"})
             return arguments
 
@@ -230,6 +242,8 @@ def main(command: Sequence[str], environ: Mapping[str, str]) -> None:
     variables = Variables(environ)
     try:
         program, *arguments = prepare_command(command, variables)
+        if program != "hashslot" or arguments[:1] in (["up"], ["node"]):  # The other subcommands write reports.
+            _make_new_files_private()
         if program in ("hashslot", "redis-server"):
             arguments, hidden = hide_passwords(arguments)
             variables.remaining |= hidden

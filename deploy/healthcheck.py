@@ -86,6 +86,8 @@ def judge_status(status: str, check: str) -> str:
 def find_problem(info: str) -> str:
     """Return why the node is not usable, or "" if it is. `info` is the result of `fetch_status`."""
     fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
+    if "-NOAUTH" in info:
+        return "the node needs another password: set HASHSLOT_PASSWORD to the current one, or to a new one"
     if "role" not in fields:
         return "no INFO"
     if "cluster_down_reason" in fields:

@@ -1,5 +1,7 @@
 """Translates the variables of bitnami/redis and bitnami/redis-cluster into the arguments of redis-server. No I/O of its own.
 
+Those of Bitnami's Valkey images are the same, in another spelling (`Variables.spell`).
+
 Only the container with REDIS_CLUSTER_CREATOR knows the number of replicas, so these nodes cannot compute their topology as
 HASHSLOT_MEMBERS do. As in Bitnami's image, they start empty, and that container creates the cluster.
 """
@@ -11,7 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from deploy.image.mounts import BITNAMI_DIRECTORY
+from deploy.image.mounts import BITNAMI_DIRECTORY, BITNAMI_VALKEY_DIRECTORY
 from deploy.image.variables import ContainerConfigError, Variables
 from hashslot.local.launching.node_options import format_arguments
 
@@ -68,7 +70,8 @@ def read_bitnami_node(variables: Variables, is_file: Callable[[str], bool]) -> B
 
     Raises: ContainerConfigError if a value is invalid, or a required one is missing.
     """
-    directory = variables.take("REDIS_DATA_DIR", str(BITNAMI_DIRECTORY))
+    is_valkey = variables.spell("REDIS_NODES") != "REDIS_NODES"
+    directory = variables.take("REDIS_DATA_DIR", str(BITNAMI_VALKEY_DIRECTORY if is_valkey else BITNAMI_DIRECTORY))
     port, tls_port = _take_ports(variables)
     member_port = tls_port or port
     cluster = {"cluster-enabled": "yes", **_take_settings(variables, _CLUSTER_SETTINGS)}
@@ -84,6 +87,7 @@ def read_bitnami_node(variables: Variables, is_file: Callable[[str], bool]) -> B
     password = _take_password(variables, fallback=variables.remaining.get("REDISCLI_AUTH", "") if is_creator else "")
     arguments = _take_base_arguments(variables, is_file, Path(directory), port, uses_tls=bool(tls_port), uses_aof=True)
     arguments += [*format_arguments(cluster | password), *variables.take("REDIS_EXTRA_FLAGS").split()]
+    arguments += variables.take("VALKEY_EXTRA_FLAGS").split()
     replicas = variables.take_number("REDIS_CLUSTER_REPLICAS", 1) if is_creator else None
     members = _parse_nodes(variables.take("REDIS_NODES"), member_port)
     return BitnamiNode(members, member_port, Path(directory), arguments, has_dynamic_ip, replicas)
@@ -130,7 +134,7 @@ def _take_base_arguments(
     if is_file(_MOUNTED_FILE):
         return [*arguments, "--include", _MOUNTED_FILE]
     arguments += format_arguments(_take_server_settings(variables, uses_tls, uses_aof))
-    if is_file(overrides := variables.remaining.get("REDIS_OVERRIDES_FILE") or _OVERRIDES_FILE):
+    if is_file(overrides := variables.remaining.get(variables.spell("REDIS_OVERRIDES_FILE")) or _OVERRIDES_FILE):
         arguments += ["--include", variables.take("REDIS_OVERRIDES_FILE", overrides)]
     return arguments
 
@@ -143,10 +147,10 @@ def _take_replication(variables: Variables) -> dict[str, str]:
     mode = variables.take("REDIS_REPLICATION_MODE")
     if not mode:
         return {}
-    if mode not in ("master", "slave", "replica"):
+    if mode not in ("master", "primary", "slave", "replica"):
         raise ContainerConfigError(f"REDIS_REPLICATION_MODE: {mode!r} is neither master nor replica")
     settings = _take_settings(variables, _REPLICATION_SETTINGS)
-    if mode != "master":
+    if mode in ("slave", "replica"):
         if not (host := variables.take("REDIS_MASTER_HOST")):
             raise ContainerConfigError(f"REDIS_REPLICATION_MODE is {mode}. Set REDIS_MASTER_HOST too.")
         settings["replicaof"] = f"{host} {variables.take_number('REDIS_MASTER_PORT_NUMBER', _DEFAULT_PORT, minimum=1)}"
@@ -188,14 +192,17 @@ def _take_password(variables: Variables, *, fallback: str = "", is_required: boo
     Raises: ContainerConfigError if a password `is_required`, and there is none, no `fallback` and no permission to omit it.
     """
     allows_empty = variables.take_flag("ALLOW_EMPTY_PASSWORD")
-    is_declared = "REDIS_PASSWORD" in variables.remaining or variables.has("REDIS_PASSWORD")
-    password = variables.take("REDIS_PASSWORD") or variables.remaining.get("HASHSLOT_PASSWORD", "")
+    name = variables.spell("REDIS_PASSWORD")
+    is_declared = name in variables.remaining or variables.has(name)
+    password = variables.take(name) or variables.remaining.get("HASHSLOT_PASSWORD", "")
     if not password and not allows_empty:
         password = fallback
     if password or (is_declared and not allows_empty):  # redis-server reports it if it is overridden or empty.
-        variables.remaining["REDIS_PASSWORD"] = password
+        variables.remaining[name] = password
     if is_required and not allows_empty and not password:
-        raise ContainerConfigError("REDIS_PASSWORD is empty. Set it, or set ALLOW_EMPTY_PASSWORD=yes to run without one.")
+        raise ContainerConfigError(
+            "REDIS_PASSWORD is empty. Set it or VALKEY_PASSWORD, or ALLOW_EMPTY_PASSWORD=yes to run without one."
+        )
     return {"requirepass": password, "masterauth": password} if password else {}
 
 

@@ -13,11 +13,18 @@ from contextlib import suppress
 from pathlib import Path
 
 from deploy import healthcheck
+from deploy.image.access import read_access_settings, refuse_ignored_protection
 from deploy.image.ignored_files import describe_ignored_directories, describe_ignored_passwords, list_named_paths
 from deploy.image.modes import find_directory, find_option
 from deploy.image.mounts import has_data, read_mounts
 from deploy.image.users import become, find_configured_directory, get_owner, leave_root
-from deploy.image.variables import ContainerConfigError, describe_ignored_variables, has_single_server_variables, warn
+from deploy.image.variables import (
+    ContainerConfigError,
+    describe_ignored_password_variables,
+    describe_ignored_variables,
+    has_single_server_variables,
+    warn,
+)
 from hashslot.__main__ import run_command_line, start_process
 
 _WRONG_TAG_NOTICE = f"""\
@@ -32,15 +39,26 @@ def main() -> None:
     """Run the `hashslot` command line in a container. For `up` and `node`, first warn about ignored variables and mounts."""
     with start_process():
         arguments = sys.argv[1:]
-        if os.geteuid() == 0:
-            try:
+        try:
+            if os.geteuid() == 0:
                 _become_server_user(arguments)
-            except ContainerConfigError as error:
-                sys.exit(f"hashslot: {error}")
-        if arguments[:1] in (["up"], ["node"]):
-            for warning in list_warnings(arguments, os.environ, read_mounts()):
-                warn(warning)
+            if arguments[:1] in (["up"], ["node"]) and not {"-h", "--help", "--help-settings", "--version"} & {*arguments}:
+                for warning in list_warnings(arguments, os.environ, read_mounts()):
+                    warn(warning)
+                check_protection(arguments, os.environ, read_mounts())
+        except ContainerConfigError as error:
+            sys.exit(f"hashslot: {error}")
         run_command_line()
+
+
+def check_protection(arguments: Sequence[str], environ: Mapping[str, str], mounts: Sequence[Path]) -> None:
+    """Raise ContainerConfigError if `hashslot up` or `node` would lack what `environ` or `mounts` protect it with."""
+    if (config := read_access_settings(arguments)) is None:
+        return
+    findings = describe_ignored_password_variables(environ, [config.requirepass])
+    findings += describe_ignored_passwords(mounts, config.requirepass, list_named_paths(arguments[1:]))
+    has_tls = bool(config.tls_port or config.tls_cluster or {"--tls", "--no-tls"} & {*arguments})
+    refuse_ignored_protection(config, environ, findings, has_tls=has_tls)
 
 
 def list_warnings(arguments: Sequence[str], environ: Mapping[str, str], mounts: Sequence[Path]) -> list[str]:

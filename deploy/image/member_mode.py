@@ -27,6 +27,14 @@ MODE_FILE = "sync-eligible"
 _OPT_OUT = "HASHSLOT_SYNC=no"
 
 
+def expand_options(options: Sequence[str]) -> Sequence[str]:
+    """Return the node's `options` without the spelling `--setting`. Raises: ContainerConfigError if that is invalid."""
+    try:
+        return expand_setting_options(options)
+    except click.BadParameter as error:
+        raise ContainerConfigError(f"--setting: {error.message}") from None
+
+
 def complete_mode(options: Sequence[str], directory: Path, *, is_new: bool) -> list[str]:
     """Return the node's `options` with its mode and the storage for it, and store the mode in `directory`.
 
@@ -34,31 +42,27 @@ def complete_mode(options: Sequence[str], directory: Path, *, is_new: bool) -> l
 
     Raises: ContainerConfigError if the options are invalid; OSError if the mode cannot be read or stored.
     """
-    try:
-        options = expand_setting_options(options)
-    except click.BadParameter as error:
-        raise ContainerConfigError(f"--setting: {error.message}") from None
     path = directory / MODE_FILE
     stored = path.read_text(encoding="utf-8").strip() if path.exists() else ""
     notices = []
     if stored:
         options = ["--sync-eligible", stored, *options]
-    elif replication_mode.should_become_synchronous(options, partial(_parse_options, options)):
+    elif replication_mode.should_become_synchronous(options, partial(parse_options, options)):
         options = [*format_arguments(SYNC_SETTINGS), *options]
         notices += [] if is_new else [replication_mode.describe_new_mode(_OPT_OUT)]
-    config = _parse_options(options, {})
+    config = parse_options(options, {})
     value = config.format_value("sync-eligible")
     if "sync-eligible" in list_option_names(options) and value != stored:
         write_atomically(path, f"{value}\n".encode())
     if replication_mode.is_synchronous(config):
-        notices += replication_mode.describe_overruled_storage(partial(_parse_options, options), _OPT_OUT)
+        notices += replication_mode.describe_overruled_storage(partial(parse_options, options), _OPT_OUT)
         options = [*options, *format_arguments(replication_mode.SYNC_STORAGE)]
     for notice in notices:
         print(f"hashslot: {notice}", file=sys.stderr, flush=True)
     return list(options)
 
 
-def _parse_options(options: Sequence[str], defaults: Mapping[str, str]) -> Config:
+def parse_options(options: Sequence[str], defaults: Mapping[str, str]) -> Config:
     """Return the settings of the node `options` on top of `defaults`. Raises: ContainerConfigError if they are invalid."""
     try:
         return read_config([*format_arguments(defaults), *options])

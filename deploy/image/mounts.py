@@ -8,7 +8,9 @@ from pathlib import Path
 
 OFFICIAL_DIRECTORY = Path("/data")
 BITNAMI_DIRECTORY = Path("/bitnami/redis/data")
-DATA_DIRECTORIES = (BITNAMI_DIRECTORY, OFFICIAL_DIRECTORY, Path("/var/lib/redis-stack"))
+BITNAMI_VALKEY_DIRECTORY = Path("/bitnami/valkey/data")
+BITNAMI_DIRECTORIES = (BITNAMI_DIRECTORY, BITNAMI_VALKEY_DIRECTORY)
+DATA_DIRECTORIES = (*BITNAMI_DIRECTORIES, OFFICIAL_DIRECTORY, Path("/var/lib/redis-stack"))
 """The directories in which the images of one server keep their data."""
 _SYSTEM_MOUNT = re.compile(r"/|/(proc|sys|dev)(/.*)?|/etc/(hosts|hostname|resolv\.conf)")
 _ANONYMOUS_VOLUME = re.compile(r".*/volumes/[0-9a-f]{64}(/_data)?")

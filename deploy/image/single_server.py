@@ -13,7 +13,7 @@ from pathlib import Path
 
 from deploy.image.bitnami import read_bitnami_server
 from deploy.image.modes import BITNAMI_SERVER_COMMANDS
-from deploy.image.mounts import BITNAMI_DIRECTORY, DATA_DIRECTORIES, OFFICIAL_DIRECTORY, has_aof, has_data, is_mounted
+from deploy.image.mounts import BITNAMI_DIRECTORIES, DATA_DIRECTORIES, OFFICIAL_DIRECTORY, has_aof, has_data, is_mounted
 from deploy.image.variables import Variables
 
 STACK_FILE = "/redis-stack.conf"
@@ -57,10 +57,10 @@ def build_server_arguments(
             "no",
         ]
     elif not file and (not program or program in BITNAMI_SERVER_COMMANDS or has_bitnami_mount):
-        is_official_layout = directory != BITNAMI_DIRECTORY and not variables.has("REDIS_DATA_DIR")
+        is_official_layout = directory not in BITNAMI_DIRECTORIES and not variables.has("REDIS_DATA_DIR")
         directory = Path(variables.take("REDIS_DATA_DIR", str(directory)))
         # Bitnami turns the AOF on by default and the others do not. Existing data shows which of them applied.
-        had_aof = has_aof(directory) if has_data(directory) else directory == BITNAMI_DIRECTORY
+        had_aof = has_aof(directory) if has_data(directory) else directory in BITNAMI_DIRECTORIES
         uses_aof = _may_rely_on_aof(program, variables, mounts) or (had_aof and not is_official_layout)
         needs_password = program in BITNAMI_SERVER_COMMANDS
         generated = read_bitnami_server(

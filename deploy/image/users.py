@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from deploy.image.ignored_files import read_directives
 from deploy.image.modes import find_option
-from deploy.image.mounts import BITNAMI_DIRECTORY
+from deploy.image.mounts import BITNAMI_DIRECTORIES
 from deploy.image.variables import ContainerConfigError, is_server_image, warn
 
 _DATA_FILE = re.compile(r".+\.(rdb|aof|lock)|appendonly.*|nodes.*\.conf|cluster\.json")
@@ -46,7 +46,7 @@ def choose_default_user(directory: Path | None, environ: Mapping[str, str]) -> S
     """
     if not is_server_image(environ):
         return IMAGE_USER
-    return _BITNAMI_USER if directory == BITNAMI_DIRECTORY else _OFFICIAL_USER
+    return _BITNAMI_USER if directory in BITNAMI_DIRECTORIES else _OFFICIAL_USER
 
 
 def get_owner(path: Path) -> SystemUser:

@@ -39,13 +39,14 @@ _OTHER_VARIABLES = (
 """Those of the official image, of Valkey's and of Redis Stack's."""
 _PASSWORD_VARIABLES = (
     "HASHSLOT_PASSWORD", "REDIS_PASSWORD", "REDIS_REQUIREPASS", "REDIS_MASTER_PASSWORD", "REDIS_PASS", "PASSWORD",
-    "VALKEY_PASSWORD",
 )  # fmt: skip
 """The variables in which a file may expect a server to find its password, including those of derived images."""
 _LIKELY_PASSWORD = re.compile(r"(?i)(?!.*(TLS|EMPTY)).*(REQUIREPASS|(REDIS|VALKEY).*(PASS|PWD|_AUTH$)).*")
 """Other names that suggest a password. They may be meant for another server, so they matter only if this one has none."""
 ROTATION_VARIABLES = ("HASHSLOT_NEW_PASSWORD", "HASHSLOT_OLD_PASSWORD")
 """The passwords that a member accepts besides HASHSLOT_PASSWORD, while deploy/rotate_password replaces that one."""
+NO_PASSWORD = "HASHSLOT_NO_PASSWORD"
+"""The variable that lets a container run without a password where it would otherwise refuse to."""
 _FILE_SUFFIX = "_FILE"
 
 
@@ -65,7 +66,17 @@ def is_server_image(environ: Mapping[str, str]) -> bool:
 
 def has_single_server_variables(environ: Mapping[str, str]) -> bool:
     """Return whether `environ` has a variable that was meant for the image of one server."""
-    return bool(_list_set_variables(environ, (*_BITNAMI_VARIABLES, *_OTHER_VARIABLES, "REDIS_PASSWORD", "VALKEY_PASSWORD")))
+    return bool(list_set_variables(environ, (*_BITNAMI_VARIABLES, *_OTHER_VARIABLES, "REDIS_PASSWORD")))
+
+
+def _list_spellings(name: str) -> list[str]:
+    """Return `name` and, for a variable of Bitnami's Redis images, its names in Bitnami's Valkey images.
+
+    VALKEY_EXTRA_FLAGS is no such twin, because it also belongs to Valkey's own image.
+    """
+    is_bitnamis = name in (*_BITNAMI_VARIABLES, "REDIS_PASSWORD", "REDIS_MASTER_PASSWORD") and name != "REDIS_EXTRA_FLAGS"
+    twin = name.replace("REDIS_", "VALKEY_") if is_bitnamis else name
+    return list(dict.fromkeys((name, twin, twin.replace("_MASTER_", "_PRIMARY_"))))
 
 
 class Variables:
@@ -75,15 +86,23 @@ class Variables:
         """Start with a copy of `environ`."""
         self.remaining = dict(environ)
 
+    def spell(self, name: str) -> str:
+        """Return the spelling of `name` that the environment uses, which may be that of Bitnami's Valkey images."""
+        spellings = _list_spellings(name)
+        return next(
+            (each for each in spellings if self.remaining.get(each) or self.remaining.get(each + _FILE_SUFFIX)), name
+        )
+
     def has(self, name: str) -> bool:
         """Return whether the variable `name` or its `_FILE` variant is non-empty, and has not been consumed by `take`."""
-        return bool(self.remaining.get(name) or self.remaining.get(name + _FILE_SUFFIX))
+        return bool(list_set_variables(self.remaining, [name]))
 
     def take(self, name: str, default: str = "") -> str:
         """Remove the variable `name` and return its value. If `NAME_FILE` is set, that file's content overrides it.
 
         Raises: ContainerConfigError if the file cannot be read.
         """
+        name = self.spell(name)
         value, path = self.remaining.pop(name, ""), self.remaining.pop(name + _FILE_SUFFIX, "")
         try:
             return (_read_secret(path) if path else value) or default
@@ -95,6 +114,7 @@ class Variables:
 
         Raises: ContainerConfigError if the value is not an unsigned integer, or is below `minimum`.
         """
+        name = self.spell(name)
         text = self.take(name, str(default)).strip()
         if not text.isdecimal() or int(text) < minimum:
             raise ContainerConfigError(f"{name}: {text!r} is not a number of at least {minimum}")
@@ -105,6 +125,7 @@ class Variables:
 
         Raises: ContainerConfigError if it is neither yes nor no.
         """
+        name = self.spell(name)
         text = self.take(name, str(default))
         if text.strip().lower() not in ("yes", "true", "1", "no", "false", "0"):
             raise ContainerConfigError(f"{name}: {text!r} is neither yes nor no")
@@ -133,9 +154,17 @@ def describe_ignored_variables(environ: Mapping[str, str], passwords: Collection
 
     A password is not ignored if it is among `passwords`, which the server got in another way.
     """
-    names = _list_set_variables(environ, (*GROKZEN_VARIABLES, *_BITNAMI_VARIABLES, *_OTHER_VARIABLES, *ROTATION_VARIABLES))
+    names = list_set_variables(environ, (*GROKZEN_VARIABLES, *_BITNAMI_VARIABLES, *_OTHER_VARIABLES, *ROTATION_VARIABLES))
+    warnings = describe_ignored_password_variables(environ, passwords)
+    if names:
+        warnings.append(f"The image does not apply these variables to this server: {', '.join(names)}.")
+    return warnings
+
+
+def describe_ignored_password_variables(environ: Mapping[str, str], passwords: Collection[str]) -> list[str]:
+    """Return a warning for each variable in `environ` with a password that is not among the server's `passwords`."""
     ignored = [
-        name for name in _list_set_variables(environ, _PASSWORD_VARIABLES) if _read_value(environ, name) not in passwords
+        name for name in list_set_variables(environ, _PASSWORD_VARIABLES) if _read_value(environ, name) not in passwords
     ]
     ignored += [
         name
@@ -144,10 +173,7 @@ def describe_ignored_variables(environ: Mapping[str, str], passwords: Collection
     ]
     if not any(passwords):
         ignored += [name for name in environ if environ[name] and name not in ignored and _LIKELY_PASSWORD.fullmatch(name)]
-    warnings = [f"The password in {name} is IGNORED. To require it, add --requirepass to the command." for name in ignored]
-    if names:
-        warnings.append(f"The image does not apply these variables to this server: {', '.join(names)}.")
-    return warnings
+    return [f"The password in {name} is IGNORED. To require it, add --requirepass to the command." for name in ignored]
 
 
 def _read_value(environ: Mapping[str, str], name: str) -> str | None:
@@ -157,9 +183,10 @@ def _read_value(environ: Mapping[str, str], name: str) -> str | None:
     return None
 
 
-def _list_set_variables(environ: Mapping[str, str], names: Collection[str]) -> list[str]:
-    """Return the variables among `names` and their `_FILE` variants that are non-empty in `environ`."""
-    return [variable for name in names for variable in (name, name + _FILE_SUFFIX) if environ.get(variable)]
+def list_set_variables(environ: Mapping[str, str], names: Collection[str]) -> list[str]:
+    """Return the variables among `names` that are non-empty in `environ`, in any spelling or `_FILE` variant."""
+    spellings = [spelling for name in names for spelling in _list_spellings(name)]
+    return [variable for name in spellings for variable in (name, name + _FILE_SUFFIX) if environ.get(variable)]
 
 
 def read_own_settings(environ: Mapping[str, str]) -> dict[str, str]:

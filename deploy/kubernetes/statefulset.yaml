@@ -72,6 +72,7 @@ spec:
               value: $(DOMAIN)
             - name: HASHSLOT_PORT
               value: "6379"
+            # Without the Secret, a node does not start, unless you add the variable HASHSLOT_NO_PASSWORD with the value "yes".
             - name: HASHSLOT_PASSWORD
               valueFrom:
                 secretKeyRef: {name: hashslot, key: password, optional: true}

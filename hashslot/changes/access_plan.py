@@ -15,13 +15,15 @@ from hashslot.changes import logins
 from hashslot.changes.live_cluster import LiveCluster
 from hashslot.changes.logins import Login, UserRules
 from hashslot.changes.node_access import NodeAccess, read_users, survey_access
-from hashslot.changes.stored_options import list_users, merge_options, remove_users
+from hashslot.changes.stored_options import merge_options
 from hashslot.changes.tls_checks import check_certificates, list_tls_candidates
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching import tls_setup
 from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.node_options import choose_admin_login, choose_replication_login, needs_launcher_login
+from hashslot.local.launching.protection import UP_REMEDIES, Protection, decide_protection, explain_exposure, read_protection
+from hashslot.local.launching.up_line import has_user_file, list_users, remove_users
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER
 from hashslot.node.settings.config import Config
@@ -51,6 +53,7 @@ class AccessPlan(Struct, frozen=True):
     Attributes:
         switched_options: The stored options after the switch.
         options: The options after the whole restart, which have the same `access`.
+        protection: The protection of those options.
         secret: The launcher's secret, or "" if those options need none.
         lines: The lines that describe the switch in the printed plan.
         is_urgent: Whether the switch must precede the rest of the planning, because the stored options would not do for
@@ -61,18 +64,19 @@ class AccessPlan(Struct, frozen=True):
     access: Access
     switched_options: Sequence[str]
     options: Sequence[str]
+    protection: Protection
     secret: str
     lines: Sequence[str]
     is_urgent: bool
 
 
-def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: bool) -> AccessPlan:
+def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, no_password: bool, dry_run: bool) -> AccessPlan:
     """Return the plan that gives `cluster` the logins and certificates of its stored options and the new `settings`.
 
     A generated certificate that is due is renewed at once, unless this is a `dry_run`.
 
-    Raises: LaunchError if the settings are invalid, would lock the nodes out, or would undo a change of the users;
-        AdminError if a node does not answer.
+    Raises: LaunchError if the settings are invalid, would lock the nodes out, would undo a change of the users, or would
+        remove the password without `no_password`; AdminError if a node does not answer.
     """
     setup = cluster.setup
     requested = cluster.parse_options(merge_options(setup.manifest.options, settings))
@@ -98,7 +102,11 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     kept_options, kept_names = _keep_changed_users(cluster, nodes, settings, requested)
     lines += [f"The user {name} has changed on the running nodes, and that change is stored." for name in kept_names]
     options = merge_options(kept_options, settings)
-    secret = secret if needs_launcher_login(cluster.parse_options(options)) else ""
+    config = cluster.parse_options(options)
+    stored = setup.manifest.protection or read_protection(setup.settings)
+    exposure = explain_exposure(config, setup.manifest.bind) if stored.requires_login else ""
+    protection = decide_protection(stored, config, UP_REMEDIES, may_remove=no_password, exposure=exposure, revokes=True)
+    secret = secret if needs_launcher_login(config) else ""
     access = _read_access(cluster, options, secret)
     switched = {name: value for name, value in settings.items() if name in _LOGIN_SETTINGS + TLS_SETTINGS}
     if "include" in settings and _read_access(cluster, merge_options(kept_options, switched), secret) != access:
@@ -120,7 +128,7 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, dry_run: b
     is_settled = is_complete and nodes[0].peer_login == stored_login and not rejects_replicas
     is_urgent = has_rejected_tls or has_rejected_login or (bool(lines) and not is_settled)
     switched_options = merge_options(kept_options, switched)
-    return AccessPlan(nodes, access, switched_options, options, secret, list(dict.fromkeys(lines)), is_urgent)
+    return AccessPlan(nodes, access, switched_options, options, protection, secret, list(dict.fromkeys(lines)), is_urgent)
 
 
 def _explain_rejection(users: UserRules, login: Login, commands: Sequence[str] = ()) -> str:
@@ -165,11 +173,11 @@ def _keep_changed_users(
             return users
         return users | {DEFAULT_USER: logins.replace_password(users[DEFAULT_USER], requested.requirepass)}
 
-    has_user_file = bool(requested.aclfile) or _includes_users(requested, merge_options(options, settings))
-    is_file_named = has_user_file and ("aclfile" if requested.aclfile else "include") in settings
+    has_file = has_user_file(requested, merge_options(options, settings))
+    is_file_named = has_file and ("aclfile" if requested.aclfile else "include") in settings
     changed = [apply_password(node.users) for node in nodes if node.has_unsaved_users and not is_file_named]
     kept = logins.choose_kept_users(changed, apply_password(read_users(setup.settings)), named) if changed else {}
-    if kept and has_user_file:
+    if kept and has_file:
         raise LaunchError(_explain_unsaved_users(cluster, sorted(kept), requested))
     kept_names = sorted(kept)
     if sets_password and DEFAULT_USER not in kept:
@@ -183,11 +191,6 @@ def _keep_changed_users(
         kept[DEFAULT_USER] = None
     lines = [quote_user_rules(f"{name} {rules}") for name, rules in kept.items() if rules is not None]
     return merge_options(remove_users(options, kept), {"user": "\n".join(lines)}), kept_names
-
-
-def _includes_users(settings: Config, options: Sequence[str]) -> bool:
-    """Return whether a file that `options` include defines a user. `settings` are parsed from those options."""
-    return not list_users(options).issuperset(name for name, *_ in settings.user_lines)
 
 
 def _explain_unsaved_users(cluster: LiveCluster, names: Sequence[str], settings: Config) -> str:

@@ -10,14 +10,17 @@ from collections.abc import Iterable
 from contextlib import closing
 from itertools import chain
 
+from msgspec.structs import replace
+
 from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.changes.access_plan import AccessPlan
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
-from hashslot.changes.logins import format_default_rules
-from hashslot.changes.node_access import NodeAccess
+from hashslot.changes.logins import format_default_rules, replace_password
+from hashslot.changes.node_access import NodeAccess, read_users
 from hashslot.client.options import ConnectOptions
+from hashslot.local.launching.changed_logins import delete_changes
 from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.tls_setup import create_client_context
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -47,7 +50,9 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
         setup.secret = plan.secret
         setup.set_node_options(plan.switched_options)
         setup.tls_context = create_client_context(setup.settings)
+        setup.manifest = replace(setup.manifest, protection=plan.protection)
         cluster.store_options()
+        delete_changes([child.directory for child in setup.children])
         if not plan.secret:  # A client with a previous password may have read it.
             secret_file.unlink(missing_ok=True)
         cluster.publish_nodes()
@@ -57,10 +62,24 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
         raise Interrupted("stopped before the first restart")
 
 
+def close_revoked_connections(cluster: LiveCluster) -> int:
+    """Close the connections whose logins the nodes no longer accept, and return their number. Raises: AdminError."""
+    settings = cluster.setup.settings
+    rules = read_users(settings)[DEFAULT_USER]
+    count = 0
+    for child in cluster.setup.children:
+        with closing(AdminConnection(get_host_port(child), cluster.connect_options)) as connection:
+            if replace_password(rules, settings.requirepass) == rules:  # Only CONFIG GET still has the previous one.
+                connection.execute("CONFIG", "SET", "requirepass", to_bytes(settings.requirepass))
+            count += connection.execute("CLIENT", "KILL", "LOGIN", "REVOKED")
+    delete_changes([child.directory for child in cluster.setup.children])
+    return count
+
+
 def _list_admitting_requests(plan: AccessPlan, node: NodeAccess) -> list[Request]:
     """Return the requests after which `node` accepts the tools' new login.
 
-    A node cannot begin to read the launcher's secret while it runs. Until its restart, an ordinary user stands in for that.
+    A node of version 0.7 or earlier may not read the launcher's secret. Until its restart, an ordinary user stands in.
     """
     if plan.secret:
         return [] if node.reads_secret else [_build_setuser(CONTROL_USER, format_default_rules(plan.secret))]

@@ -15,17 +15,14 @@ from msgspec import Struct
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.admin.remote_cluster import reply_to_dict
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
-from hashslot.changes.logins import CATALOG, Login, UserRules, format_default_rules, format_rules, parse_rules
+from hashslot.changes.logins import Login, UserRules, format_rules, parse_rules
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import parse_info_fields
-from hashslot.local.errors import LaunchError
+from hashslot.local.launching import protection
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.readiness import require_admission
 from hashslot.local.launching.startup import READY_TIMEOUT_S
-from hashslot.node.access.file import AclFileError, load_users
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.access.user import DEFAULT_USER
-from hashslot.node.access.users import parse_user_directive
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_text
 
@@ -102,11 +99,4 @@ def fetch_user_rules(connection: AdminConnection) -> UserRules:
 
 def read_users(settings: Config) -> UserRules:
     """Return the users that a node with `settings` has after its start. Raises: LaunchError if its `aclfile` is invalid."""
-    users = {name: parse_user_directive(name, rules, settings, CATALOG) for name, *rules in settings.user_lines}
-    if settings.aclfile:
-        try:
-            users = load_users(settings.aclfile, CATALOG, all_channels=settings.acl_pubsub_default == "allchannels")
-        except AclFileError as error:
-            raise LaunchError(f"No node would start with this aclfile. Correct it: {str(error).strip()}") from None
-    defined = {name: format_rules(user) for name, user in users.items() if name != CONTROL_USER}
-    return {DEFAULT_USER: format_default_rules(settings.requirepass), **defined}
+    return {name: format_rules(user) for name, user in protection.read_users(settings).items() if name != CONTROL_USER}

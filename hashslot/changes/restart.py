@@ -18,8 +18,8 @@ from hashslot.admin.memory_usage import query_memory
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.resizing import wait_for_migrations
 from hashslot.changes import setting_changes
-from hashslot.changes.access_plan import plan_access
-from hashslot.changes.access_switch import switch_access
+from hashslot.changes.access_plan import AccessPlan, plan_access
+from hashslot.changes.access_switch import close_revoked_connections, switch_access
 from hashslot.changes.aof_switch import is_aof_on, save_snapshot, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
 from hashslot.changes.node_access import fetch_user_rules, read_users
@@ -46,19 +46,22 @@ from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 _REDIRECT_S = 1.0
 """How long a replaced primary keeps redirecting its clients before it stops."""
 _ASYNC_OPTION = "--setting sync-eligible=no"
+_LIVE_LOGIN_SETTINGS = frozenset(("user", "requirepass", "masteruser", "masterauth", "primaryuser", "primaryauth"))
 _MINIMUMS = ("min-sync-replicas", "min-replicas-to-write")
 """These fall before the first restart, so that no old value refuses writes. They rise only with each node's own restart."""
 
 
-def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool, dry_run: bool) -> None:
+def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, no_password: bool, yes: bool, dry_run: bool) -> None:
     """Restart the nodes of `cluster` one at a time, with this version and with `settings` added to the stored options.
+
+    No node restarts if the `settings` are only logins. `no_password` removes the password.
 
     Raises: LaunchError or AdminError if a setting is refused, the cluster is not healthy, or a node does not return;
         Interrupted on Ctrl-C.
     """
     setup = cluster.setup
-    settings = _complete_mode(cluster, settings)
-    access = plan_access(cluster, settings, dry_run=dry_run)
+    settings = _complete_mode(cluster, {"requirepass": "", **settings} if no_password else settings)
+    access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
     if access.is_urgent:
         for line in (*access.lines, "The logins and certificates are switched and stored before the rest is planned."):
             display.print_line(line)
@@ -68,7 +71,10 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     if not cluster.start_missing_nodes(yes=yes, dry_run=dry_run):
         return
     if len(access.nodes) < len(setup.children) or access.is_urgent:
-        access = plan_access(cluster, settings, dry_run=dry_run)
+        access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
+    if settings and _LIVE_LOGIN_SETTINGS.issuperset(settings) and all(node.reads_secret for node in access.nodes):
+        _change_logins(cluster, access, yes=yes, dry_run=dry_run)
+        return
     with cluster.connect() as remote:
         wait_for_migrations(remote)
         wait_until_healthy(remote)
@@ -100,6 +106,23 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, yes: bool,
     finally:
         cluster.publish_nodes()
     _check_result(cluster, list(children.values()), requested)
+
+
+def _change_logins(cluster: LiveCluster, access: AccessPlan, *, yes: bool, dry_run: bool) -> None:
+    """Switch the running nodes of `cluster` to the logins of `access`, and close the connections that those revoke."""
+    with cluster.connect() as remote:
+        wait_for_migrations(remote)
+        wait_until_healthy(remote)
+    for line in (*access.lines, "No node restarts. The connections that have used a revoked login are closed."):
+        display.print_line(line)
+    if not cluster.confirm(yes=yes, dry_run=dry_run):
+        return
+    switch_access(cluster, access)
+    closed = format_count(close_revoked_connections(cluster), "connection")
+    with cluster.connect() as remote:
+        wait_until_healthy(remote)
+    state = "still refuses writes" if warn_of_refused_writes(remote.observed) else "is healthy"
+    display.print_line(f"Done: the cluster {state}, and has closed {closed}.")
 
 
 # Settings -------------------------------------------------------------------------------------------------------------

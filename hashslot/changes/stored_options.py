@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from hashslot.local.launching.cluster_dir import make_input_paths_absolute, remove_options
 from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.launching.shared_files import refuse_streams
-from hashslot.local.launching.up_line import split_options
+from hashslot.local.launching.up_line import list_users, remove_users
 from hashslot.node.settings.config import BY_NAME
 
 
@@ -23,13 +23,3 @@ def merge_options(stored: Sequence[str], settings: Mapping[str, str]) -> list[st
     for setting in (BY_NAME[name] for name in settings if name in BY_NAME):
         names.update((setting.name, *setting.aliases))
     return [*remove_users(remove_options(stored, names), list_users(added)), *added]
-
-
-def list_users(options: Sequence[str]) -> set[str]:
-    """Return the names of the users that the `--user` arguments among `options` define."""
-    return {option.user for option in split_options(options) if option.user}
-
-
-def remove_users(options: Sequence[str], names: Collection[str]) -> list[str]:
-    """Return `options` without the `--user` arguments that define one of `names`."""
-    return [argument for option in split_options(options) if option.user not in names for argument in option.arguments]

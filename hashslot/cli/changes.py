@@ -61,13 +61,14 @@ def scale(shards: int | None, replicas: int | None, method: str, yes: bool, dry_
     multiple=True,
     help="A setting to change for good, also as --NAME VALUE. Repeatable.",
 )
+@click.option("--no-password", is_flag=True, help="Remove the cluster's password.")
 @PLAN_OPTIONS
-def restart(settings: tuple[tuple[str, str], ...], yes: bool, dry_run: bool, **selection: Any) -> None:
+def restart(settings: tuple[tuple[str, str], ...], no_password: bool, yes: bool, dry_run: bool, **selection: Any) -> None:
     """Restart a running cluster, one node at a time.
 
     Replicas restart first, and each primary hands over to a replica before it stops. The nodes start with the version that
     is installed now, so this also upgrades a cluster that `hashslot up` runs. If several clusters are running, give the
-    ADDRESS of one. After Ctrl-C or a crash, the same command finishes the job.
+    ADDRESS of one. After Ctrl-C or a crash, the same command finishes the job. A change of logins alone restarts no node.
 
     \b
       hashslot restart
@@ -82,7 +83,7 @@ def restart(settings: tuple[tuple[str, str], ...], yes: bool, dry_run: bool, **s
             nearest = find_nearest_option(name, ())
             raise click.UsageError(f"There is no setting {name}" + (f". Did you mean {nearest}?" if nearest else "."))
     with _change_cluster("restart", selection) as cluster:
-        run_restart(cluster, collect_settings(settings), yes=yes, dry_run=dry_run)
+        run_restart(cluster, collect_settings(settings), no_password=no_password, yes=yes, dry_run=dry_run)
 
 
 @contextmanager

@@ -84,6 +84,8 @@ def _build_launch_options(
     from hashslot.local.launching.node_options import ASYNC_SETTINGS, REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
 
     defaults = dict(SYNC_SETTINGS if sync else ASYNC_SETTINGS if is_async else {})
+    if given["no_password"]:
+        defaults["requirepass"] = ""
     if rehearse or control_port is not None:
         defaults |= REHEARSE_SETTINGS
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}

@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 
 from hashslot.node.access import permissions
 from hashslot.node.access.catalog import CommandCatalog
-from hashslot.node.access.launcher_login import is_launcher_login
+from hashslot.node.access.launcher_login import CONTROL_USER, is_launcher_login
 from hashslot.node.access.log import AclLog, AclLogEntry
 from hashslot.node.access.native_grants import build_grant_spec
 from hashslot.node.access.permissions import DatabaseScope, Denial, DenialReason, SelectorPermissions, allows_channel
 from hashslot.node.access.selectors import READ, AclRuleError, has_spaces
-from hashslot.node.access.user import DEFAULT_USER, User, merge_selector_args
+from hashslot.node.access.user import DEFAULT_USER, User, hash_password, merge_selector_args
 from hashslot.node.base.version import is_later
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.clients.pubsub import PubSub
@@ -100,8 +100,12 @@ class Users:
         self._clients_by_user: dict[str, set[Client]] = {}
         """The clients that are logged in as each user but `default`, or have subscribed as that user."""
         self._users_by_client: dict[Client, set[str]] = {}
+        self._credentials: dict[Client, bytes] = {}
+        """The digest of the password that a client has logged in with, the launcher's secret, or b"" for a certificate."""
         self.has_unsaved_changes = False
         """Whether a command has changed a user since the start, or since the ACL file was last loaded or saved."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called after the users or `has_unsaved_changes` may have changed."""
         self._unrestricted = _list_unrestricted(self.by_name)
         self._permissions: dict[str, list[SelectorPermissions]] = {}
         """Compiled selectors by user name, built on first use and dropped when the user changes."""
@@ -181,6 +185,7 @@ class Users:
             file.load_users(self._config.aclfile, self.catalog, all_channels=self._allows_all_channels_by_default)
         )
         self.has_unsaved_changes = False
+        self.on_change()
 
     def save(self) -> None:
         """Write all users to the ACL file.
@@ -191,6 +196,7 @@ class Users:
 
         file.save_users(self._config.aclfile, self.format_acl_lines())
         self.has_unsaved_changes = False
+        self.on_change()
 
     def set_password(self, password: str) -> None:
         """Set the default user's password (`requirepass`). An empty password means `nopass`."""
@@ -235,6 +241,7 @@ class Users:
                 client.authenticated = True  # The default user needs no password, so AUTH is not required.
             self._refresh_client_flags(client)
             client.recheck_fast_path()
+        self.on_change()
 
     # Clients ------------------------------------------------------------------------------------------------------
 
@@ -248,10 +255,20 @@ class Users:
 
     def remove_client(self, client: Client) -> None:
         """Forget the users as which `client` has logged in."""
+        self._credentials.pop(client, None)
         for name in self._users_by_client.pop(client, ()):
             self._clients_by_user[name].remove(client)
             if not self._clients_by_user[name]:
                 del self._clients_by_user[name]
+
+    def is_login_revoked(self, client: Client) -> bool:
+        """Return whether `client` is logged in, but could not log in again in the same way."""
+        if not client.authenticated or client.is_internal or client.is_primary:
+            return False
+        user, credential = self.by_name[client.user], self._credentials.get(client)
+        if client.is_controller:
+            return not is_launcher_login(self._config.launcher_secret_file, CONTROL_USER.encode(), credential or b"")
+        return not user.enabled or not (user.needs_no_password or credential == b"" or credential in user.passwords)
 
     def assign_default_user(self, client: Client) -> None:
         """Switch `client`, which has just connected or sent RESET, to the `default` user.
@@ -260,6 +277,7 @@ class Users:
         """
         user = self.by_name[DEFAULT_USER]
         client.user, client.authenticated, client.is_controller = DEFAULT_USER, user.is_open, False
+        self._credentials.pop(client, None)
         self._refresh_client_flags(client)
 
     def _refresh_client_flags(self, client: Client) -> None:
@@ -303,13 +321,13 @@ class Users:
         """
         secret_file = self._config.launcher_secret_file
         if secret_file and is_launcher_login(secret_file, name, password):
-            self._set_client_user(client, self.default, is_controller=True)
+            self._set_client_user(client, self.default, password, is_controller=True)
             return
         user = self.by_name.get(to_text(name))
         if user is None or not user.accepts_password(password):
             self._log_denial(client, DenialReason.AUTH, args, args[0], to_text(name))
             raise CommandError(errors.WRONG_PASS)
-        self._set_client_user(client, user)
+        self._set_client_user(client, user, hash_password(password))
 
     def authenticate_by_certificate(self, client: Client, name: str) -> bool:
         """Authenticate `client` as the user `name` from its TLS certificate.
@@ -319,18 +337,19 @@ class Users:
         user = self.by_name.get(name)
         if user is None or not user.enabled:
             return False
-        self._set_client_user(client, user)
+        self._set_client_user(client, user, b"")
         return True
 
     def log_certificate_failure(self, client: Client, name: str) -> None:
         """Record a failed login in ACL LOG: the TLS certificate of `client` names the unknown or disabled user `name`."""
         self._log_denial(client, DenialReason.TLS_CERT, [], b"", name)
 
-    def _set_client_user(self, client: Client, user: User, *, is_controller: bool = False) -> None:
-        """Mark `client` as authenticated as `user`, whose rules do not apply to it if `is_controller`."""
+    def _set_client_user(self, client: Client, user: User, credential: bytes, *, is_controller: bool = False) -> None:
+        """Mark `client` as authenticated as `user` by `credential`. The user's rules do not apply if it `is_controller`."""
         client.user, client.authenticated, client.is_controller = user.name, True, is_controller
         if client.subscriptions is None:
             self.remove_client(client)
+        self._credentials[client] = credential
         if user.name != DEFAULT_USER:
             self._users_by_client.setdefault(client, set()).add(user.name)
             self._clients_by_user.setdefault(user.name, set()).add(client)

@@ -1,4 +1,4 @@
-"""Keep what CONFIG SET has changed about eviction over a restart (`keep-memory-settings`). Performs I/O: one file.
+"""Keep what CONFIG SET has changed about eviction over a restart (`keep-changes`). Performs I/O: one file.
 
 A node that starts with the limit that its operator has since raised evicts the keys that it has just loaded. Redis leaves
 that to CONFIG REWRITE, but the nodes of `hashslot up` and of our containers have no file to rewrite.

@@ -44,7 +44,7 @@ from hashslot.node.net.server import NodeServer, new_event_loop
 from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transport.sockets import RESERVED_FDS, ClientSockets, ListenError, raise_open_files_limit
 from hashslot.node.net.transport.transports import get_bus_port
-from hashslot.node.runtime import kept_settings
+from hashslot.node.runtime import kept_logins, kept_settings
 from hashslot.node.runtime.configuration import STDIN
 from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
 from hashslot.node.runtime.early_ports import open_missing_ports
@@ -97,6 +97,8 @@ def run_node(
         server = _create_server(config, arguments, early_sockets)
         if config.aclfile:
             server.node.users.load()
+        if config.keep_changes:
+            _keep_logins(config, server)
     except (StartError, ListenError, AclFileError, OSError) as error:
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
@@ -196,7 +198,7 @@ def _create_server(config: Config, arguments: Sequence[str], early_sockets: Clie
     if warning := describe_ineffective_settings(config):
         log.warning("%s", warning)
     _log_target(config)
-    if config.keep_memory_settings:
+    if config.keep_changes:
         try:
             kept_settings.keep_memory_settings(config)
         except ValueError as error:
@@ -233,6 +235,15 @@ def _create_server(config: Config, arguments: Sequence[str], early_sockets: Clie
     _hold_lock(config, ("dir",), lambda: Path(config.dir, path), _lock_nodes_conf)
     cluster = _load_cluster(config, path, seeded)
     return NodeServer(config, loop, seeded, cluster=cluster, identity=identity, nodes_conf=path)
+
+
+def _keep_logins(config: Config, server: NodeServer) -> None:
+    """Apply the changes of logins that the node has kept, and keep further ones. Raises: StartError if they are damaged."""
+    try:
+        kept_logins.KeptLogins(config, server.node.users)
+    except ValueError as error:
+        path = Path(kept_logins.FILE_NAME).absolute()
+        raise StartError(f"{path} is damaged ({error}). Delete it, and check the node's users.") from None
 
 
 def _log_target(config: Config) -> None:

@@ -142,9 +142,10 @@ SUPPORTED = {
     "valkey-version": "Emulate this Valkey version, from 7.2 to 9.1: report it, and reject what it lacks.",
     "extended-redis-compatibility": "With `valkey-version`, report Redis 7.2.4 in HELLO, and `redis_mode` in INFO.",
     "launcher-secret-file": "The password with which `hashslot up` and the fixtures log in, whatever the ACL. They set it.",
-    "keep-memory-settings": (
-        "Store what CONFIG SET does to `maxmemory`, `maxmemory-policy` and `replica-ignore-maxmemory`, and apply it at the "
-        "next start, unless that has another value than the last. `hashslot up --dir` and a container's member set it."
+    "keep-changes": (
+        "Store what commands do to users, `requirepass`, `masteruser`, `masterauth`, `maxmemory`, `maxmemory-policy` and "
+        "`replica-ignore-maxmemory`, and apply it at the next start, unless that has another value than the last. "
+        "`hashslot up --dir` and a container's member set it."
     ),
     "rehearse-sentinel": "Answer as a Sentinel endpoint of a test. `SentinelGroup` sets it.",
     "target": "A managed service whose restrictions apply: `elasticache`, `elasticache-serverless`, `memorydb` or a file.",

@@ -129,7 +129,7 @@ class CommandSettings:
     valkey_version = ValkeyRelease(immutable=True)
     rehearse_sentinel = Bool(False, immutable=True)
     launcher_secret_file = Text(immutable=True)
-    keep_memory_settings = Bool(False, immutable=True)
+    keep_changes = Bool(False, immutable=True)
     target = Text(immutable=True)
     close_on_replica_write = Bool(False)
     enable_module_command = Choice("no", "no yes local", immutable=True)

@@ -46,6 +46,7 @@ def outside_a_container(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytes
     monkeypatch.setattr(entrypoint, "leave_root", lambda directory, arguments, environ: None)
     monkeypatch.setattr(network, "list_dns_addresses", lambda host: set())
     monkeypatch.setattr(entrypoint, "read_mounts", list)
+    monkeypatch.setattr(entrypoint, "_make_new_files_private", lambda: None)
     record = tmp_path_factory.mktemp("shm") / "health"
     monkeypatch.setattr(healthcheck, "get_target_path", lambda: str(record))
 
@@ -354,7 +355,10 @@ def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
         ("cluster_state:ok\r\nrole:slave\r\nmaster_link_status:up\r\n", ""),
         ("cluster_state:ok\r\nabc :7003@17003 myself,slave def\nrole:master\r\n", "the link to the primary is down"),
         ("-ERR This instance has cluster support disabled\r\nrole:master\r\n", ""),
-        ("-NOAUTH Authentication required.\r\n", "no INFO"),
+        (
+            "-NOAUTH Authentication required.\r\n",
+            "the node needs another password: set HASHSLOT_PASSWORD to the current one, or to a new one",
+        ),
         ("-LOADING Redis is loading the dataset in memory\r\n", "no INFO"),
         ("", "no INFO"),
     ],
@@ -435,6 +439,16 @@ def test_member_accepts_the_passwords_of_a_rotation_and_composes_spelling_of_syn
     config = read_config(command[2:])
     assert (config.masterauth, config.sync_eligible) == ("a", True)
     assert config.user_lines[0][2:4] == tuple(f"#{sha256(password).hexdigest()}" for password in (b"a", b"b c"))
+
+
+def test_member_with_its_own_default_user_is_recorded_and_refuses_a_rotation(tmp_path, dns):
+    environ = {"HASHSLOT_MEMBERS": "node-0:7000", "HASHSLOT_REPLICAS": "0", "HASHSLOT_HOSTNAME": "node-0"}
+    environ |= {"HASHSLOT_DIR": str(tmp_path), "HASHSLOT_PASSWORD": "a"}
+    options = ["--user", "default on >a +@all"]
+    entrypoint.prepare_member(options, Variables(environ))
+    assert healthcheck.read_recorded_target()["own_users"] == "yes"
+    with pytest.raises(ContainerConfigError, match="Remove HASHSLOT_NEW_PASSWORD"):
+        entrypoint.prepare_member(options, Variables(environ | {"HASHSLOT_NEW_PASSWORD": "b"}))
 
 
 @pytest.mark.parametrize("value", ["7.2", ""])

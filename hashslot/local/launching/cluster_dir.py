@@ -22,6 +22,7 @@ from hashslot.cluster.startup.rebuilding import rank_state, rebuild_state
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
+from hashslot.local.launching.protection import Protection
 from hashslot.local.launching.up_line import UpLine
 from hashslot.local.records.run_directory import is_locked
 from hashslot.node.base.files import Durability, fsync_directory, write_atomically
@@ -44,7 +45,7 @@ class ClusterManifest(Struct, frozen=True):
     `tls` is whether the cluster uses TLS. `zones` is the number of availability zones or 0, and `node_zones` holds
     each node's zone by its port. A cluster that `is_temporary` has the file only for the commands that change it.
     `last_line` has what `hashslot up` was last given for each option, and is None in a file of version 0.6 or earlier.
-    `inherited_options` keeps the options that such a version had stored.
+    `inherited_options` keeps the options that such a version had stored. `protection` is None before version 0.8.
     """
 
     nodes: int
@@ -59,6 +60,7 @@ class ClusterManifest(Struct, frozen=True):
     is_temporary: bool = False
     last_line: UpLine | None = None
     inherited_options: tuple[str, ...] = ()
+    protection: Protection | None = None
 
 
 class StoredMember(Struct, frozen=True):
@@ -137,6 +139,7 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
         **({"is_temporary": True} if manifest.is_temporary else {}),
         **({} if manifest.last_line is None else {"last_line": to_builtins(manifest.last_line)}),
+        **({} if manifest.protection is None else {"protection": to_builtins(manifest.protection)}),
     }
     if manifest.inherited_options or manifest.last_line is None:
         data["inherited_options"] = manifest.inherited_options

@@ -23,7 +23,7 @@ from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_st
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, PortUnavailable
-from hashslot.local.launching import cluster_dir, relocation, replication_mode, tls_setup
+from hashslot.local.launching import changed_logins, cluster_dir, relocation, replication_mode, tls_setup
 from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
@@ -41,12 +41,21 @@ from hashslot.local.launching.node_options import (
     resolve_replica_count,
     share_includes,
 )
+from hashslot.local.launching.protection import (
+    UP_REMEDIES,
+    Protection,
+    decide_protection,
+    explain_exposure,
+    make_private,
+    read_protection,
+)
 from hashslot.local.launching.shared_files import refuse_streams
 from hashslot.local.launching.target_options import fit_to_target
-from hashslot.local.launching.up_line import UpLine, complete_last_line, describe_merge, merge_line
+from hashslot.local.launching.up_line import UpLine, complete_last_line, describe_merge, has_user_file, merge_line
 from hashslot.local.probe import StatusProbe
 from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, write_own_record
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.access.user import hash_password
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
@@ -54,6 +63,7 @@ from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
+from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.settings.target import Target
 
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
@@ -140,14 +150,15 @@ class ClusterSetup:
         refuse_streams(self.requested.options)
         stored = self._open_directory()
         self.is_new = stored is None
-        notices = []
+        notices: list[str] = []
         if stored is not None:
-            stored = relocation.finish_move(self.directory, stored)
+            stored, notices = self._store_changed_logins(relocation.finish_move(self.directory, stored))
             notices += self._merge_line(stored)
         requested = self.requested
         notices += self._adopt_options(requested, stored)
         if (target := self.settings.loaded_target) is not None:
             self._adopt_options(self._fit_to_target(requested, target), stored)
+        notices += self._protect(stored)
         if stored is not None:
             notices += self._move_to_requested_addresses(stored)
         notices += self._plan_new_cluster() if self.is_new else self._load_existing_cluster()
@@ -164,6 +175,63 @@ class ClusterSetup:
             self.save_manifest()
         self._prepare_shared_state()
         return notices + self._describe_settings()
+
+    def _store_changed_logins(self, stored: ClusterManifest) -> tuple[ClusterManifest, list[str]]:
+        """Return `stored` with the changes of logins that the nodes have kept, and notices. Stores the result.
+
+        Raises: LaunchError if the changes are damaged or contradict each other.
+        """
+        node_dirs = [self.directory / str(member["port"]) for member in stored.members]
+        self.manifest = stored
+        try:
+            config = self._parse_node_options(stored.options)
+            protection = stored.protection or read_protection(config)
+        except LaunchError:  # The requested options may correct the stored ones.
+            return stored, []
+        values = changed_logins.collect_changes(node_dirs, stored.options, config)
+        if not values or any(map(cluster_dir.is_in_use, node_dirs)):
+            return replace(stored, protection=protection), []
+        options = changed_logins.apply_changes(stored.options, config, values)
+        changed = self._parse_node_options(options)
+        protection = decide_protection(protection, changed, UP_REMEDIES, may_remove=False, revokes=True)
+        cluster_dir.write_manifest(self.directory, replace(stored, options=tuple(options), protection=protection))
+        if not has_user_file(config, stored.options):
+            changed_logins.delete_changes(node_dirs)
+        notice = (
+            f"Note: commands have changed these logins, and the changes stay: {', '.join(sorted(values))}. "
+            "To replace a login, give another --requirepass or --user."
+        )
+        return replace(stored, options=tuple(options), protection=protection), [notice]
+
+    def _protect(self, stored: ClusterManifest | None) -> list[str]:
+        """Apply the rules of `protection.py` to this start of the `stored` cluster, or of a new one. Return notices.
+
+        Raises: LaunchError if the start would break one.
+        """
+        before = (stored and stored.protection) or Protection()
+        old, new = (
+            group_options(options).get("requirepass")
+            for options in (stored.options if stored else (), self.manifest.options)
+        )
+        if self.is_persistent and new is not None and new != old:  # The user has meant to give a password.
+            before = replace(before, requires_login=True)
+        bind = self.requested.bind or self.manifest.bind
+        has_run_so = stored is not None and stored.bind == bind and not before.requires_login
+        protection = decide_protection(
+            before,
+            self.settings,
+            UP_REMEDIES,
+            may_remove=self.requested.no_password and (new != old or not self.settings.requirepass),
+            exposure="" if has_run_so else explain_exposure(self.settings, bind),
+        )
+        self.manifest = replace(self.manifest, protection=protection)
+        password = to_bytes(self.settings.requirepass)
+        if password and hash_password(password).decode() not in protection.passwords:
+            return [
+                "Note: the rules of the default user override --requirepass. To set its password, give another "
+                "--requirepass or, if a file defines that user, edit the file."
+            ]
+        return []
 
     def _merge_line(self, stored: ClusterManifest) -> list[str]:
         """Replace the requested options and size with those that follow from the `stored` ones. Return notices."""
@@ -242,6 +310,8 @@ class ClusterSetup:
         if needs_launcher_login(self.settings) and not self.secret:
             self.secret = os.urandom(20).hex()
             write_atomically(self.directory / SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
+        elif not self.secret:
+            (self.directory / SECRET_FILE).unlink(missing_ok=True)  # The nodes would accept that of an earlier run.
 
     def _describe_settings(self) -> list[str]:
         """Return notices about the announced address, the target, and settings that are skipped or have no effect."""
@@ -501,6 +571,8 @@ class ClusterSetup:
             raise LaunchError(f"{self.directory}: {error.strerror}") from error
         if unrelated_files:
             raise LaunchError(f"{self.directory} contains other files ({unrelated_files[0]}). Choose an empty directory.")
+        if manifest is None or manifest.protection is None:  # Only once, so that the owner can admit a backup job.
+            make_private(self.directory)
         return manifest
 
     def _plan_new_cluster(self) -> list[str]:
@@ -653,13 +725,12 @@ class ClusterSetup:
             options["cluster-port"] = str(child.address.bus_port)
         if self.settings.enable_rehearse_command:
             options["rehearse-dir"] = str(self.directory / REHEARSE_DIR)
-        if self.secret:
-            options["launcher-secret-file"] = str(self.directory / SECRET_FILE)
+        options["launcher-secret-file"] = str(self.directory / SECRET_FILE)  # `restart` may create it while the node runs.
         if self._temporary:
             options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
         else:
             options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
-            options["keep-memory-settings"] = "yes"
+            options["keep-changes"] = "yes"
         if child in self.children[: self.requested.sentinels]:
             shared = {name: self.settings.format_value(name) for name in _SENTINEL_SETTINGS}
             return format_arguments(options | shared | {"rehearse-sentinel": "yes"} | self.requested.sentinel_settings)

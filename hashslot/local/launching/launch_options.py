@@ -32,3 +32,5 @@ class LaunchOptions(Struct, omit_defaults=True):
     sentinel_settings: dict[str, str] = field(default_factory=dict)
     shards: int | None = None
     """The size of the cluster, instead of `nodes`."""
+    no_password: bool = False
+    """Allow `options` to remove the stored password."""

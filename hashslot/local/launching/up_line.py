@@ -14,7 +14,7 @@ from itertools import chain
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.node.settings.config import BY_NAME
+from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.config_file import format_options_as_config, split_config_line
 from hashslot.node.settings.setting_types import to_bytes
 
@@ -156,6 +156,21 @@ def split_options(arguments: Sequence[str]) -> Iterator[NodeOption]:
             name = " ".join([name, *values[:1]])
         yield NodeOption(BY_NAME[name].name if name in BY_NAME else name, values, list(arguments[start:end]))
         start = end
+
+
+def list_users(options: Sequence[str]) -> set[str]:
+    """Return the names of the users that the `--user` arguments among `options` define."""
+    return {option.user for option in split_options(options) if option.user}
+
+
+def remove_users(options: Sequence[str], names: Collection[str]) -> list[str]:
+    """Return `options` without the `--user` arguments that define one of `names`."""
+    return [argument for option in split_options(options) if option.user not in names for argument in option.arguments]
+
+
+def has_user_file(settings: Config, options: Sequence[str]) -> bool:
+    """Return whether `options`, which result in `settings`, have an `aclfile` or include a file that defines a user."""
+    return bool(settings.aclfile) or not list_users(options).issuperset(name for name, *_ in settings.user_lines)
 
 
 def _starts_option(previous: Sequence[str], argument: str) -> bool:

@@ -193,6 +193,8 @@ def _build_filter(ctx: Context, name: bytes, value: bytes, label: str = "provide
         return lambda client: get_client_type(client) == kind
     if name == b"user" and ctx.node.users.get(text) is None:
         raise CommandError(f"ERR No such user '{text}'")
+    if name == b"login" and value.lower() == b"revoked":  # hashslot's own, for `hashslot restart`.
+        return ctx.node.users.is_login_revoked
     if name == b"db":
         return _build_database_filter(ctx, value)
     if name in (b"flags", b"capa"):

@@ -258,7 +258,7 @@ def test_applications_do_not_notice_a_new_password_although_its_rotation_is_inte
         writer.assert_loses_nothing()
         assert writer.list_events("error") == []
     assert [len(list_accepted(password)) for password in (old, "new-secret", None)] == [0, 6, 0]
-    assert (checkout.directory / ".env").read_text() == "HASHSLOT_SYNC=true\nHASHSLOT_PASSWORD=new-secret\n"
+    assert (checkout.directory / ".env").read_text() == "HASHSLOT_SYNC=true\nHASHSLOT_PASSWORD='new-secret'\n"
     checkout.assert_serves_data(shards=3)
     checkout.run("docker compose exec node-0 hashslot cluster check")
 

@@ -32,6 +32,13 @@ def test_defaults_are_those_of_bitnami(read):
     assert list(node.members.values()) == [("a", 6379), ("b", 6379), ("c", 7000)] and node.replicas_to_create is None
 
 
+def test_variables_of_the_valkey_image_are_read_as_their_twins():
+    variables = Variables({"VALKEY_NODES": "a b c", "VALKEY_PASSWORD": "pw", "VALKEY_PORT_NUMBER": "7001"})
+    node = bitnami.read_bitnami_node(variables, lambda path: False)
+    assert str(node.directory) == "/bitnami/valkey/data" and ("a", 7001) in node.members.values()
+    assert node.arguments[node.arguments.index("--requirepass") + 1] == "pw"
+
+
 def test_variables_become_settings_and_later_sources_override_them(read, tmp_path):
     (overrides := tmp_path / "overrides.conf").write_text("maxmemory 1mb\nhz 20\n")
     node, ignored = read(

@@ -42,6 +42,7 @@ def test_defaults_are_those_of_the_official_image(start, command):
     ("command", "given"),
     [
         ("", {"REDIS_PASSWORD": "pw"}),
+        ("", {"VALKEY_PASSWORD": "pw"}),
         ("/run.sh --hz 5", {"REDIS_PASSWORD": "pw"}),
         ("redis-server", {"REDIS_PASSWORD": "pw", "mounts": [BITNAMI_DIRECTORY]}),
         ("", {"REDIS_ARGS": "--requirepass pw"}),
@@ -90,7 +91,7 @@ def test_incomplete_variables_are_refused(start, command, environ, reason):
 
 @pytest.mark.parametrize(("files", "uses_aof"), [([], True), (["dump.rdb"], False), (["dump.rdb", "appendonlydir"], True)])
 def test_bitnamis_directory_has_the_aof_on_unless_it_has_only_a_snapshot(start, tmp_path, monkeypatch, files, uses_aof):
-    monkeypatch.setattr(single_server, "BITNAMI_DIRECTORY", tmp_path)
+    monkeypatch.setattr(single_server, "BITNAMI_DIRECTORIES", [tmp_path])
     for name in files:
         (tmp_path / name).touch()
     assert start()[0].appendonly == uses_aof

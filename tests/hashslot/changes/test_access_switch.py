@@ -137,12 +137,55 @@ def test_password_rotates_with_a_period_in_which_both_work(cluster, tmp_path, mo
     assert list_accepted(cluster, "", ":old", ":new") == [":new"]
 
 
+def test_change_of_logins_restarts_no_node_and_closes_only_revoked_connections(cluster):
+    cluster.start(*PAIR, password="old")
+    pids = cluster.read_info("process_id")
+    run("restart", "--setting", BOTH_PASSWORDS, "--yes")
+    cluster.access["password"] = "new"
+    with client_of(cluster.port, password="old") as revoked, client_of(cluster.port, password="new") as current:
+        revoked_id, current_id = revoked.client_id(), current.client_id()
+        assert "No node restarts" in run("restart", "--requirepass", "new", "--yes")
+        assert {revoked_id, current_id} & {int(client["id"]) for client in current.client_list()} == {current_id}
+    assert cluster.read_info("process_id") == pids
+
+
+@pytest.mark.parametrize("ending", ["down", "kill"])
+def test_logins_that_commands_have_revoked_stay_so_under_the_original_line(cluster, tmp_path, ending):
+    line = (*PAIR, "--user", "former on >f +@all", "--dir", tmp_path / "data")
+    cluster.start(*line, password="old")
+    cluster.execute(cluster.port + 1, "ACL", "DELUSER", "former")
+    call_all(cluster, "CONFIG", "SET", "requirepass", "new", "masterauth", "new")
+    cluster.access["password"] = "new"
+    if ending == "kill":
+        for port in (cluster.port + 1, cluster.port):
+            cluster.kill(port)
+    for _ in range(2):
+        run("down")
+        run("up", "--detach", *line, "--requirepass", "old")
+        assert list_accepted(cluster, "", ":old", ":new", "former:f") == [":new"]
+    cluster.assert_complete()
+
+
+def test_unset_variable_neither_opens_a_cluster_nor_revives_its_revoked_password(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", password="old")
+    run("restart", "--requirepass", "new", "--yes")
+    run("down")
+    line = ("up", "--detach", "--dir", cluster.directory)
+    assert "--no-password" in run(*line, "--requirepass", "", status=2)
+    run(*line, "--requirepass", "old")
+    assert list_accepted(cluster, "", ":old", ":new") == [":new"]
+    run("down")
+    run(*line, "--no-password")
+    assert list_accepted(cluster, "") == [""]
+
+
 def test_client_that_names_the_default_user_survives_the_first_password_and_its_removal(cluster):
     cluster.start(*PAIR, access={"username": "default", "password": "new"})
     with cluster.keep_writing():
         assert "no longer connect as default" in run("restart", "--requirepass", "new", "--yes")
         assert list_accepted(cluster, "", ":new") == [":new"]
-        assert "anyone can then log in" in run("restart", "--requirepass", "", "--yes")
+        assert "--no-password" in run("restart", "--requirepass", "", "--yes", status=1)
+        assert "anyone can then log in" in run("restart", "--no-password", "--yes")
         assert list_accepted(cluster, "") == [""]
 
 

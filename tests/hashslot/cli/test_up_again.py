@@ -31,6 +31,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:subprocess .* is still running"),
 ]
 KEYS = {f"key {number}": b"%d" % number for number in range(100)}
+EXPOSED = ["--protected-mode", "no"]
 
 
 def run(*arguments, status=0):
@@ -128,7 +129,7 @@ def test_message_about_persistence_follows_the_settings(options, text):
 
 
 def test_wildcard_address_gets_a_warning_unless_another_is_announced(data, port):
-    assert "--cluster-announce-client-ipv4" in prepare(data, nodes=1, port=port, bind="0.0.0.0")[1]
+    assert "--cluster-announce-client-ipv4" in prepare(data, nodes=1, port=port, bind="0.0.0.0", options=EXPOSED)[1]
     assert "Warning" not in prepare(data, options=["--cluster-announce-client-ipv4", "127.0.0.2"])[1]
 
 
@@ -174,7 +175,9 @@ def test_stopped_copy_runs_on_other_addresses_beside_its_original(data, port, tm
     run("down")
     shutil.copytree(data, tmp_path / "copy")
     run("up", "--detach", "--dir", data)
-    assert "has moved" in run("up", "--detach", "--dir", tmp_path / "copy", "--port", port + 4, "--bind", "0.0.0.0")
+    assert "has moved" in run(
+        "up", "--detach", "--dir", tmp_path / "copy", "--port", port + 4, "--bind", "0.0.0.0", *EXPOSED
+    )
     assert_has_keys(port + 4)
     assert execute(port + 4, "INFO")["availability_zone"] == execute(port, "INFO")["availability_zone"]
     with RedisCluster("127.0.0.1", port + 4) as client:
@@ -185,7 +188,20 @@ def test_stopped_copy_runs_on_other_addresses_beside_its_original(data, port, tm
 
 
 def test_nodes_forget_the_address_that_they_no_longer_announce(data, port):
-    line = ("up", "--detach", "--dir", data, "--port", port, "--nodes", 2, "--bind", "0.0.0.0", "--cluster-announce-ip")
+    line = (
+        "up",
+        "--detach",
+        "--dir",
+        data,
+        "--port",
+        port,
+        "--nodes",
+        2,
+        *EXPOSED,
+        "--bind",
+        "0.0.0.0",
+        "--cluster-announce-ip",
+    )
     run(*line, "127.0.0.2")
     write_keys(port)
     run("down")

@@ -1,0 +1,74 @@
+"""Which starts of a stored cluster are refused because of its logins, and who can read its directory."""
+
+import json
+
+import pytest
+
+from hashslot.local.errors import LaunchError
+from hashslot.local.launching.cluster_setup import ClusterSetup
+from hashslot.local.launching.launch_options import LaunchOptions
+from tests.support.processes.ports import find_free_port_range
+
+pytestmark = pytest.mark.real
+
+
+@pytest.fixture
+def prepare(tmp_path):
+    """A function that does what `up --dir` does before it starts a node, and returns the nodes' settings."""
+    port = find_free_port_range(1)
+
+    def prepare(*options, **launch):
+        setup = ClusterSetup(LaunchOptions(directory=tmp_path, nodes=1, port=port, options=list(options), **launch))
+        try:
+            setup.prepare()
+        finally:
+            setup.lock.close()
+        return setup.settings
+
+    return prepare
+
+
+@pytest.mark.parametrize("is_from_0_7", [False, True])
+@pytest.mark.parametrize("options", [("--requirepass", ""), ("--user", "default on nopass +@all")])
+def test_options_that_would_open_a_cluster_are_refused(prepare, tmp_path, options, is_from_0_7):
+    prepare("--requirepass", "secret")
+    if is_from_0_7:
+        manifest = json.loads((tmp_path / "cluster.json").read_text())
+        del manifest["protection"]
+        (tmp_path / "cluster.json").write_text(json.dumps(manifest))
+    with pytest.raises(LaunchError, match="--no-password"):
+        prepare(*options)
+    assert prepare().requirepass == "secret"
+
+
+def test_emptied_aclfile_is_refused(prepare, tmp_path_factory):
+    (file := tmp_path_factory.mktemp("acl") / "users.acl").write_text("user default on >secret ~* &* +@all\n")
+    prepare("--aclfile", str(file))
+    file.write_text("")
+    with pytest.raises(LaunchError, match="would let anyone in"):
+        prepare()
+
+
+def test_empty_password_of_a_new_persistent_cluster_is_refused(prepare):
+    with pytest.raises(LaunchError, match="--no-password"):
+        prepare("--requirepass", "")
+
+
+def test_mistyped_password_can_be_corrected(prepare):
+    for password in ("secret", "secert", "secret"):
+        assert prepare("--requirepass", password).requirepass == password
+
+
+@pytest.mark.parametrize("remedy", [("--requirepass", "secret"), ("--protected-mode", "no")])
+def test_other_machines_are_served_only_with_a_password_or_a_waiver(prepare, remedy):
+    prepare()
+    with pytest.raises(LaunchError, match=remedy[0]):
+        prepare(bind="0.0.0.0")
+    prepare(*remedy, bind="0.0.0.0")
+
+
+def test_only_the_first_start_makes_the_directory_private(prepare, tmp_path):
+    for expected in (0o700, 0o750):
+        tmp_path.chmod(0o750)
+        prepare()
+        assert tmp_path.stat().st_mode & 0o777 == expected
