@@ -263,6 +263,20 @@ def test_applications_do_not_notice_a_new_password_although_its_rotation_is_inte
     checkout.run("docker compose exec node-0 hashslot cluster check")
 
 
+def test_node_needs_its_password_variable_until_the_password_is_removed(checkout):
+    checkout.set_variables(HASHSLOT_PASSWORD="secret")
+    checkout.client_options = {"password": "secret"}
+    checkout.run(COMMANDS["compose"])
+    checkout.write_data()
+    checkout.set_variables()
+    output = checkout.run("docker compose stop; docker compose run --rm --no-deps node-0 || echo status $?")
+    assert "status 2" in output and "HASHSLOT_NO_PASSWORD=yes" in output
+    checkout.set_variables(HASHSLOT_NO_PASSWORD="yes")
+    checkout.client_options = {}
+    checkout.run(COMMANDS["compose"])
+    checkout.assert_serves_data(shards=3)
+
+
 def test_copied_service_that_keeps_a_host_name_or_a_volume_is_refused(checkout):
     def start_mistaken_copy(right, wrong):
         checkout.edit(right, f"{wrong}  # Mistaken.")
