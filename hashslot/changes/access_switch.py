@@ -22,6 +22,7 @@ from hashslot.changes.node_access import NodeAccess, read_users
 from hashslot.client.options import ConnectOptions
 from hashslot.local.launching.changed_logins import delete_changes
 from hashslot.local.launching.children import SECRET_FILE
+from hashslot.local.launching.protection import make_private
 from hashslot.local.launching.tls_setup import create_client_context
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER
@@ -50,6 +51,8 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
         setup.secret = plan.secret
         setup.set_node_options(plan.switched_options)
         setup.tls_context = create_client_context(setup.settings)
+        if setup.manifest.protection is None:  # `hashslot up` does this only for a directory without a protection.
+            make_private(setup.directory)
         setup.manifest = replace(setup.manifest, protection=plan.protection)
         cluster.store_options()
         delete_changes([child.directory for child in setup.children])

@@ -248,10 +248,12 @@ def test_restart_that_refuses_a_setting_has_not_ended_the_rotation(cluster, tmp_
 def test_original_line_does_not_revive_a_password_that_was_rotated_in_a_directory_of_0_6(cluster, tmp_path):
     cluster.start(*PAIR, "--dir", tmp_path / "data", password="old")
     manifest = json.loads(cluster.read_stored())
-    del manifest["last_line"]
+    del manifest["last_line"], manifest["protection"]
+    cluster.directory.chmod(0o755)
     (cluster.directory / "cluster.json").write_text(json.dumps(manifest))
     assert "can then run no command" in run("restart", "--setting", "user=default on >old >new", "--dry-run")
     run("restart", "--requirepass", "new", "--yes")
+    assert cluster.directory.stat().st_mode & 0o777 == 0o700
     cluster.access["password"] = "new"
     for line in ((), (*PAIR, "--requirepass", "old")):
         run("down")
