@@ -56,7 +56,7 @@ class BusLogins:
         self._review_timer: asyncio.TimerHandle | None = None
         self._refusal = ""
         self._refused_s = self._logged_s = -_REFUSAL_SHOWN_S
-        users.on_change = self._on_logins_changed
+        users.change_listeners.append(self._on_logins_changed)
         config.after_change(("masteruser", "masterauth", "cluster-bus-port-protected-mode"), self._on_logins_changed)
 
     @property
