@@ -16,7 +16,7 @@ from deploy.image.bitnami import BitnamiNode, format_address_map, parse_address_
 from deploy.image.health_target import write_target
 from deploy.image.members import has_nodes_conf
 from deploy.image.variables import warn
-from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.startup.rebuilding import MemberReport, NodeOrigin, judge_origin
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.files import write_atomically
@@ -208,9 +208,8 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
 def _read_login(arguments: Sequence[str]) -> ConnectOptions:
     """Return how to connect to nodes that have the same password and certificates as the one with `arguments`."""
     from hashslot.local.launching.node_options import choose_admin_login
-    from hashslot.local.launching.tls_setup import get_client_files
+    from hashslot.local.launching.tls_setup import build_client_options
     from hashslot.node.runtime.configuration import read_config
 
     config = read_config(arguments)
-    tls = TlsOptions(get_client_files(config), "authority", config.tls_key_file_pass or None) if config.tls_cluster else None
-    return ConnectOptions(*choose_admin_login(config), tls=tls)
+    return ConnectOptions(*choose_admin_login(config), tls=build_client_options(config))

@@ -44,7 +44,7 @@ def list_tls_candidates(stored: Config, new: Config) -> list[TlsOptions | None]:
 
 
 def check_certificates(settings: Config, peers: Iterable[ChildNode]) -> None:
-    """Check that nodes with `settings` trust each other, and that they and the running `peers` do.
+    """Check that nodes with `settings` trust each other, the tools and the running `peers`, and are trusted by them.
 
     Raises: LaunchError otherwise.
     """
@@ -56,6 +56,14 @@ def check_certificates(settings: Config, peers: Iterable[ChildNode]) -> None:
     except ssl.SSLError as error:
         cause = describe_tls_rejection(error) or error
         raise LaunchError(f"The nodes would not trust their own certificate ({cause}). {_NEW_AUTHORITY}") from None
+    if (tools := build_client_options(settings)) is not None:
+        try:
+            handshake_in_memory(tools.context, contexts.clients, verifier_is_server=False)
+        except OSError as error:
+            raise LaunchError(
+                f"`hashslot restart` could not connect to nodes with these TLS settings "
+                f"({describe_tls_rejection(error) or error}). Use certificates and ciphers that Python's ssl module accepts."
+            ) from None
     for peer in peers:
         try:
             plain = socket.create_connection((peer.address.ip, peer.address.bus_port), _TIMEOUT_S)

@@ -65,6 +65,11 @@ class CertificateSet(Struct, frozen=True):
         )
         return certificate
 
+    def use_plain_authority(self) -> None:
+        """Replace the authority by one of a plain `openssl req -x509`, which has another name and no keyUsage."""
+        _run_openssl("req", "-x509", "-key", self.directory / "ca.key", "-subj", "/CN=plain", "-out", self.authority)
+        self.sign("node")
+
     def create_hashed_ca_directory(self, directory: Path) -> Path:
         """Create `directory` with the CA certificate under its hashed name, for `tls-ca-cert-dir`."""
         directory.mkdir()

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import socket
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -68,24 +68,39 @@ def _list_hosts(bind: str, config: Config) -> list[str]:
     return hosts
 
 
+def build_client_options(config: Config) -> TlsOptions | None:
+    """Return the TLS options with which the tools connect to nodes with `config`, or None if they do not use TLS.
+
+    The tools connect as the nodes do to each other: with the same authorities and certificate, and to any host name.
+    """
+    if not config.tls_cluster:
+        return None
+    from hashslot.client.options import TlsOptions  # Imported late, because they delay a start without TLS.
+    from hashslot.node.net.transport.tls import get_outbound_identity
+
+    identity = get_outbound_identity(config)
+    files = {}
+    if config.tls_ca_cert_file:
+        files["cacert"] = config.tls_ca_cert_file
+    if not files or os.path.isdir(config.tls_ca_cert_dir):  # Beside a file, a node tolerates a missing directory.
+        files["cacertdir"] = config.tls_ca_cert_dir
+    if config.tls_auth_clients == "yes":
+        files |= {"cert": config.get(identity.cert_setting), "key": config.get(identity.key_setting)}
+    return TlsOptions(files, "authority", identity.key_password)
+
+
 def get_client_files(config: Config) -> dict[str, str]:
     """Return the TLS files that a client needs for nodes with `config`, keyed by redis-cli option name.
     Empty without TLS.
     """
-    if not config.tls_cluster:
-        return {}
-    files = {"cacert": config.tls_ca_cert_file} if config.tls_ca_cert_file else {"cacertdir": config.tls_ca_cert_dir}
-    if config.tls_auth_clients == "yes":
-        files |= {"cert": config.tls_cert_file, "key": config.tls_key_file}
-    return files
+    options = build_client_options(config)
+    return {} if options is None else dict(options.files)
 
 
-def build_client_options(config: Config) -> TlsOptions | None:
-    """Return the TLS options with which the tools connect to nodes with `config`, or None if they do not use TLS."""
-    from hashslot.client.options import TlsOptions  # Imported late, because it delays a start without TLS.
-
-    files = get_client_files(config)
-    return TlsOptions(files, "authority", config.tls_key_file_pass) if files else None
+def get_client_key_password(config: Config) -> str:
+    """Return the password of the key among `get_client_files`, or "" if it has none."""
+    options = build_client_options(config)
+    return "" if options is None else options.key_password or ""
 
 
 def create_client_context(config: Config) -> ssl.SSLContext | None:
@@ -93,15 +108,5 @@ def create_client_context(config: Config) -> ssl.SSLContext | None:
 
     Raises: OSError if a certificate or key cannot be loaded.
     """
-    files = get_client_files(config)
-    return build_client_context(files, config.tls_key_file_pass) if files else None
-
-
-def build_client_context(files: Mapping[str, str], key_password: str) -> ssl.SSLContext:
-    """Return a TLS context with `files`, a result of `get_client_files`.
-
-    Raises: OSError if a certificate or key cannot be loaded.
-    """
-    from hashslot.client.options import TlsOptions  # Imported late, because it delays a start without TLS.
-
-    return TlsOptions(files, "authority", key_password).context  # The user's certificates may be for other host names.
+    options = build_client_options(config)
+    return None if options is None else options.context

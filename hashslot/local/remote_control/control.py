@@ -22,7 +22,7 @@ from hashslot.local.launching.children import LOG_FILE, format_node_command
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
 from hashslot.local.launching.node_options import may_restrict_default_user
-from hashslot.local.launching.tls_setup import get_client_files
+from hashslot.local.launching.tls_setup import get_client_files, get_client_key_password
 from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, encode_message
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
 
@@ -110,7 +110,7 @@ def _describe_cluster(launcher: Launcher, command: str = "") -> LauncherReply:
         directory=str(launcher.setup.directory),
         persistent=launcher.setup.is_persistent,
         tls=get_client_files(launcher.setup.settings),
-        tls_key_password=launcher.setup.settings.tls_key_file_pass,
+        tls_key_password=get_client_key_password(launcher.setup.settings),
         password=launcher.setup.settings.requirepass,
         secret=launcher.setup.secret,
         restricts_default_user=may_restrict_default_user(launcher.setup.settings),

@@ -74,9 +74,9 @@ class NodeGroup:
         details = self.details
         self.connections.credentials = [CONTROL_USER, details.secret]
         if details.tls:
-            from hashslot.local.launching.tls_setup import build_client_context
+            from hashslot.client.options import TlsOptions
 
-            self.connections.tls = build_client_context(details.tls, details.tls_key_password)
+            self.connections.tls = TlsOptions(details.tls, "authority", details.tls_key_password).context
         self.starts += 1
 
     def renew(self) -> None:

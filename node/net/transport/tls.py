@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
@@ -55,6 +55,26 @@ class TlsContexts(Struct, frozen=True):
     outbound: ssl.SSLContext
 
 
+class TlsIdentity(NamedTuple):
+    """The names of the settings that hold a certificate and its key, and the key's password."""
+
+    cert_setting: str
+    key_setting: str
+    key_password: str
+
+
+def _get_server_identity(config: Config) -> TlsIdentity:
+    """Return the certificate with which a node accepts connections."""
+    return TlsIdentity("tls-cert-file", "tls-key-file", config.tls_key_file_pass)
+
+
+def get_outbound_identity(config: Config) -> TlsIdentity:
+    """Return the certificate with which a node opens connections. The tools that manage the node use it too."""
+    if config.tls_client_cert_file:
+        return TlsIdentity("tls-client-cert-file", "tls-client-key-file", config.tls_client_key_file_pass)
+    return _get_server_identity(config)
+
+
 def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts:
     """Create and validate the SSL contexts for the current settings.
 
@@ -67,20 +87,18 @@ def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts
         raise TlsError(f"{missing} is not set: TLS requires a certificate and its private key")
     if bool(config.tls_client_cert_file) != bool(config.tls_client_key_file):
         raise TlsError("tls-client-cert-file and tls-client-key-file must be set together, or not at all")
-    server_files = ("tls-cert-file", "tls-key-file", config.tls_key_file_pass)
-    client_files = ("tls-client-cert-file", "tls-client-key-file", config.tls_client_key_file_pass)
+    server_files, client_files = _get_server_identity(config), get_outbound_identity(config)
     tls_contexts = TlsContexts(
         clients=_create_context(config, ssl.PROTOCOL_TLS_SERVER, server_files),
         nodes=_create_context(config, ssl.PROTOCOL_TLS_SERVER, server_files),
-        outbound=_create_context(
-            config, ssl.PROTOCOL_TLS_CLIENT, client_files if config.tls_client_cert_file else server_files
-        ),
+        outbound=_create_context(config, ssl.PROTOCOL_TLS_CLIENT, client_files),
     )
     among_nodes = config.tls_replication or config.tls_cluster
     _verify_own_certificate(config, "tls-cert-file", tls_contexts.clients, None, lenient=lenient)
     if among_nodes:
-        setting = "tls-client-cert-file" if config.tls_client_cert_file else "tls-cert-file"
-        _verify_own_certificate(config, setting, tls_contexts.outbound, tls_contexts.nodes, lenient=lenient)
+        _verify_own_certificate(
+            config, client_files.cert_setting, tls_contexts.outbound, tls_contexts.nodes, lenient=lenient
+        )
     verify = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}[config.tls_auth_clients]
     _load_trusted_cas(
         config,
@@ -96,11 +114,10 @@ def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts
     return tls_contexts
 
 
-def _create_context(config: Config, side: int, files: tuple[str, str, str]) -> ssl.SSLContext:
+def _create_context(config: Config, side: int, files: TlsIdentity) -> ssl.SSLContext:
     """Create an SSL context that presents this node's certificate and does not yet verify the peer.
 
-    `side` is `ssl.PROTOCOL_TLS_SERVER` or `ssl.PROTOCOL_TLS_CLIENT`. `files` is (name of the certificate setting, name
-    of the key setting, the key's password).
+    `side` is `ssl.PROTOCOL_TLS_SERVER` or `ssl.PROTOCOL_TLS_CLIENT`.
     """
     context = ssl.SSLContext(side)
     context.check_hostname = False  # As in Redis, peers are identified by their CA and not by host name.

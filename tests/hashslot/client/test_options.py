@@ -29,3 +29,14 @@ def test_certificate_is_verified_as_far_as_requested(tmp_path, verifies, is_sign
     client = TlsOptions({"cacert": certificates.authority}, verifies).context
     with pytest.raises(ssl.SSLCertVerificationError, match=refusal) if refusal else nullcontext():
         assert handshake_in_memory(server, client, host=host).version() == "TLSv1.3"
+
+
+@pytest.mark.parametrize("verifies", ["host", "authority"])
+def test_authority_without_key_usage_is_trusted_as_by_the_nodes(tmp_path, verifies):
+    """Since Python 3.13, the default context refuses such an authority."""
+    certificates = create_certificates(tmp_path)
+    certificates.use_plain_authority()
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(certificates.sign("server"), tmp_path / "node.key")
+    client = TlsOptions({"cacert": certificates.authority}, verifies).context
+    assert handshake_in_memory(server, client, host="127.0.0.1").version()
