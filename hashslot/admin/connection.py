@@ -9,10 +9,11 @@ import socket
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from hashslot.client.blocking import BlockingConnection
-from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.options import ConnectOptions, TlsOptions, explain_tls_error
 from hashslot.client.replies import NodeReplyError, RequestEncoder, encode_requests, is_connection_refusal, parse_info_fields
 from hashslot.formats.addresses import ServerAddress, parse_address
 from hashslot.formats.host_port import HostPort
@@ -26,15 +27,6 @@ _IDLE_S = 0.9
 """Just below the shortest `timeout` after which a server closes an idle connection."""
 
 CommandArg = str | bytes | int
-
-_TLS_HINTS = {
-    "WRONG_VERSION_NUMBER": "this port does not use TLS: omit --tls, or use another port",
-    "CERTIFICATE_REQUIRED": "the node requires a client certificate: pass --cert and --key",
-    "is not valid for": "its certificate is for other host names: use one of those, or --insecure",
-    "has expired": "its certificate has expired: renew it, or pass --insecure",
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is signed by an unknown authority: pass --cacert (or --insecure)",
-}
-"""Substring of an OpenSSL error -> advice. The first match is used."""
 
 
 class AdminError(Exception):
@@ -102,6 +94,20 @@ def apply_url_options(address: ServerAddress, options: ConnectOptions) -> Connec
     if tls is not None and address.insecure and tls.files.keys().isdisjoint(("cacert", "cacertdir")):
         tls = replace(tls, verifies="nothing")
     return replace(options, user=address.user or options.user, password=address.password or options.password, tls=tls)
+
+
+def open_connection(host: HostPort, options: ConnectOptions) -> BlockingConnection:
+    """Connect to `host` with the TLS options and the timeout in `options`, without logging in. Raises: OSError."""
+    connect = partial(BlockingConnection, host.name, host.port, timeout_s=options.timeout_s)
+    if (tls := options.tls) is None:
+        return connect()
+    first, *others = tls.list_server_names(host)
+    try:
+        return connect(tls=tls.context, server_name=first)
+    except OSError as error:
+        if not others or not tls.demote_server_name(host, first, error):
+            raise
+    return connect(tls=tls.context, server_name=others[0])
 
 
 class AdminConnection:
@@ -216,8 +222,7 @@ class AdminConnection:
     def _connect(self) -> None:
         """Open a connection, log in, select the current database, and note the server's run ID if it reveals that."""
         options = self._connect_options
-        tls = None if options.tls is None else options.tls.context
-        self._connection = BlockingConnection(self.host.name, self.host.port, tls=tls, timeout_s=options.timeout_s)
+        self._connection = open_connection(self.host, options)
         self._connection.log_in(options.credentials)
         self._connection.take_admin_name()
         if self._database:
@@ -254,8 +259,8 @@ class AdminConnection:
             return "connection refused: is a node running there?"
         if isinstance(error, socket.gaierror):
             return f"its host name cannot be resolved: {error.strerror}"
-        if "certificate" in text.lower() or "SSL" in text:
-            return next((f"TLS: {hint}" for part, hint in _TLS_HINTS.items() if part in text), f"TLS: {text}")
+        if cause := explain_tls_error(error):
+            return cause
         if not uses_tls and isinstance(error, ConnectionResetError | BrokenPipeError):
             if self.has_answered:
                 return "the connection was closed: has the node stopped?"

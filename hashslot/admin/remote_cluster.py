@@ -229,6 +229,7 @@ class RemoteCluster:
         host = self._own_addresses.get(entry.id) or HostPort(entry.host or entry.hostname, entry.port)
         if "noaddr" in entry.flags or not host.name or not host.port:
             return ObservedNode(entry, host, error="its address is unknown")
+        self.connect_options.add_announced_name(host, entry.hostname)
         previous = self.observed.members.get(entry.id)
         was_silent = previous is not None and previous.host == host and not previous.is_reachable
         if previous is not None and was_silent and is_flagged:

@@ -7,7 +7,7 @@ import random
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from hashslot.client.options import ConnectOptions
+from hashslot.client.options import ConnectOptions, explain_tls_error
 from hashslot.client.replies import (
     Address,
     NodeReplyError,
@@ -72,7 +72,8 @@ class AsyncConnection:
                     return await self._exchange(requests)
             except OSError as error:
                 self.close()
-                raise error_class(f"{self.address[0]}:{self.address[1]}: {str(error) or 'no reply'}") from None
+                cause = explain_tls_error(error) or str(error) or "no reply"
+                raise error_class(f"{self.address[0]}:{self.address[1]}: {cause}") from None
             except BaseException:
                 self.close()  # Otherwise the next caller would read the outstanding replies.
                 raise
@@ -84,7 +85,7 @@ class AsyncConnection:
         """
         access = self._access
         self._reader = ReplyReader()
-        self._streams = await asyncio.open_connection(*self.address, ssl=access.tls and access.tls.context)
+        self._streams = await self._open_streams()
         if access.credentials:
             (reply,) = await self._exchange([build_login(access.credentials)])
             if isinstance(reply, NodeReplyError):
@@ -93,6 +94,18 @@ class AsyncConnection:
             (reply,) = await self._exchange([SET_ADMIN_NAME])
             if is_connection_refusal(reply):
                 raise reply
+
+    async def _open_streams(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Open the socket, and verify the node's certificate if TLS is configured. Raises: OSError."""
+        if (tls := self._access.tls) is None:
+            return await asyncio.open_connection(*self.address)
+        first, *others = tls.list_server_names(self.address)
+        try:
+            return await asyncio.open_connection(*self.address, ssl=tls.context, server_hostname=first)
+        except OSError as error:
+            if not others or not tls.demote_server_name(self.address, first, error):
+                raise
+        return await asyncio.open_connection(*self.address, ssl=tls.context, server_hostname=others[0])
 
     async def _exchange(self, requests: Sequence[Request]) -> list[Any]:
         """Write `requests` to the open connection and read one reply for each."""
@@ -118,7 +131,7 @@ class AsyncConnectionPool:
 
         `access` holds the login and TLS options. `is_admin` is as for `AsyncConnection`.
         """
-        self._access, self._is_admin = access, is_admin
+        self.access, self._is_admin = access, is_admin
         self._connections_per_node = connections_per_node
         self._connections: dict[Address, list[AsyncConnection]] = {}
         self._next = 0
@@ -128,7 +141,7 @@ class AsyncConnectionPool:
         connections = self._connections.get(address)
         if connections is None:
             connections = self._connections[address] = [
-                AsyncConnection(address, self._access, is_admin=self._is_admin) for _ in range(self._connections_per_node)
+                AsyncConnection(address, self.access, is_admin=self._is_admin) for _ in range(self._connections_per_node)
             ]
         self._next += 1
         return next(

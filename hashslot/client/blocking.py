@@ -40,8 +40,11 @@ class BlockingConnection:
         tls: ssl.SSLContext | None = None,
         *,
         timeout_s: float = _SOCKET_TIMEOUT_S,
+        server_name: str = "",
     ) -> None:
         """Connect to the node at `host`:`port`, with TLS if `tls` is given, and send AUTH if there is a `password`.
+
+        `server_name` is the name that the node's certificate must have, if that is not `host`.
 
         Raises: OSError if connecting or authenticating fails.
         """
@@ -49,7 +52,7 @@ class BlockingConnection:
         try:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
-                self._socket = tls.wrap_socket(self._socket, server_hostname=host)
+                self._socket = tls.wrap_socket(self._socket, server_hostname=server_name or host)
             self.log_in([password] if password else [])
         except OSError:
             self.close()

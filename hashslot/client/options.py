@@ -11,8 +11,27 @@ from typing import TYPE_CHECKING, Literal
 if TYPE_CHECKING:
     import ssl
 
+    from hashslot.client.replies import Address
+
 TLS_FILE_OPTIONS = ("cacert", "cacertdir", "cert", "key")
 """The names of the options for TLS files, which are those of redis-cli."""
+_WRONG_NAME = "is not valid for"
+_TLS_HINTS = {
+    "WRONG_VERSION_NUMBER": "this port does not use TLS: omit --tls, or use another port",
+    "CERTIFICATE_REQUIRED": "the node requires a client certificate: pass --cert and --key",
+    _WRONG_NAME: "its certificate is for other host names: use one of those, or --insecure",
+    "has expired": "its certificate has expired: renew it, or pass --insecure",
+    "CERTIFICATE_VERIFY_FAILED": "its certificate is signed by an unknown authority: pass --cacert (or --insecure)",
+}
+"""Substring of an OpenSSL error -> advice. The first match is used."""
+
+
+def explain_tls_error(error: Exception) -> str:
+    """Return the cause of a connection's `error` with a remedy, or "" if it does not concern TLS."""
+    text = str(error)
+    if "certificate" not in text.lower() and "SSL" not in text:
+        return ""
+    return next((f"TLS: {hint}" for part, hint in _TLS_HINTS.items() if part in text), f"TLS: {text}")
 
 
 @dataclass(frozen=True)
@@ -29,6 +48,24 @@ class TlsOptions:
     files: Mapping[str, str] = field(default_factory=dict)
     verifies: Literal["host", "authority", "nothing"] = "host"
     key_password: str | None = field(default=None, repr=False)
+    _server_names: dict[Address, tuple[str, ...]] = field(default_factory=dict, init=False, repr=False, compare=False)
+    """For each node that announces a host name, the result of `list_server_names`."""
+
+    def add_announced_name(self, address: Address, name: str) -> None:
+        """Accept a certificate for the host `name` at `address` too. A verified node must have reported that pair."""
+        if name and self.verifies == "host" and name not in self.list_server_names(address):
+            self._server_names[address] = (name, address[0])
+
+    def list_server_names(self, address: Address) -> tuple[str, ...]:
+        """Return the names for which the certificate at `address` may be valid, the likelier one first."""
+        return self._server_names.get(address, (address[0],))
+
+    def demote_server_name(self, address: Address, name: str, error: OSError) -> bool:
+        """Return whether `error` says that the certificate at `address` is not for `name`, which is then tried last."""
+        if _WRONG_NAME not in str(error):
+            return False
+        self._server_names[address] = tuple(sorted(self.list_server_names(address), key=lambda each: each == name))
+        return True
 
     def explain_unused_file(self) -> str:
         """Return why OpenSSL would silently ignore one of the files, or ""."""
@@ -73,3 +110,8 @@ class ConnectOptions:
         if self.user:
             return self.user, self.password
         return (self.password,) if self.password else ()
+
+    def add_announced_name(self, address: Address, name: str) -> None:
+        """With TLS, accept a certificate at `address` that is for the host `name`, which that node announces."""
+        if self.tls is not None:
+            self.tls.add_announced_name(address, name)

@@ -89,8 +89,9 @@ async def survey_cluster(text: str, access: ConnectOptions) -> ExistingCluster:
         except ClusterNotFoundError as error:
             raise ScenarioError(f"{error.problem}. Check the address, the login and the TLS options.") from None
         nodes = {node["id"]: node for node in lab.monitor.frame["nodes"]}
-        if silent := [node["name"] for node in nodes.values() if node["slots"] and not node["answers"]]:
-            raise ScenarioError(f"No reply from {', '.join(silent)}. This machine must reach every primary at that address.")
+        if silent := [node for node in nodes.values() if node["slots"] and not node["answers"]]:
+            causes = [lab.monitor.errors.get(lab.monitor.get_address(node["id"]), node["name"]) for node in silent]
+            raise ScenarioError(f"No reply from {'; '.join(causes)}. This machine must reach every primary at that address.")
         if lab.monitor.frame["unserved"]:
             raise ScenarioError(f"The cluster does not serve all slots. Run `hashslot cluster check {HostPort(*entry)}`.")
         await _check_permissions(lab.connections.get_connection(lab.monitor.get_address(list_shards(lab.monitor)[0][0])))

@@ -127,7 +127,9 @@ def _check_unreachable_nodes(observed: ObservedCluster) -> Iterator[Problem]:
         if not member.is_reachable:
             owned = len(observed.slots.get(member.id, ()))
             has_live_replica = any(replica.is_reachable for replica in observed.replicas_of(member.id))
-            if not observed.is_reported_down(member.id):
+            if member.has_certificate_error:
+                advice = "it is running: correct its certificate, or this command's TLS options"
+            elif not observed.is_reported_down(member.id):
                 advice = "no other node reports it as failing: it has just died, or is unreachable only from here"
             elif not owned:
                 advice = "restart it, or run `forget` if it is gone for good"

@@ -218,6 +218,11 @@ class ObservedNode(Struct, frozen=True):
         return self.view is not None
 
     @property
+    def has_certificate_error(self) -> bool:
+        """Whether the node runs, but it or this tool has rejected the other's certificate."""
+        return "certificate" in self.error
+
+    @property
     def is_receiving_data(self) -> bool:
         """Whether the node is loading its files or a full sync, which takes as long as the dataset requires."""
         return self.is_loading or self.link_status == "syncing"

@@ -67,6 +67,8 @@ def plan_remedies(observed: ObservedCluster, causes: Sequence[Problem]) -> list[
     kinds = {problem.kind for problem in causes}
     if kinds <= _MANUAL_KINDS or observed.is_outsider(observed.seed):
         return []
+    if any(member.has_certificate_error for member in observed.members.values()):
+        return []  # Such a node is running, and nothing can be advised without its view.
     remedies = []
     if absent := _list_absent(observed):
         names = ", ".join(member.name for member in absent)

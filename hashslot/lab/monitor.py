@@ -110,8 +110,8 @@ class ClusterMonitor:
         """Atomic migrations by reporting node: the source and target IDs of each slot."""
         self._migration_query_index: dict[Address, int] = {}
         """For each node, the index of the first of `MIGRATION_QUERIES` that it has not rejected."""
-        self._last_error = ""
-        """The error from the most recent failed poll of a node's view."""
+        self.errors: dict[Address, str] = {}
+        """Why the latest poll of each silent node has failed."""
         self._heat_request = asyncio.Event()
         self._sampling = asyncio.Lock()
         self.sample = ClusterSample(0.0)
@@ -204,7 +204,8 @@ class ClusterMonitor:
             self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)
         if not self.sample.nodes:
             host, port = self._entry
-            raise ClusterNotFoundError(f"{host}:{port} is not responding or is not a cluster node ({self._last_error})")
+            cause = self.errors.get(self._entry) or "; ".join(self.errors.values())
+            raise ClusterNotFoundError(f"{host}:{port} is not responding or is not a cluster node ({cause})")
         await self._poll_all_stats()
         self._update_members()
         self._load_generator.set_slot_owners(
@@ -279,6 +280,8 @@ class ClusterMonitor:
         `silent_s` is the timeout for flagged nodes that did not respond last time. With `briefly`, a node that answers a
         PING is assumed to have the same replies as before.
         """
+        for node, item in self.sample.nodes.items():
+            self._connections.access.add_announced_name(self.get_address(node), item.entry.hostname)
         timeouts = {
             self.get_address(node): silent_s if item.flags and not item.is_responding else _REQUEST_TIMEOUT_S
             for node, item in self.sample.nodes.items()
@@ -314,9 +317,12 @@ class ClusterMonitor:
                 parse_cluster_info(parse_info_fields(info)),
             )
             self._views[address] = result
+            self.errors.pop(address, None)
             return result
         except (NoReplyError, NodeReplyError, NodesReplyError) as error:
-            self._last_error = str(error)
+            if "certificate" in str(error) and str(error) != self.errors.get(address):  # The node would only seem dead.
+                self._record_events([LabEvent(self.now_s, "error", str(error))])
+            self.errors[address] = str(error)
             served_s = max(self._load_generator.served_s.get(address, 0.0), self._writes.get_served_s(address))
             if served_s <= began_s + timeout_s / 2:
                 self._views.pop(address, None)

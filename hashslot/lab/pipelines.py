@@ -139,11 +139,12 @@ class _PipelineConnection(asyncio.BufferedProtocol):
 
     async def _connect(self) -> None:
         """Open the connection, with TLS if that is configured."""
-        options = self._lane.options
-        context = options.access.tls.context if options.access.tls else None
+        options, address = self._lane.options, self._lane.address
+        tls = options.access.tls
+        context, name = (tls.context, tls.list_server_names(address)[0]) if tls else (None, None)
         try:
             async with asyncio.timeout(options.timeout_s):
-                await asyncio.get_running_loop().create_connection(lambda: self, *self._lane.address, ssl=context)
+                await asyncio.get_running_loop().create_connection(lambda: self, *address, ssl=context, server_hostname=name)
         except OSError:
             self.close()
 

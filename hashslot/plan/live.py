@@ -16,12 +16,11 @@ from itertools import accumulate, pairwise
 from threading import Event
 from typing import IO
 
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, resolve_address
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, open_connection, resolve_address
 from hashslot.admin.databases import count_database_keys, parse_keyspace
 from hashslot.admin.load_sampler import KEY_COUNT, MEMORY_BYTES
 from hashslot.admin.memory_usage import measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.slots import key_slot
@@ -115,8 +114,7 @@ def _record(host: HostPort, options: ConnectOptions, log: IO[bytes], stop: Event
     Raises: AdminError if the server refuses MONITOR, or the connection fails.
     """
     try:
-        tls = None if options.tls is None else options.tls.context
-        with closing(BlockingConnection(host.name, host.port, tls=tls, timeout_s=options.timeout_s)) as connection:
+        with closing(open_connection(host, options)) as connection:
             connection.log_in(options.credentials)
             connection.take_admin_name()
             connection.send([["MONITOR"]])

@@ -116,6 +116,8 @@ async def _discover_nodes(entry: Address, access: ConnectOptions) -> list[Addres
         with suppress(NodeReplyError):  # A standalone server, or a user who may not run CLUSTER NODES.
             view = parse_nodes_reply((await connection.execute([("CLUSTER", "NODES")], access.timeout_s)).decode())
             addresses += [(node.host, node.port) for node in view.nodes.values() if node.id != view.myself and node.host]
+            for node in view.nodes.values():
+                access.add_announced_name((node.host, node.port), node.hostname)
     except NoReplyError as error:
         raise VerifyError(f"Cannot use {error}. Check the address, and the password and TLS options.") from None
     finally:

@@ -43,8 +43,15 @@ def list_nodes(session: ConsoleSession) -> list[tuple[Endpoint, NodeEntry]]:
         view = parse_nodes_reply(str(reply))
     except NodesReplyError as error:
         raise ConsoleError(f"Error: {error}. {ONE_NODE_HINT}") from None
+    # If the user has named this node by its announced host name, the certificates may be for such names only.
+    uses_names = session.options.tls and session.endpoint[0] == view.nodes[view.myself].hostname
+
+    def get_endpoint(entry: NodeEntry) -> Endpoint:
+        """Return where to connect to the other node `entry`."""
+        return (entry.hostname or entry.host if uses_names else entry.host or entry.hostname), entry.port
+
     return [
-        (session.endpoint if entry.id == view.myself else (entry.host or entry.hostname, entry.port), entry)
+        (session.endpoint if entry.id == view.myself else get_endpoint(entry), entry)
         for entry in view.nodes.values()
         if entry.is_member and "noaddr" not in entry.flags
     ]

@@ -31,7 +31,7 @@ def test_authority_in_a_directory_is_trusted_beside_that_in_a_file(cluster, tmp_
     other.use_plain_authority()
     authorities = other.create_hashed_ca_directory(tmp_path / "cas")
     options = own.build_server_options(cluster=True)
-    cluster.start(*PAIR, *options, "--dir", tmp_path / "data", access={"ssl_ca_path": str(authorities)})
+    cluster.start(*PAIR, *options, "--dir", tmp_path / "data", access={"ssl_cert_reqs": "none"})
     run("restart", "--tls-ca-cert-dir", authorities, "--yes")
     run("restart", *other.build_server_options()[:4], "--yes")
     assert_manageable(cluster)

@@ -29,6 +29,7 @@ class FakeNodes:
     """Replaces the connection pool with three fake nodes. Ports in `silent` do not respond."""
 
     def __init__(self) -> None:
+        self.access = ConnectOptions()
         self.request_counts: Counter[str] = Counter()
         self.silent: set[int] = set()
         self.infos = {7000: "role:master", 7001: "role:master", 7002: "role:slave master_link_status:up"}
