@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import secrets
 import threading
 import time
 import webbrowser
@@ -20,6 +19,7 @@ from msgspec import Struct, field, structs
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
+from hashslot.formats.host_port import HostPort
 from hashslot.lab.actions import LabActions, explain_key
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.demos import ExperimentRunner
@@ -37,7 +37,6 @@ from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
 from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 
-_LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0
 _HISTORY_S = 120
 _NODE_SETTINGS = {"cluster-slot-stats-enabled": "yes", "appendonly": "yes"}
@@ -264,22 +263,20 @@ def serve_page(
     """Serve the lab's web page at `address` for the duration of the context, and yield the HTTP server.
 
     The URL is printed with `echo`, and opened in a browser if `open_browser`. `get_full_frame` supplies the cluster's
-    state to a newly connected browser, and `handle_post` answers its POST requests. A non-loopback address is protected
-    by a random token in the URL.
+    state to a newly connected browser, and `handle_post` answers its POST requests. The URL has the token that these need.
 
     Raises: OSError if the address cannot be bound.
     """
-    token = "" if address[0] in _LOOPBACK else secrets.token_urlsafe(18)
-    server = LabHttpServer(address, token, FrameBroadcaster(), get_full_frame, handle_post)
+    server = LabHttpServer(address, FrameBroadcaster(), get_full_frame, handle_post)
     thread = threading.Thread(target=server.serve_forever, daemon=True)
     thread.start()
     host = "127.0.0.1" if address[0] in ("", "0.0.0.0", "::") else address[0]
-    url = f"http://{f'[{host}]' if ':' in host else host}:{server.port}/{f'#token={token}' if token else ''}"
-    echo(f"Open {url}")
+    origin = f"http://{HostPort(host, server.port)}"
+    echo(f"Open {origin}{server.page_path}")
     if host != address[0]:
         echo(f"From another machine, replace {host} with this machine's name or address.")
     if open_browser:
-        threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()
+        threading.Thread(target=webbrowser.open, args=(origin + server.create_single_use_path(),), daemon=True).start()
     try:
         yield server
     finally:

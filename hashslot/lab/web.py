@@ -1,8 +1,7 @@
 """The HTTP server for the lab's page. Performs I/O: sockets and files, in its own threads.
 
-Only pages served by this server can control the lab. The Host header must name this server, which prevents DNS
-rebinding. Every request except those for static files must carry a custom header, which cross-origin pages cannot send.
-On a non-loopback address that header must contain the token printed at startup.
+Every request except those for static files must carry the token that the lab prints at its start. That keeps out other
+pages in the browser, other machines, and the other users of this one.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ import json
 import logging
 import os
 import queue
-import re
+import secrets
 import socket
 import sys
 import threading
@@ -31,6 +30,7 @@ PAGE_DIR = Path(__file__).parent / "page"
 _CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _FILES = {f"/{file.name}": file.name for file in PAGE_DIR.iterdir() if file.suffix in _CONTENT_TYPES} | {"/": "index.html"}
 _TOKEN_HEADER = "X-Lab-Token"
+_TOKEN_BYTES = 18
 _SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'",
     "X-Content-Type-Options": "nosniff", "Referrer-Policy": "no-referrer", "Cache-Control": "no-store",
@@ -99,25 +99,26 @@ class FrameBroadcaster:
 class LabHttpServer(ThreadingHTTPServer):
     """The lab's HTTP server.
 
-    `get_full_frame` supplies the first frame of each stream, and `handle_post` answers POST requests. `token` is "" on
-    a loopback address.
+    `get_full_frame` supplies the first frame of each stream, and `handle_post` answers POST requests.
     """
 
     daemon_threads = True
     allow_reuse_address = os.name == "posix"  # On Windows, it would let this server share a port that is in use.
 
     def __init__(
-        self, address: tuple[str, int], token: str, frames: FrameBroadcaster, get_full_frame: Callable[[], Frame],
+        self, address: tuple[str, int], frames: FrameBroadcaster, get_full_frame: Callable[[], Frame],
         handle_post: PostHandler,
     ) -> None:  # fmt: skip
         """Listen on `address` for the lab's web page, and stream to it the cluster snapshots published to `frames`.
 
         `get_full_frame` supplies the first snapshot of each stream, and `handle_post` answers POST requests. Stream and
-        POST requests must carry the secret `token`, which is "" on a loopback address.
+        POST requests must carry `token`, which is random.
         """
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         super().__init__(address, _LabRequestHandler)
-        self.token = token
+        self.token = secrets.token_urlsafe(_TOKEN_BYTES)
+        self.redirects: dict[str, str] = {}
+        """The target of each single-use path that has not been requested yet."""
         self.frames = frames
         self.get_full_frame = get_full_frame
         self.handle_post = handle_post
@@ -136,12 +137,16 @@ class LabHttpServer(ThreadingHTTPServer):
         """The bound port, which the system chose if port 0 was requested."""
         return int(self.server_address[1])
 
-    def get_allowed_hosts(self) -> set[str]:
-        """Return the host names accepted in the Host header. Any port is accepted, because a tunnel may use a different
-        one.
-        """
-        host = str(self.server_address[0])
-        return {"127.0.0.1", "localhost", "[::1]", f"[{host}]" if ":" in host else host}
+    @property
+    def page_path(self) -> str:
+        """The path of the page, with the token."""
+        return f"/#token={self.token}"
+
+    def create_single_use_path(self) -> str:
+        """Return a path that redirects to `page_path` once. It is for a browser's command line, which all users can read."""
+        path = f"/open/{secrets.token_urlsafe(_TOKEN_BYTES)}"
+        self.redirects[path] = self.page_path
+        return path
 
 
 class _LabRequestHandler(BaseHTTPRequestHandler):
@@ -159,22 +164,23 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         """Serve one of the page's static files or, at /frames, the live stream of cluster snapshots."""
         path = self.path.partition("?")[0]
         if path in _FILES:
-            if self._check_host():
-                file = PAGE_DIR / _FILES[path]
-                self._send(HTTPStatus.OK, file.read_bytes(), f"{_CONTENT_TYPES[file.suffix]}; charset=utf-8")
+            file = PAGE_DIR / _FILES[path]
+            self._send(HTTPStatus.OK, file.read_bytes(), f"{_CONTENT_TYPES[file.suffix]}; charset=utf-8")
         elif path == "/frames":
-            if self._check_host() and self._check_token():
+            if self._check_token():
                 self._stream_frames()
+        elif target := self.server.redirects.pop(path, ""):
+            self._send(HTTPStatus.SEE_OTHER, b"", "text/plain", Location=target)
         else:
-            self._send_error_text(HTTPStatus.NOT_FOUND, "Not found. The lab's page is at /")
+            self._send_error_text(HTTPStatus.NOT_FOUND, "Not found. Open the URL that `hashslot lab` printed.")
 
     def do_POST(self) -> None:
         """Answer a POST from the lab's page, which asks for a key lookup or an action such as killing a node.
 
-        The JSON body goes to the server's `handle_post`, whose result is sent back as JSON. A wrong host, token or body
+        The JSON body goes to the server's `handle_post`, whose result is sent back as JSON. A wrong token or body
         gets an HTTP error.
         """
-        if not (self._check_host() and self._check_token()):
+        if not self._check_token():
             return
         length = self.headers.get("Content-Length", "")
         if not length.isdecimal() or int(length) > _MAX_BODY_BYTES:
@@ -192,23 +198,11 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
             return
         self._send(HTTPStatus.OK, json.dumps(self.server.handle_post(request)).encode(), "application/json")
 
-    def _check_host(self) -> bool:
-        """Return whether the request's Host header is acceptable, and send a 421 response if it is not.
-
-        To prevent DNS rebinding, the header must name this server. Any host is accepted if the server requires a token.
-        """
-        host = re.sub(r":\d*$", "", self.headers.get("Host", "").lower())
-        if host in self.server.get_allowed_hosts() or self.server.token:
-            return True
-        self._send_error_text(
-            HTTPStatus.MISDIRECTED_REQUEST, f"Unknown host name. Open the lab at http://127.0.0.1:{self.server.port}/"
-        )
-        return False
-
     def _check_token(self) -> bool:
         """Return whether the request carries the expected token header. If not, send a 403."""
-        if self.headers.get(_TOKEN_HEADER) == (self.server.token or "none"):
+        if secrets.compare_digest(self.headers.get(_TOKEN_HEADER, "").encode(), self.server.token.encode()):
             return True
+        self.close_connection = True  # A body has not been read.
         self._send_error_text(HTTPStatus.FORBIDDEN, "Missing or wrong token. Open the URL that `hashslot lab` printed.")
         return False
 
@@ -216,10 +210,11 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         """Send `text` as a plain-text response with the error `status`."""
         self._send(status, f"{text}\n".encode(), "text/plain; charset=utf-8")
 
-    def _send(self, status: HTTPStatus, body: bytes, content_type: str) -> None:
-        """Send a complete response, including the security headers."""
+    def _send(self, status: HTTPStatus, body: bytes, content_type: str, **headers: str) -> None:
+        """Send a complete response with `headers`, and with the security headers."""
         self.send_response(status)
-        for name, value in {"Content-Type": content_type, "Content-Length": str(len(body)), **_SECURITY_HEADERS}.items():
+        headers |= {"Content-Type": content_type, "Content-Length": str(len(body)), **_SECURITY_HEADERS}
+        for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)

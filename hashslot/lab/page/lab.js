@@ -7,7 +7,6 @@ import { $, formatBytes, formatCount, formatDuration, formatPercent, html, setTe
 import { SlotMap } from "./map.js";
 import { ShardViews } from "./shards.js";
 
-const HEADERS = { "X-Lab-Token": new URLSearchParams(location.hash.slice(1)).get("token") ?? "none" };
 const MAX_EVENTS = 200, NOTABLE_IMBALANCE = 1.75;
 const EVENT_CLASSES = { failed: "bad", lost: "bad", error: "bad", outage: "bad", elected: "good", done: "action", redirects: "quiet" };
 
@@ -20,14 +19,17 @@ const controls = new Controls(post, showNodes, (slot) => { map.moveCursor(slot);
 
 // The connection -------------------------------------------------------------------------------------------------------
 
+// A restarted lab has another token, and opening its URL in this tab does not reload the page.
+const buildHeaders = () => ({ "X-Lab-Token": new URLSearchParams(location.hash.slice(1)).get("token") ?? "" });
+
 async function post(request) {
-  const reply = await fetch("ask", { method: "POST", headers: { ...HEADERS, "Content-Type": "application/json" }, body: JSON.stringify(request) });
+  const reply = await fetch("ask", { method: "POST", headers: { ...buildHeaders(), "Content-Type": "application/json" }, body: JSON.stringify(request) });
   if (!reply.ok) throw new Error(await reply.text());
   return reply.json();
 }
 
 async function readFrames() {
-  const reply = await fetch("frames", { headers: HEADERS }).catch(() => { throw new Error("Cannot reach the lab. Is it still running?"); });
+  const reply = await fetch("frames", { headers: buildHeaders() }).catch(() => { throw new Error("Cannot reach the lab. Is it still running?"); });
   if (!reply.ok) throw new Error((await reply.text()).trim());
   const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ""; ;) {
@@ -41,7 +43,7 @@ async function readFrames() {
 
 async function stayConnected() {
   for (;;) {
-    const reason = await readFrames().then(() => "The lab has stopped. This page reconnects when it is restarted.", (error) => error.message);
+    const reason = await readFrames().then(() => "The lab has stopped. Start it again, and open the URL that it prints.", (error) => error.message);
     setTextAndClass($("state"), reason, "warn");
     document.body.classList.add("disconnected");
     await new Promise((done) => setTimeout(done, 1000));

@@ -42,7 +42,7 @@ class LabClient:
     """Sends the page's HTTP requests without a browser. `log` has the events of the frames that were read."""
 
     def __init__(self, url: str) -> None:
-        self._port, self._headers = urlsplit(url).port, {"X-Lab-Token": "none"}
+        self._port, self._headers = urlsplit(url).port, {"X-Lab-Token": url.partition("#token=")[2]}
         self._stream = http.client.HTTPConnection("127.0.0.1", self._port, timeout=60)
         self._stream.request("GET", "/frames", headers=self._headers)
         self._frames, self.log = map(json.loads, self._stream.getresponse()), list[str]()

@@ -117,10 +117,10 @@ def test_page_opened_late_in_a_replay_gets_the_earlier_events(tmp_path: Path) ->
     file.write_text(f"{json.dumps(frame)}\n{json.dumps({**frame, 't': 1.1, 'events': []})}\n")
     with subprocess.Popen([*LAB, "--replay", str(file)], cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab:
         assert lab.stdout is not None
-        port = int(lab.stdout.readline().rpartition(":")[2].strip("/\n"))
+        port, token = lab.stdout.readline().strip().rpartition(":")[2].split("/#token=")
         assert "has ended" in lab.stdout.readline()
-        link = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
-        link.request("GET", "/frames", headers={"X-Lab-Token": "none"})
+        link = http.client.HTTPConnection("127.0.0.1", int(port), timeout=30)
+        link.request("GET", "/frames", headers={"X-Lab-Token": token})
         first_frame = json.loads(link.getresponse().readline())
         assert (first_frame["t"], first_frame["events"], first_frame["actions"]) == (1.1, frame["events"], [])
         link.close()

@@ -28,7 +28,7 @@ class FakeLab:
     def __init__(self) -> None:
         self.metrics, self.t, self.requests = LabMetrics(), 0.0, []
         self.metrics.on_slot_stats(100, 1, 5000)
-        self.server = LabHttpServer(("127.0.0.1", 0), "", FrameBroadcaster(), self._get_full_frame, self._handle_post)
+        self.server = LabHttpServer(("127.0.0.1", 0), FrameBroadcaster(), self._get_full_frame, self._handle_post)
 
     def _get_full_frame(self):
         return self._build_frame(FIRST, [], True) | {"whole": True, "actions": [*ACTIONS, "experiment"]}
@@ -53,7 +53,9 @@ def open_fake_lab(browser: Any, color_scheme: str = "light") -> Iterator[tuple[F
     lab = FakeLab()
     threading.Thread(target=lab.server.serve_forever, args=(0.05,), daemon=True).start()
     try:
-        with open_page(browser, f"http://127.0.0.1:{lab.server.port}/", color_scheme) as page:
+        with open_page(
+            browser, f"http://127.0.0.1:{lab.server.port}{lab.server.create_single_use_path()}", color_scheme
+        ) as page:
             yield lab, page
     finally:
         lab.server.frames.close()

@@ -7,20 +7,20 @@ import json
 import socket
 import threading
 from collections.abc import Iterator
+from queue import SimpleQueue
 from typing import Any
+from urllib.parse import urlsplit
+from urllib.request import urlopen
 
 import pytest
 
+from hashslot.lab.session import serve_page
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer
 
-PAGE_HEADERS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 
-
-@pytest.fixture(params=["", "secret"])
-def site(request: pytest.FixtureRequest) -> Iterator[LabHttpServer]:
-    site = LabHttpServer(
-        ("127.0.0.1", 0), request.param, FrameBroadcaster(), lambda: {"t": 0.0}, lambda asked: {"echo": asked}
-    )
+@pytest.fixture
+def site() -> Iterator[LabHttpServer]:
+    site = LabHttpServer(("127.0.0.1", 0), FrameBroadcaster(), lambda: {"t": 0.0}, lambda asked: {"echo": asked})
     thread = threading.Thread(target=site.serve_forever, args=(0.01,))
     thread.start()
     yield site
@@ -42,7 +42,7 @@ def send_request(
 
 
 def headers(site: LabHttpServer, **more: str) -> dict[str, str]:
-    return {**PAGE_HEADERS, "X-Lab-Token": site.token or "none", **more}
+    return {"Content-Type": "application/json", "X-Lab-Token": site.token, **more}
 
 
 @pytest.mark.real
@@ -62,13 +62,27 @@ def test_cross_origin_requests_are_rejected(site: LabHttpServer) -> None:
 
 
 @pytest.mark.real
-def test_unknown_host_header_is_rejected(site: LabHttpServer) -> None:
-    status, body = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
-    assert (status, body) == (
-        (200, body) if site.token else (421, f"Unknown host name. Open the lab at http://127.0.0.1:{site.port}/\n".encode())
-    )
-    for host in (f"LOCALHOST:{site.port}", "[::1]:8080", "[::1]", "127.0.0.1"):
-        assert send_request(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"
+@pytest.mark.parametrize("token", ["", "none", "gr\xfcn"])
+def test_token_is_required_on_loopback(site: LabHttpServer, token: str) -> None:
+    assert send_request(site, "GET", "/frames", {"X-Lab-Token": token})[0] == 403
+    assert send_request(site, "POST", "/ask", {"X-Lab-Token": token}, b"{}")[0] == 403
+
+
+@pytest.mark.real
+def test_any_host_name_works_with_the_token_as_at_the_other_end_of_a_tunnel(site: LabHttpServer) -> None:
+    assert send_request(site, "GET", "/frames", headers(site, Host="other.example:8080"))[0] == 200
+
+
+@pytest.mark.real
+def test_browser_is_started_with_a_link_that_lacks_the_token_and_works_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    opened, printed = SimpleQueue[str](), list[str]()
+    monkeypatch.setattr("webbrowser.open", opened.put)
+    with serve_page(("127.0.0.1", 0), dict, dict, True, printed.append) as site:
+        url = opened.get(timeout=10)
+        assert site.token not in url
+        with urlopen(url) as page:
+            assert printed == [f"Open {page.url}"]
+        assert send_request(site, "GET", urlsplit(url).path, {})[0] == 404
 
 
 @pytest.mark.real
@@ -112,8 +126,8 @@ def test_slow_subscriber_is_dropped() -> None:
 @pytest.mark.skipif(not socket.has_ipv6, reason="this system has no IPv6")
 def test_server_can_listen_on_ipv6() -> None:
     try:
-        site = LabHttpServer(("::1", 0), "", FrameBroadcaster(), dict, lambda asked: asked)
+        site = LabHttpServer(("::1", 0), FrameBroadcaster(), dict, lambda asked: asked)
     except OSError as error:
         pytest.skip(f"no IPv6 here: {error}")
-    assert "[::1]" in site.get_allowed_hosts()
+    assert site.server_address[0] == "::1"
     site.server_close()
