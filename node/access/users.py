@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 
 from hashslot.node.access import permissions
 from hashslot.node.access.catalog import CommandCatalog
-from hashslot.node.access.launcher_login import is_launcher_login
+from hashslot.node.access.launcher_login import CONTROL_USER, is_launcher_login
 from hashslot.node.access.log import AclLog, AclLogEntry
 from hashslot.node.access.native_grants import build_grant_spec
 from hashslot.node.access.permissions import DatabaseScope, Denial, DenialReason, SelectorPermissions, allows_channel
@@ -310,6 +310,21 @@ class Users:
             self._log_denial(client, DenialReason.AUTH, args, args[0], to_text(name))
             raise CommandError(errors.WRONG_PASS)
         self._set_client_user(client, user)
+
+    def must_hide_masterauth(self, client: Client) -> bool:
+        """Return whether `masterauth` is the launcher's secret, and `client` has not logged in with that.
+
+        `masteruser` alone does not tell, because CONFIG SET can change it.
+        """
+        config = self._config
+        if not config.masterauth or client.is_controller or client.user == CONTROL_USER:
+            return False
+        secret, stand_in = to_bytes(config.masterauth), self.by_name.get(CONTROL_USER)
+        return (
+            config.masteruser == CONTROL_USER
+            or is_launcher_login(config.launcher_secret_file, CONTROL_USER.encode(), secret)
+            or (stand_in is not None and stand_in.accepts_password(secret))
+        )
 
     def authenticate_by_certificate(self, client: Client, name: str) -> bool:
         """Authenticate `client` as the user `name` from its TLS certificate.

@@ -29,8 +29,15 @@ group.container("CONFIG", since="2.0.0", summary="Reads and changes the settings
     of="CONFIG",
 )
 def config_get(ctx: Context, args: Args) -> Reply:
-    """Handle CONFIG GET: reply with the settings whose names match any of the patterns, with their values."""
-    return ctx.node.config.get_matching(args[2:])
+    """Handle CONFIG GET: reply with the settings whose names match any of the patterns, with their values.
+
+    The launcher's secret is redacted, because its login may do everything, whatever the rules of the client's user.
+    """
+    values = ctx.node.config.get_matching(args[2:])
+    names = [name for name in values if name.lower() in (b"masterauth", b"primaryauth")]
+    if names and ctx.node.users.must_hide_masterauth(ctx.client):
+        values |= dict.fromkeys(names, b"(redacted)")
+    return values
 
 
 @group.command(
