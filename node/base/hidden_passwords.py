@@ -15,25 +15,33 @@ from collections.abc import Sequence
 _VARIABLE = "HASHSLOT_HIDDEN_ARGUMENTS"
 _MASK = "PASSWORD"
 _SETTING = r"(?:requirepass|masterauth|primaryauth|tls[-_](?:client[-_])?key[-_]file[-_]pass)"
-_OPTION = rf"(?:--{_SETTING}|--pass(?:word)?|-a)"
-_WITH_VALUE = rf"(?is)\A((?:--pass(?:word)?|-a|(?:--|--setting=)?{_SETTING})[ =]).+"
-_IN_URL = r"(?is)((?:redis|valkey)s?://[^:/]*:).+@"
-_ACL_RULE = r"(?<!\S)>\S+"
+_SHORT_OPTION = r"(?-i:-[fny]*a)"  # click lets flags precede it, as in -ya.
+_BEFORE_PASSWORD = rf"(?i)(?:--)?{_SETTING}|--pass(?:word)?|{_SHORT_OPTION}|auth2?"
+_WITH_VALUE = rf"(?is)\A((?:--pass(?:word)?|(?:--|--setting=)?{_SETTING})[ =]|{_SHORT_OPTION}).+"
+_SCHEME = r"(?:redis|valkey)[\w+-]*://"
+_IN_LOGIN = rf"(?is)({_SCHEME}(?:[^:/@]*:)?).+@"  # redis-cli takes a lone name for the password.
+_IN_QUERY = rf"(?is)({_SCHEME}.*?[?&]\w*pass\w*=).+"
+_ACL_RULE = r"(?<![^\s=])([<>])\S+"
 
 
 def mask_passwords(arguments: Sequence[str]) -> list[str]:
-    """Return the command-line `arguments` with the passwords in options, settings, URLs and ACL rules replaced."""
-    return [
-        _MASK
-        if re.fullmatch(_OPTION, previous, re.IGNORECASE)
-        else re.sub(_ACL_RULE, f">{_MASK}", re.sub(_WITH_VALUE, rf"\1{_MASK}", _mask_url(argument)))
-        for previous, argument in zip(["", *arguments], arguments, strict=False)
-    ]
+    """Return the command-line `arguments` with the passwords in options, settings, URLs, ACL rules and AUTH replaced."""
+    masked = []
+    for before_previous, previous, argument in zip(["", "", *arguments], ["", *arguments], arguments, strict=False):
+        follows_user = before_previous.lower() in ("auth", "auth2")
+        if follows_user or re.fullmatch(_BEFORE_PASSWORD, previous):
+            masked.append(_MASK)
+        else:
+            without_value = re.sub(_WITH_VALUE, rf"\1{_MASK}", mask_url(argument))
+            masked.append(re.sub(_ACL_RULE, rf"\1{_MASK}", without_value))
+    return masked
 
 
-def _mask_url(argument: str) -> str:
-    """Return `argument` with the password of any URL in it replaced."""
-    return re.sub(_IN_URL, rf"\1{_MASK}@", argument) if "@" in argument else argument
+def mask_url(text: str) -> str:
+    """Return `text` with the password of any server's URL in it replaced, even if that URL is malformed."""
+    if "://" not in text:
+        return text
+    return re.sub(_IN_LOGIN, rf"\1{_MASK}@", re.sub(_IN_QUERY, rf"\1{_MASK}", text))
 
 
 def hide_passwords(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:

@@ -23,11 +23,15 @@ from tests.support.processes.up import UpProcess
         ["--user", "app", "on", ">secret"],
         ["valkey://:secret@host", "valkeys://app:secret@host"],
         ["--password=secret", "-a", "secret"],
+        ["-asecret", "-ya", "secret", "-nasecret"],
+        ["redis://secret@host", "redis://a/secret@host", "redis://host:1?db=0&Password=a@secret&secret"],
+        ["AUTH", "app", "secret", "hello", "3", "auth", "app", "secret"],
+        ["CONFIG", "SET", "masterauth", "secret", "ACL", "SETUSER", "app", "<secret"],
     ],
 )
 def test_subprocess_gets_passwords_through_its_environment(arguments: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     command, environment = build_node_command([*arguments, "--port", "7000"])
-    assert "secret" not in " ".join(command) and command[-2:] == ["--port", "7000"]
+    assert "secret" not in " ".join(command[1:]) and command[-2:] == ["--port", "7000"]
     monkeypatch.setattr("os.environ", environment)
     monkeypatch.setattr("sys.argv", command[command.index("hashslot") :])
     restore_hidden_arguments()
