@@ -16,6 +16,7 @@ import click
 from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import SETTING
 from hashslot.local.launching.cluster_options import with_cluster_options
+from hashslot.node.base.hidden_passwords import mask_url
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 
 _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
@@ -82,6 +83,16 @@ class _LazyGroup(GroupByTask):
         super().format_commands(ctx, formatter)
         with formatter.section("Test your application"):
             formatter.write_text(_FIXTURES_HELP)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the subcommand. A usage error may quote a misplaced URL, so its password is masked."""
+        try:
+            return super().invoke(ctx)
+        except click.UsageError as error:
+            masked = " ".join(map(mask_url, error.format_message().split(" ")))
+            if masked == error.format_message():
+                raise
+            raise click.UsageError(masked, error.ctx) from None
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         """Return click's (name, command, remaining arguments) for the subcommand that `args` starts with.

@@ -27,6 +27,7 @@ from hashslot.lab.user_load import check_sources
 from hashslot.local.remote_control.messages import NotStarted
 from hashslot.local.remote_control.server_programs import find_server_program
 from hashslot.node.base.cpu_affinity import count_usable_cpus
+from hashslot.node.base.hidden_passwords import mask_url
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.simulation.values import ScenarioError
 from hashslot.sweeps.cli import check_writable
@@ -42,7 +43,9 @@ def plan_sweep(scenario: Scenario, given: Mapping[str, Any], access: ConnectOpti
     values = resolve_values(scenario, given)
     for keys in values.get("keys", ()):
         if isinstance(keys, str) and not Path(keys).expanduser().is_file():
-            raise ScenarioError(f"keys must be a number such as 100000, or a file with keys. There is no file {keys!r:.60}.")
+            raise ScenarioError(
+                f"keys must be a number such as 100000, or a file with keys. There is no file {mask_url(keys)!r:.60}."
+            )
     try:
         targets: dict[str, Any] = {name: find_server_program(name) for name in values.get("server", ())}
         for address in values.get("cluster", ()):

@@ -25,6 +25,7 @@ from hashslot.local.launching.cluster_options import (
     resolve_cluster_options,
     with_cluster_options,
 )
+from hashslot.node.base.hidden_passwords import mask_url
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -153,7 +154,7 @@ def _prepare_load(flags: dict[str, Any], is_own_cluster: bool, echo: Callable[[s
     if load.sources:
         if not is_own_cluster and not flags["allow_changes"]:
             raise InvalidLoadError("This load writes keys under their own names. Pass --allow-changes to overwrite them.")
-        echo(f"Reading {', '.join(sorted(load.sources))} ...")
+        echo(f"Reading {', '.join(sorted(map(mask_url, load.sources)))} ...")
         check_sources(load)
     return load
 

@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from hashslot.formats.units import has_time_unit, parse_duration
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.base.hidden_passwords import mask_url
 from hashslot.node.text.numbers import parse_memory
 
 MAX_RATE = "max"
@@ -165,7 +166,7 @@ def parse_load(text: str) -> LoadSpec:
         return LoadSpec(replay=_parse_replay(pairs), replica_reads=replica_reads)
     _refuse_parameters(pairs, _REPLAY_PARAMETERS, "applies only to the replay of a log. Example: file=shop.log,speed=10")
     key_source = given.pop("keys") if _parse_number(given.get("keys", "1")) is None else ""
-    if "://" in key_source and "@" in key_source:  # The load's text is shown on the page, and recorded.
+    if mask_url(key_source) != key_source:  # The load's text is shown on the page, and recorded.
         raise InvalidLoadError("Invalid --load: give keys=HOST:PORT, and the password in HASHSLOT_AUTH.")
     if key_source:
         _refuse_parameters(pairs, _KEY_SHAPE_PARAMETERS, f"does not apply to the keys of {key_source}. Leave it out")

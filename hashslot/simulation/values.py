@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -14,6 +15,7 @@ from typing import Any
 
 from hashslot.formats.units import has_time_unit, parse_duration, parse_value
 
+_LIST_ITEM = re.compile(r"(?:://(?:(?!://).)*@|[^,])+")
 Duration = float | str
 """Milliseconds, or a string with a unit such as "2s"."""
 
@@ -114,8 +116,8 @@ def coerce_parameter(name: str, given: Any, default: Any) -> Any:
 
 
 def split_values(text: str) -> list[str]:
-    """Split a comma-separated list such as `1s, 2s,5s`, dropping empty items."""
-    return [part.strip() for part in text.split(",") if part.strip()]
+    """Split a comma-separated list such as `1s, 2s,5s`, dropping empty items. The login of a URL may contain commas."""
+    return [part.strip() for part in _LIST_ITEM.findall(text) if part.strip()]
 
 
 def format_name(name: str) -> str:

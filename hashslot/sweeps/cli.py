@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.formats.option_types import COUNTS
+from hashslot.node.base.hidden_passwords import mask_url
 
 if TYPE_CHECKING:
     from hashslot.sweeps.report import Report
@@ -166,9 +167,9 @@ def parse_assignments(assignments: Iterable[str], flags: Mapping[str, Any]) -> d
     for assignment in (*assignments, *sizes):
         parameter, equals, value = assignment.partition("=")
         if not equals:
-            raise ScenarioError(f"Invalid argument {assignment!r}. Use PARAMETER=VALUE.")
-        if _THOUSANDS_SEPARATOR.search(value):
-            raise ScenarioError(f"In {assignment}, each comma starts another value. Write numbers without commas.")
+            raise ScenarioError(f"Invalid argument {mask_url(assignment)!r}. Use PARAMETER=VALUE.")
+        if _THOUSANDS_SEPARATOR.search(mask_url(value)):
+            raise ScenarioError(f"In {mask_url(assignment)}, each comma starts another value. Write numbers without commas.")
         parameters.setdefault(parameter, []).extend(split_values(value))
     return parameters
 

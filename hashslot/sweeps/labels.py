@@ -1,4 +1,4 @@
-"""Label the functions among a parameter's values. A report groups runs by label, so different values need different ones."""
+"""Label the functions and URLs among a parameter's values. A report groups runs by label, so each value needs its own."""
 
 from __future__ import annotations
 
@@ -7,9 +7,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from hashslot.node.base.hidden_passwords import mask_url
+
 
 def label_value(value: Any) -> Any:
-    """Return the name of `value` if it is a function, which is how results show it, and otherwise `value` itself."""
+    """Return `value` as results show it: a function by its name, a URL without its password, and anything else as it is."""
+    if isinstance(value, str) and (masked := mask_url(value)) != value:
+        return masked
     if not callable(value):
         return value
     function = value.func if isinstance(value, partial) else value
@@ -25,7 +29,7 @@ def label_values(values: Sequence[Any]) -> list[Any]:
             labels[index] += _format_bound_values(value)
     numbered = list(labels)
     for index, value in enumerate(values):
-        if callable(value) and labels.count(labels[index]) > 1:
+        if names[index] is not value and labels.count(labels[index]) > 1:
             numbered[index] = f"{names[index]} #{index + 1}"
     return numbered
 

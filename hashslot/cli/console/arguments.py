@@ -9,6 +9,8 @@ import os
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
+from hashslot.node.base.hidden_passwords import mask_passwords
+
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
 
@@ -271,7 +273,7 @@ def _apply_option(options: ConsoleOptions, argument: str, remaining: list[str]) 
             raise ConsoleError(f"hashslot's client does not support {name}. {advice}")
     row = _ROWS.get(name)
     if row is None or (not (equals or remaining) if callable(row[2]) else equals):
-        raise ConsoleError(f"Unrecognized option or bad number of args for: '{name}'")
+        raise ConsoleError(f"Unrecognized option or bad number of args for: '{mask_passwords([name])[0]}'")
     _, attribute, parse, _ = row
     if callable(parse) and not equals:
         value = remaining.pop()
