@@ -27,7 +27,7 @@ class FakeNodes:
         asyncio.get_running_loop().create_connection = self._connect
         return self
 
-    async def _connect(self, create_protocol, host, port, ssl):
+    async def _connect(self, create_protocol, host, port, ssl, server_hostname):
         self.connection_count += 1
         protocol = create_protocol()
         loop = asyncio.get_running_loop()
