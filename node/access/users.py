@@ -334,6 +334,21 @@ class Users:
             raise CommandError(errors.WRONG_PASS)
         self._set_client_user(client, user, hash_password(password))
 
+    def must_hide_masterauth(self, client: Client) -> bool:
+        """Return whether `masterauth` is the launcher's secret, and `client` has not logged in with that.
+
+        `masteruser` alone does not tell, because CONFIG SET can change it.
+        """
+        config = self._config
+        if not config.masterauth or client.is_controller or client.user == CONTROL_USER:
+            return False
+        secret, stand_in = to_bytes(config.masterauth), self.by_name.get(CONTROL_USER)
+        return (
+            config.masteruser == CONTROL_USER
+            or is_launcher_login(config.launcher_secret_file, CONTROL_USER.encode(), secret)
+            or (stand_in is not None and stand_in.accepts_password(secret))
+        )
+
     def authenticate_by_certificate(self, client: Client, name: str) -> bool:
         """Authenticate `client` as the user `name` from its TLS certificate.
 
