@@ -179,6 +179,8 @@ def test_override_keeps_the_number_and_takes_the_highest_epoch(case):
         run(fake, THEIRS, IMPORTING, B)
     if case == "owner has failed":
         mark_failed(fake, B)
+        assert setslot.choose_procedure(fake.cluster, SetSlotRequest(THEIRS, NODE, ME), False, NOW) is Procedure.REQUEST
+        fake.cluster.members[B].acked_ping_ms = NOW - fake.cluster.settings.node_timeout_ms - 1
     elif case == "no owner":
         fake.cluster.operations.del_slots([THEIRS], NOW)
     procedure, effects = run(fake, THEIRS, NODE, ME, may_wait=case != "in a transaction")

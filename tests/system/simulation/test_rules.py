@@ -261,9 +261,6 @@ DISABLED = {
     "test_replica_returns_to_its_shard_if_its_supposed_primary_leads_another": [
         returning(roles, "on_primary_changed_shard", None)
     ],
-    "test_primary_of_a_new_shard_is_not_left_with_a_slot_that_was_handed_to_its_former_one": [
-        returning(handovers, "return_slots", None)
-    ],
     "test_successor_keeps_its_shard_when_a_former_sibling_takes_a_higher_epoch": [
         returning(handovers, "find_bits_of_unknown_shards", 0)
     ],
