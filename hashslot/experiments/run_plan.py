@@ -19,6 +19,7 @@ from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS
 from hashslot.lab.user_load import read_key_weights
 from hashslot.local.launching.node_options import SYNC_SETTINGS
 from hashslot.local.remote_control.server_programs import ServerProgram
+from hashslot.node.base.hidden_passwords import contains_password
 from hashslot.simulation.values import ScenarioError, format_name, resolve_name
 from hashslot.sweeps.scenario import Scenario
 
@@ -229,10 +230,10 @@ def _build_load(parameters: Mapping[str, Any], shards: int) -> LoadSpec:
 def _build_settings(parameters: Mapping[str, Any]) -> dict[str, str]:
     """Return the redis.conf settings of all nodes. Raises: ScenarioError for one that the experiment must control."""
     given = {find_setting(name): value for name, value in parameters.items() if find_setting(name)}
-    for name in given:
+    for name, value in given.items():
         if name in _SETTINGS_WITH_PARAMETERS:
             raise ScenarioError(f"Use the parameter {_SETTINGS_WITH_PARAMETERS[name]} instead of the setting {name}.")
-        if name in _RESERVED_SETTINGS:
+        if name in _RESERVED_SETTINGS or contains_password(f"{name}={value}"):  # The results show every setting.
             raise ScenarioError(f"An experiment chooses its nodes' addresses, files and login. Leave out {name}.")
     settings = _NODE_SETTINGS | {"cluster-node-timeout": str(parameters["node_timeout"])}
     if parameters["sync"]:

@@ -37,6 +37,11 @@ def mask_passwords(arguments: Sequence[str]) -> list[str]:
     return masked
 
 
+def contains_password(argument: str) -> bool:
+    """Return whether `argument`, such as NAME=VALUE, contains a password that `mask_passwords` would replace."""
+    return mask_passwords([argument]) != [argument]
+
+
 def mask_url(text: str) -> str:
     """Return `text` with the password of any server's URL in it replaced, even if that URL is malformed."""
     if "://" not in text:

@@ -87,6 +87,8 @@ def plan(source, **parameters):
         ("add-shard pipeline=1,10", "Add method=classic"),
         ("steady fanout=0", "fanout must be between 1"),
         ("steady dir=data", "Leave out dir"),
+        ("steady masterauth=secret", "Leave out masterauth"),
+        ("steady tls-key-file-pass=secret", "Leave out tls-key-file-pass"),
         ("steady --cluster-node-timeout 500", "Use the parameter node-timeout"),
         ("steady --figure p98-ms", "Did you mean 'p99-ms'?"),
         ("steady -o chart.png", "must end in .svg"),
