@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.settings.config import BY_NAME
 from hashslot.node.settings.config_file import OBSOLETE_SETTINGS
 
@@ -63,7 +64,8 @@ def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> s
         name = name.partition(" ")[0].lower()
         if argument.startswith("--") and is_node_option(name):
             if equals and " " not in argument:
-                return f"No such option {argument}. Did you mean --{name} {value}?"
+                given, meant = mask_passwords([argument, f"--{name} {value}"])
+                return f"No such option {given}. Did you mean {meant}?"
             is_value_next = " " not in argument
             continue
         if argument[1:2].isdigit() and index:

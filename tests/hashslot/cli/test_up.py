@@ -136,6 +136,11 @@ def test_invalid_node_option_is_rejected(options: tuple[str, ...], reason: str) 
     assert reason in output and options[0] in output
 
 
+def test_suggestion_does_not_repeat_a_password() -> None:
+    output = assert_refused("--requirepass=s3cret")
+    assert "Did you mean --requirepass PASSWORD?" in output and "s3cret" not in output
+
+
 def test_directory_with_unrelated_files_is_rejected(directory: Path) -> None:
     directory.mkdir()
     (directory / "thesis.txt").write_text("mine")
