@@ -51,8 +51,7 @@ def protect_member(config: Config, directory: Path, environ: Mapping[str, str]) 
         raise ContainerConfigError(f"{path} is damaged ({error}). Check HASHSLOT_PASSWORD, and delete the file.") from None
     in_kubernetes = "every pod of Kubernetes can reach this one" if environ.get("KUBERNETES_SERVICE_HOST") else ""
     protection = _decide(stored or Protection(), config, environ, in_kubernetes)
-    if stored is None:
-        make_private(directory)
+    make_private(directory, keeps_group=stored is not None)
     if protection != stored:
         write_atomically(path, msgspec.json.encode(protection), 0o600)
 

@@ -51,8 +51,7 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
         setup.secret = plan.secret
         setup.set_node_options(plan.switched_options)
         setup.tls_context = create_client_context(setup.settings)
-        if setup.manifest.protection is None:  # `hashslot up` does this only for a directory without a protection.
-            make_private(setup.directory)
+        make_private(setup.directory, keeps_group=setup.manifest.protection is not None)
         setup.manifest = replace(setup.manifest, protection=plan.protection)
         cluster.store_options()
         delete_changes([child.directory for child in setup.children])

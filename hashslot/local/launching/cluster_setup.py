@@ -571,8 +571,7 @@ class ClusterSetup:
             raise LaunchError(f"{self.directory}: {error.strerror}") from error
         if unrelated_files:
             raise LaunchError(f"{self.directory} contains other files ({unrelated_files[0]}). Choose an empty directory.")
-        if manifest is None or manifest.protection is None:  # Only once, so that the owner can admit a backup job.
-            make_private(self.directory)
+        make_private(self.directory, keeps_group=manifest is not None and manifest.protection is not None)
         return manifest
 
     def _plan_new_cluster(self) -> list[str]:

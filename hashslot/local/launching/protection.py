@@ -115,7 +115,11 @@ def is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def make_private(directory: Path) -> None:
-    """Keep other users out of `directory`, unless it belongs to another user or its file system has no permissions."""
+def make_private(directory: Path, *, keeps_group: bool = False) -> None:
+    """Keep other users out of `directory`, unless it belongs to another user or its file system has no permissions.
+
+    Each start does this, because a restored copy has lost its mode. A later start `keeps_group`, for a backup job.
+    """
+    removed = stat.S_IRWXO if keeps_group else stat.S_IRWXO | stat.S_IRWXG
     with suppress(OSError):
-        directory.chmod(stat.S_IMODE(directory.stat().st_mode) & ~0o077)
+        directory.chmod(stat.S_IMODE(directory.stat().st_mode) & ~removed)

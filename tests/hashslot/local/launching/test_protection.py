@@ -67,8 +67,8 @@ def test_other_machines_are_served_only_with_a_password_or_a_waiver(prepare, rem
     prepare(*remedy, bind="0.0.0.0")
 
 
-def test_only_the_first_start_makes_the_directory_private(prepare, tmp_path):
+def test_each_start_keeps_other_users_out_and_only_the_first_the_group(prepare, tmp_path):
     for expected in (0o700, 0o750):
-        tmp_path.chmod(0o750)
+        tmp_path.chmod(0o755)
         prepare()
         assert tmp_path.stat().st_mode & 0o777 == expected
