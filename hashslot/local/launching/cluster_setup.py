@@ -569,6 +569,12 @@ class ClusterSetup:
             ) from error
         except OSError as error:
             raise LaunchError(f"{self.directory}: {error.strerror}") from error
+        if node_dirs := sorted(name for name in unrelated_files if name.isdigit()):
+            raise LaunchError(
+                f"{self.directory} has directories of nodes, but no {cluster_dir.MANIFEST_FILE} with their options and "
+                "password. Restore that file, or choose another --dir. To read the keys of one node, run: "
+                f"hashslot node --dir {self.directory / node_dirs[0]} --appendonly yes --requirepass PASSWORD"
+            )
         if unrelated_files:
             raise LaunchError(f"{self.directory} contains other files ({unrelated_files[0]}). Choose an empty directory.")
         make_private(self.directory, keeps_group=manifest is not None and manifest.protection is not None)

@@ -72,3 +72,10 @@ def test_each_start_keeps_other_users_out_and_only_the_first_the_group(prepare, 
         tmp_path.chmod(0o755)
         prepare()
         assert tmp_path.stat().st_mode & 0o777 == expected
+
+
+def test_start_without_the_manifest_says_how_to_reach_the_data(prepare, tmp_path):
+    prepare("--requirepass", "secret")
+    (tmp_path / "cluster.json").unlink()
+    with pytest.raises(LaunchError, match=r"no cluster\.json.*Restore that file.*hashslot node --dir"):
+        prepare("--requirepass", "secret")
