@@ -50,10 +50,21 @@ def protect_member(config: Config, directory: Path, environ: Mapping[str, str]) 
     except ValueError as error:
         raise ContainerConfigError(f"{path} is damaged ({error}). Check HASHSLOT_PASSWORD, and delete the file.") from None
     in_kubernetes = "every pod of Kubernetes can reach this one" if environ.get("KUBERNETES_SERVICE_HOST") else ""
-    protection = _decide(stored or Protection(), config, environ, in_kubernetes)
+    before = stored or Protection(requires_login=_has_required_bus_login(directory))
+    protection = _decide(before, config, environ, in_kubernetes)
     make_private(directory, keeps_group=stored is not None)
     if protection != stored:
         write_atomically(path, msgspec.json.encode(protection), 0o600)
+
+
+def _has_required_bus_login(directory: Path) -> bool:
+    """Return whether the nodes.conf in `directory` shows that its node has had a password. Raises: OSError."""
+    from hashslot.cluster.startup.nodes_conf import NodesConfError, parse_nodes_conf
+
+    try:
+        return parse_nodes_conf((directory / "nodes.conf").read_bytes()).requires_bus_login
+    except (FileNotFoundError, NodesConfError):  # The node reports a damaged file.
+        return False
 
 
 def protect_whole_cluster(arguments: Sequence[str], environ: Mapping[str, str]) -> None:
