@@ -64,6 +64,9 @@ class KeptLogins:
         stored = read_changes(self._directory)
         changes = {name: change for name, change in stored.items() if change.configured == configured.get(name, b"")}
         changes = {name: change for name, change in changes.items() if change.value != change.configured}
+        password = changes.get("requirepass")
+        if password and not config.masteruser and password.configured == configured["masterauth"]:
+            changes.setdefault("masterauth", password)  # A replica would otherwise send the revoked password.
         if changes:
             self._apply(changes)
         if changes != stored:

@@ -12,11 +12,14 @@ pytestmark = pytest.mark.real
 
 
 @contextmanager
-def run_until_killed(directory, configured, accepted):
+def run_until_killed(directory, configured, accepted, *settings):
     """Yield a client with the password `accepted` of a node that is started with the password `configured`."""
     port = free_port()
     options = ("--port", str(port), "--keep-changes", "yes", "--requirepass", configured, "--user", "former on >f +@all")
-    with ServerRun("hashslot", directory, *options).wait_until_ready(), client_of(port, password=accepted) as client:
+    with (
+        ServerRun("hashslot", directory, *options, *settings).wait_until_ready(),
+        client_of(port, password=accepted) as client,
+    ):
         yield client
 
 
@@ -37,3 +40,10 @@ def test_removed_password_returns(tmp_path):
         client.config_set("requirepass", "")
     with run_until_killed(tmp_path, "old", None) as client, pytest.raises(redis.AuthenticationError):
         client.ping()
+
+
+def test_masterauth_follows_the_kept_password_if_it_was_the_configured_one(tmp_path):
+    with run_until_killed(tmp_path, "old", "old", "--masterauth", "old") as client:
+        client.config_set("requirepass", "new")
+    with run_until_killed(tmp_path, "old", "new", "--masterauth", "old") as client:
+        assert client.config_get("masterauth") == {"masterauth": "new"}
