@@ -27,6 +27,7 @@ x-environment: &environment
   HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
   HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
   HASHSLOT_NO_PASSWORD: ${HASHSLOT_NO_PASSWORD:-}  # `yes` removes the password, or serves other machines without one.
+  HASHSLOT_REUSE_PASSWORD: ${HASHSLOT_REUSE_PASSWORD:-}  # `yes` allows a password that has been replaced.
   HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `hashslot cli` and `hashslot cluster` in the container.
   # Nodes also accept these two, while deploy/rotate_password replaces the password.
   HASHSLOT_NEW_PASSWORD: ${HASHSLOT_NEW_PASSWORD:-}
@@ -110,6 +111,7 @@ services:
       HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
       HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
       HASHSLOT_NO_PASSWORD: ${HASHSLOT_NO_PASSWORD:-}
+      HASHSLOT_REUSE_PASSWORD: ${HASHSLOT_REUSE_PASSWORD:-}
       HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7100-7105:7100-7105"]
     volumes: ["tls:/data"]

@@ -27,6 +27,7 @@ from deploy.image.users import find_configured_directory, leave_root
 from deploy.image.variables import (
     GROKZEN_VARIABLES,
     NO_PASSWORD,
+    REUSE_PASSWORD,
     ROTATION_VARIABLES,
     ContainerConfigError,
     Variables,
@@ -69,6 +70,8 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
         flags, target["tls"] = (["--tls"], "yes") if uses_tls else (["--no-tls"], "no")
     if read_flag(environ, NO_PASSWORD):
         flags += ["--no-password", "--masterauth", ""]
+    if read_flag(environ, REUSE_PASSWORD):
+        flags.append("--reuse-password")
     write_target(target)
     environ["HASHSLOT_READY_LINE"] = grokzen.READY_LINE
     return ["hashslot", "up", *flags, *format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]

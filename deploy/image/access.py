@@ -15,12 +15,11 @@ import msgspec
 
 from deploy.healthcheck import YES_SPELLINGS
 from deploy.image.modes import find_directory
-from deploy.image.variables import NO_PASSWORD, ContainerConfigError, list_set_variables, read_flag
+from deploy.image.variables import NO_PASSWORD, REUSE_PASSWORD, ContainerConfigError, list_set_variables, read_flag
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.node_options import list_option_names, may_restrict_default_user, share_includes
 from hashslot.node.base.files import write_atomically
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.setting_types import to_bytes
 
 if TYPE_CHECKING:
     from hashslot.local.launching.protection import Protection
@@ -52,21 +51,10 @@ def protect_member(config: Config, directory: Path, environ: Mapping[str, str]) 
         raise ContainerConfigError(f"{path} is damaged ({error}). Check HASHSLOT_PASSWORD, and delete the file.") from None
     in_kubernetes = "every pod of Kubernetes can reach this one" if environ.get("KUBERNETES_SERVICE_HOST") else ""
     before = stored or Protection(requires_login=_has_required_bus_login(directory))
-    protection = _decide(before, config, environ, in_kubernetes, revokes=_adopts_changed_password(config, directory))
+    protection = _decide(before, config, environ, in_kubernetes)
     make_private(directory, keeps_group=stored is not None)
     if protection != stored:
         write_atomically(path, msgspec.json.encode(protection), 0o600)
-
-
-def _adopts_changed_password(config: Config, directory: Path) -> bool:
-    """Return whether `config` has the password that CONFIG SET has given the node in `directory`. Raises: OSError."""
-    from hashslot.node.runtime.kept_logins import read_changes
-
-    try:
-        change = read_changes(directory).get("requirepass")
-    except ValueError:  # The node reports a damaged file.
-        return False
-    return change is not None and change.configured != change.value == to_bytes(config.requirepass)
 
 
 def _has_required_bus_login(directory: Path) -> bool:
@@ -90,20 +78,18 @@ def protect_whole_cluster(arguments: Sequence[str], environ: Mapping[str, str]) 
         _decide(Protection(), config, environ)
 
 
-def _decide(
-    stored: Protection, config: Config, environ: Mapping[str, str], exposure: str = "", *, revokes: bool = False
-) -> Protection:
+def _decide(stored: Protection, config: Config, environ: Mapping[str, str], exposure: str = "") -> Protection:
     """Call `decide_protection` with the container's variables. Raises: ContainerConfigError."""
     from hashslot.local.launching.protection import Remedies, decide_protection, is_loopback
 
     if not is_loopback(address := environ.get("HASHSLOT_ADDRESS") or "127.0.0.1"):
         exposure = f"HASHSLOT_ADDRESS is {address}"
-    is_waived = read_flag(environ, NO_PASSWORD)
+    is_waived, may_reuse = read_flag(environ, NO_PASSWORD), read_flag(environ, REUSE_PASSWORD)
     source = "the Secret `hashslot`" if environ.get("KUBERNETES_SERVICE_HOST") else "under Compose, in .env"
-    remedies = Remedies(f"HASHSLOT_PASSWORD ({source})", f"{NO_PASSWORD}=yes", f"{NO_PASSWORD}=yes")
+    remedies = Remedies(f"HASHSLOT_PASSWORD ({source})", f"{NO_PASSWORD}=yes", f"{NO_PASSWORD}=yes", f"{REUSE_PASSWORD}=yes")
     with _translate_errors():
         return decide_protection(
-            stored, config, remedies, may_remove=is_waived, exposure="" if is_waived else exposure, revokes=revokes
+            stored, config, remedies, may_remove=is_waived, may_reuse=may_reuse, exposure="" if is_waived else exposure
         )
 
 

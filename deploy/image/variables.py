@@ -47,6 +47,8 @@ ROTATION_VARIABLES = ("HASHSLOT_NEW_PASSWORD", "HASHSLOT_OLD_PASSWORD")
 """The passwords that a member accepts besides HASHSLOT_PASSWORD, while deploy/rotate_password replaces that one."""
 NO_PASSWORD = "HASHSLOT_NO_PASSWORD"
 """The variable that lets a container run without a password where it would otherwise refuse to."""
+REUSE_PASSWORD = "HASHSLOT_REUSE_PASSWORD"
+"""The variable that lets a volume return to a password that it has replaced."""
 _FILE_SUFFIX = "_FILE"
 
 

@@ -105,7 +105,7 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, no_passwor
     config = cluster.parse_options(options)
     stored = setup.manifest.protection or read_protection(setup.settings)
     exposure = explain_exposure(config, setup.manifest.bind) if stored.requires_login else ""
-    protection = decide_protection(stored, config, UP_REMEDIES, may_remove=no_password, exposure=exposure, revokes=True)
+    protection = decide_protection(stored, config, UP_REMEDIES, may_remove=no_password, may_reuse=True, exposure=exposure)
     secret = secret if needs_launcher_login(config) else ""
     access = _read_access(cluster, options, secret)
     switched = {name: value for name, value in settings.items() if name in _LOGIN_SETTINGS + TLS_SETTINGS}

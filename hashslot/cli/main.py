@@ -161,6 +161,7 @@ def show_help(ctx: click.Context, /, names: tuple[str, ...]) -> None:
 @click.option("--bind", help="Address to listen on.  [default: 127.0.0.1]")
 @click.option("--tls/--no-tls", default=None, help="Use TLS for all connections, with generated certificates.")
 @click.option("--no-password", is_flag=True, help="Remove the password of the cluster in --dir.")
+@click.option("--reuse-password", is_flag=True, help="Let the cluster in --dir return to a password that it has replaced.")
 @click.option("--restart", is_flag=True, help="Restart nodes that exit.")
 @click.option("--with-parent", is_flag=True, help="Stop when the parent process exits.")
 @click.option("--accept-data-loss", is_flag=True, help="Let shards that have lost files or writes serve what they have.")

@@ -193,7 +193,7 @@ class ClusterSetup:
             return replace(stored, protection=protection), []
         options = changed_logins.apply_changes(stored.options, config, values)
         changed = self._parse_node_options(options)
-        protection = decide_protection(protection, changed, UP_REMEDIES, may_remove=False, revokes=True)
+        protection = decide_protection(protection, changed, UP_REMEDIES, may_remove=False, may_reuse=True)
         cluster_dir.write_manifest(self.directory, replace(stored, options=tuple(options), protection=protection))
         if not has_user_file(config, stored.options):
             changed_logins.delete_changes(node_dirs)
@@ -222,6 +222,7 @@ class ClusterSetup:
             self.settings,
             UP_REMEDIES,
             may_remove=self.requested.no_password and (new != old or not self.settings.requirepass),
+            may_reuse=self.requested.reuse_password,
             exposure="" if has_run_so else explain_exposure(self.settings, bind),
         )
         self.manifest = replace(self.manifest, protection=protection)

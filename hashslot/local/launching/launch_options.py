@@ -34,3 +34,5 @@ class LaunchOptions(Struct, omit_defaults=True):
     """The size of the cluster, instead of `nodes`."""
     no_password: bool = False
     """Allow `options` to remove the stored password."""
+    reuse_password: bool = False
+    """Allow `options` to have a password that has been revoked."""

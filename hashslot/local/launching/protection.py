@@ -5,9 +5,9 @@ store a `Protection` with the data instead, and share three rules:
 
 1. **A cluster that has required a login keeps doing so,** or does not start.
 2. **A cluster serves other machines only with a login.**
-3. **A revoked password does not return** with an old script or file.
+3. **A password that has been replaced does not return** with an old script or file.
 
-Only an option that says so waives the first two.
+Only an option that says so waives a rule.
 """
 
 from __future__ import annotations
@@ -39,14 +39,15 @@ class Protection(Struct, frozen=True, omit_defaults=True):
 
 
 class Remedies(Struct, frozen=True):
-    """The options with which a user gives a password, removes it, and serves other machines without one."""
+    """The options with which a user gives a password, and waives each of the three rules."""
 
     password: str
     removal: str
     exposure: str
+    reuse: str
 
 
-UP_REMEDIES = Remedies("--requirepass", "--no-password", "--protected-mode no")
+UP_REMEDIES = Remedies("--requirepass", "--no-password", "--protected-mode no", "--reuse-password")
 
 
 def read_users(config: Config) -> dict[str, User]:
@@ -68,13 +69,12 @@ def read_protection(config: Config) -> Protection:
 
 
 def decide_protection(
-    stored: Protection, config: Config, remedies: Remedies, *, may_remove: bool, exposure: str = "", revokes: bool = False
+    stored: Protection, config: Config, remedies: Remedies, *, may_remove: bool, may_reuse: bool, exposure: str = ""
 ) -> Protection:
     """Return the protection to store when a cluster with the `stored` one gets `config`.
 
-    `exposure` is the reason why other machines can connect, unless the user has accepted that. A password counts as revoked
-    if a rotation ends it, or if the change `revokes` it, as one of a running cluster does. One that a start has merely
-    replaced can return, because the new one may be a typing error.
+    `exposure` is the reason why other machines can connect, unless the user has accepted that. A rotation, which
+    keeps a present password, may also lead back to a revoked one.
 
     Raises: LaunchError, with the `remedies`, if `config` breaks a rule.
     """
@@ -95,11 +95,14 @@ def decide_protection(
                 f"Other machines could connect without a password, because {exposure}. {remedy}. "
                 f"To let anyone in, use {remedies.exposure}."
             )
-    if revokes or stored.passwords & new.passwords:
-        return Protection(new.requires_login, new.passwords, (stored.revoked | stored.passwords) - new.passwords)
-    if stored.revoked & new.passwords:
-        raise LaunchError(f"This password has been revoked. Give the current one, or a new one, with {remedies.password}.")
-    return Protection(new.requires_login, new.passwords, stored.revoked)
+        return new
+    is_replacement = not stored.passwords & new.passwords
+    if is_replacement and stored.revoked & new.passwords and not may_reuse:
+        raise LaunchError(
+            f"This password has been revoked. Give the current one, or a new one, with {remedies.password}. "
+            f"To return to this one, for example after a typing error, use {remedies.reuse} once."
+        )
+    return Protection(new.requires_login, new.passwords, (stored.revoked | stored.passwords) - new.passwords)
 
 
 def explain_exposure(config: Config, bind: str) -> str:

@@ -2,16 +2,14 @@
 
 import random
 
-import msgspec
 import pytest
 
 from deploy.image import access, hashslot_program, redis_server
-from deploy.image.variables import NO_PASSWORD, ContainerConfigError
+from deploy.image.variables import NO_PASSWORD, REUSE_PASSWORD, ContainerConfigError
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import Address
 from hashslot.node.runtime.configuration import read_config
-from hashslot.node.runtime.kept_logins import FILE_NAME, LoginChange
 
 WAIVER = {NO_PASSWORD: "yes"}
 
@@ -40,13 +38,13 @@ def test_member_restored_without_its_protection_file_still_needs_a_password(tmp_
     start_member(tmp_path, "--requirepass", "secret")
 
 
-def test_member_refuses_the_password_that_config_set_has_replaced_once_it_is_given_the_new_one(tmp_path):
-    start_member(tmp_path, "--requirepass", "old")
-    (tmp_path / FILE_NAME).write_bytes(msgspec.json.encode([(b"requirepass", LoginChange(b"old", b"new"))]))
+def test_member_returns_to_a_replaced_password_only_if_told_to(tmp_path):
     for password in ("old", "new", "new"):
         start_member(tmp_path, "--requirepass", password)
-    with pytest.raises(ContainerConfigError, match="has been revoked"):
+    with pytest.raises(ContainerConfigError, match=f"has been revoked.*{REUSE_PASSWORD}=yes"):
         start_member(tmp_path, "--requirepass", "old")
+    start_member(tmp_path, "--requirepass", "old", **{REUSE_PASSWORD: "yes"})
+    start_member(tmp_path, "--requirepass", "old")
 
 
 def test_member_refuses_the_password_that_a_rotation_has_revoked_but_takes_a_new_one(tmp_path):

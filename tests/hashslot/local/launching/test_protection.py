@@ -54,9 +54,20 @@ def test_empty_password_of_a_new_persistent_cluster_is_refused(prepare):
         prepare("--requirepass", "")
 
 
-def test_mistyped_password_can_be_corrected(prepare):
-    for password in ("secret", "secert", "secret"):
+def test_replaced_password_returns_only_with_the_option(prepare):
+    for password in ("secret", "secert"):
         assert prepare("--requirepass", password).requirepass == password
+    with pytest.raises(LaunchError, match="--reuse-password"):
+        prepare("--requirepass", "secret")
+    assert prepare().requirepass == "secert"
+    for is_given in (True, False):
+        assert prepare("--requirepass", "secret", reuse_password=is_given).requirepass == "secret"
+
+
+def test_open_cluster_can_get_its_former_password_back(prepare):
+    prepare("--requirepass", "secret")
+    prepare("--requirepass", "", no_password=True)
+    assert prepare("--requirepass", "secret").requirepass == "secret"
 
 
 @pytest.mark.parametrize("remedy", [("--requirepass", "secret"), ("--protected-mode", "no")])
