@@ -139,7 +139,7 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
         **({"is_temporary": True} if manifest.is_temporary else {}),
         **({} if manifest.last_line is None else {"last_line": to_builtins(manifest.last_line)}),
-        **({} if manifest.protection is None else {"protection": to_builtins(manifest.protection)}),
+        **({} if manifest.protection is None else {"protection": to_builtins(manifest.protection, order="deterministic")}),
     }
     if manifest.inherited_options or manifest.last_line is None:
         data["inherited_options"] = manifest.inherited_options

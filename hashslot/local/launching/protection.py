@@ -30,7 +30,7 @@ from hashslot.node.settings.config import Config
 _CATALOG = CommandCatalog(COMMANDS)
 
 
-class Protection(Struct, frozen=True, omit_defaults=True):
+class Protection(Struct, frozen=True):
     """Whether clients must log in, and the digests of the default user's present and revoked passwords."""
 
     requires_login: bool = False
