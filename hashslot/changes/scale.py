@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -21,13 +22,15 @@ from hashslot.changes.setting_changes import find_unmet_minimum
 from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import Address
-from hashslot.health.observed import ObservedNode
+from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
 from hashslot.node.settings.config import Config
 from hashslot.placement.moves import Move
 
 _SHARDS_FOR_FAILOVER = 3
+_RELEASE_TIMEOUT_S = 3.0
+"""How long a full primary may take to free the keys that have moved, which it deletes in the background."""
 
 
 def run_scale(
@@ -273,8 +276,15 @@ def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[O
         display.print_line(f"{child.name} has left the cluster and stopped.")
 
 
+def _has_room(observed: ObservedCluster) -> bool:
+    """Return whether no primary of the `observed` cluster is out of memory."""
+    return all(primary.write_error != "OOM" for primary in observed.primaries)
+
+
 def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int) -> None:
     """Check that the cluster is healthy and has the requested size, and say so. Raises: AdminError otherwise."""
+    with suppress(AdminError):
+        remote.wait_until(_has_room, "free memory", _RELEASE_TIMEOUT_S)
     wait_until_healthy(remote)
     observed = remote.observed
     sizes = [len(observed.replicas_of(primary.id)) for primary in observed.primaries if primary.entry.slots]
