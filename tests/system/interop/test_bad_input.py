@@ -86,6 +86,7 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeUnderTest]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, 8192), hard), hard))
     directory = tmp_path_factory.mktemp("bad-input")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--maxclients", "5000"]
+    options += ["--cluster-bus-port-protected-mode", "no"]  # Otherwise no frame of a stranger would get past the login.
     with (
         start("hashslot", directory, *options, password=PASSWORD, port=find_free_port_range(1)) as server,
         start("hashslot", directory, *options, password=PASSWORD, port=find_free_port_range(1)) as witness,
@@ -360,8 +361,13 @@ def ping_frame(target: NodeUnderTest) -> bytes:
         link, _ = listener.accept()
         with link:
             link.settimeout(10)
-            head = receive(link, 8)
-            return head + receive(link, struct.unpack(">I", head[4:8])[0] - 8)
+            receive_frame(link)  # The offer to log in.
+            return receive_frame(link)
+
+
+def receive_frame(link: socket.socket) -> bytes:
+    head = receive(link, 8)
+    return head + receive(link, struct.unpack(">I", head[4:8])[0] - 8)
 
 
 def test_random_bytes_on_the_bus_port(target: NodeUnderTest) -> None:
