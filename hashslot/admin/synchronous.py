@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.client.replies import parse_info_fields
+from hashslot.cluster.synchronous.replica_lag import MAX_JOINING_LAG_MS
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.placement.durability import (
     DURABILITY_SETTINGS,
@@ -118,7 +119,8 @@ def wait_until_in_sync(cluster: RemoteCluster, replica: ObservedNode, primary: O
     if not fetch_durability(cluster, primary).is_synchronous:
         return []
     if fetch_durability(cluster, replica).is_eligible:
-        cluster.wait_until(is_settled, f"the new replica {replica.name} to join the in-sync set of {primary.name}")
+        event = f"the new replica {replica.name} to join the in-sync set of {primary.name}"
+        cluster.wait_until(is_settled, f"{event}, for which it must lag by at most {MAX_JOINING_LAG_MS} ms")
     if replica.id in fetch_durability(cluster, primary).in_sync_replicas:
         return [f"{replica.name} is in the in-sync set."]
     return [f"Warning: {replica.name} is not in the in-sync set, and cannot replace {primary.name} until it is."]

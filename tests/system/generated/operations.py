@@ -105,10 +105,10 @@ class Operations(Operator):
         candidates = [host for host in self.list_primaries() if self.list_replicas(host)]
         return self.random.choice(candidates) if candidates else None
 
-    def _slow_down_data_links(self) -> None:
+    def _slow_down_data_links(self, longest_ms: int = 300) -> None:
         """Sometimes delay replication and migration, until the operation has ended."""
-        delay_ms = self.random.choice((0, 10, 60, 300))
-        if delay_ms == 300:
+        delay_ms = self.random.choice((0, 10, 60, longest_ms))
+        if delay_ms == longest_ms:
             self.world.slowest_links_until_s = float("inf")
         self.world.note(f"data links are delayed by {delay_ms} ms")
         self.world.platform.delay_data_links(delay_ms, only_new=delay_ms > 100 or self.random.random() < 0.5)
@@ -217,7 +217,8 @@ class Operations(Operator):
         return host
 
     def add_replica(self) -> bool:
-        self._slow_down_data_links()
+        # The round trip of a replica that joins the in-sync set must be below `MAX_JOINING_LAG_MS`.
+        self._slow_down_data_links(150 if self.world.is_synchronous else 300)
         self._add_node("--replica")
         return True
 
