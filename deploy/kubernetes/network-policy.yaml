@@ -1,4 +1,4 @@
-# The cluster bus has no authentication, so only the nodes may reach it. The client port is open to all pods.
+# Only the nodes need the cluster bus, so only they may reach it. The client port is open to all pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
