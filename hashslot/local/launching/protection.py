@@ -22,16 +22,17 @@ from msgspec import Struct
 from hashslot.local.errors import LaunchError
 from hashslot.node.access.catalog import CommandCatalog
 from hashslot.node.access.file import AclFileError, load_users
-from hashslot.node.access.user import DEFAULT_USER, User
+from hashslot.node.access.user import DEFAULT_USER, User, hash_password
 from hashslot.node.access.users import create_default_user, parse_user_directive
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.settings.config import Config
+from hashslot.node.settings.setting_types import to_bytes
 
 _CATALOG = CommandCatalog(COMMANDS)
 
 
 class Protection(Struct, frozen=True):
-    """Whether clients must log in, and the digests of the default user's present and revoked passwords."""
+    """Whether clients must log in, and the digests of the default user's last and revoked passwords."""
 
     requires_login: bool = False
     passwords: frozenset[str] = frozenset()
@@ -95,11 +96,13 @@ def decide_protection(
                 f"Other machines could connect without a password, because {exposure}. {remedy}. "
                 f"To let anyone in, use {remedies.exposure}."
             )
-        return new
+        return Protection(False, stored.passwords, stored.revoked)  # Only the next password revokes the removed one.
     is_replacement = not stored.passwords & new.passwords
     if is_replacement and stored.revoked & new.passwords and not may_reuse:
+        is_from_option = hash_password(to_bytes(config.requirepass)).decode() in new.passwords
+        place = f"with {remedies.password}" if is_from_option else f"in {config.aclfile or 'the rules of the default user'}"
         raise LaunchError(
-            f"This password has been revoked. Give the current one, or a new one, with {remedies.password}. "
+            f"This password has been revoked. Give the current one, or a new one, {place}. "
             f"To return to this one, for example after a typing error, use {remedies.reuse} once."
         )
     return Protection(new.requires_login, new.passwords, (stored.revoked | stored.passwords) - new.passwords)

@@ -70,6 +70,27 @@ def test_open_cluster_can_get_its_former_password_back(prepare):
     assert prepare("--requirepass", "secret").requirepass == "secret"
 
 
+def test_replaced_password_stays_revoked_after_a_time_without_one(prepare):
+    for password in ("first", "second"):
+        prepare("--requirepass", password)
+    prepare("--requirepass", "", no_password=True)
+    with pytest.raises(LaunchError, match="revoked"):
+        prepare("--requirepass", "first")
+    prepare("--requirepass", "third")
+    with pytest.raises(LaunchError, match="revoked"):
+        prepare("--requirepass", "second")
+
+
+def test_refusal_of_a_revoked_password_names_the_aclfile_that_has_it(prepare, tmp_path_factory):
+    file = tmp_path_factory.mktemp("acl") / "users.acl"
+    for password in ("old", "new"):
+        file.write_text(f"user default on >{password} ~* &* +@all\n")
+        prepare("--aclfile", str(file))
+    file.write_text("user default on >old ~* &* +@all\n")
+    with pytest.raises(LaunchError, match=r"or a new one, in .*users\.acl"):
+        prepare()
+
+
 @pytest.mark.parametrize("remedy", [("--requirepass", "secret"), ("--protected-mode", "no")])
 def test_other_machines_are_served_only_with_a_password_or_a_waiver(prepare, remedy):
     prepare()
