@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec import Struct, convert
 
@@ -16,6 +17,11 @@ from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
 from hashslot.local.survey import survey_health
 from hashslot.node.access.launcher_login import CONTROL_USER
+
+if TYPE_CHECKING:
+    import ssl
+
+    from hashslot.node.settings.config import Config
 
 
 class RunningNode(Struct, frozen=True):
@@ -113,8 +119,8 @@ def explain_conflict(host: str | None = None, port: int | None = None, directory
     return ""
 
 
-def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
-    """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
+def _read_settings(server: RunningServer, options: Sequence[str] = ()) -> Config | None:
+    """Return the stored settings of `server`, or those of the node `options` if it stores none. None if they are invalid."""
     # Imported late, because they load a whole node.
     from hashslot.local.launching.cluster_dir import CorruptManifestError, read_manifest
     from hashslot.node.runtime.configuration import read_config
@@ -123,20 +129,36 @@ def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
     try:
         stored = read_manifest(Path(server.directory))
         mode = ["--cluster-enabled", "yes"] if server.kind == "cluster" else []
-        config = read_config([*mode, *share_includes(stored.options if stored else options)])
+        return read_config([*mode, *share_includes(stored.options if stored else options)])
     except (OSError, CorruptManifestError, ConfigFileError):
-        return ()
-    return ConnectOptions(*choose_admin_login(config)).credentials
+        return None
+
+
+def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
+    """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
+    config = _read_settings(server, options)
+    return () if config is None else ConnectOptions(*choose_admin_login(config)).credentials
+
+
+def _create_tls_context(server: RunningServer) -> ssl.SSLContext | None:
+    """Return the TLS context for the nodes of `server`, or None without TLS. Raises: OSError if a file cannot be loaded."""
+    if not (files := server.tls):
+        return None
+    has_authority = "cacert" in files or "cacertdir" in files
+    key_password = ""
+    if "key" in files and (config := _read_settings(server)) is not None:  # The record does not hold the key's password.
+        from hashslot.node.net.transport.tls import get_outbound_identity
+
+        key_password = get_outbound_identity(config).key_password
+    return TlsOptions(files, "authority" if has_authority else "nothing", key_password).context
 
 
 def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSummary:
     """Query the nodes of `server`, and return the result of `summarize_health`. `login` holds the arguments of AUTH."""
     if not server.nodes[0].port:
         return HealthSummary("unknown", "it has no TCP port")
-    files = server.tls or {}
-    has_authority = "cacert" in files or "cacertdir" in files
     try:
-        tls = TlsOptions(files, "authority" if has_authority else "nothing", "").context if files else None
+        tls = _create_tls_context(server)
     except OSError as error:
         return HealthSummary("unknown", f"its TLS files cannot be loaded ({error})")
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.

@@ -49,7 +49,18 @@ def test_client_certificate_of_the_nodes_is_presented(cluster, tmp_path):
     assert_manageable(cluster)
     own.write_encrypted_key(key := tmp_path / "client.key", "phrase")
     run("restart", "--tls-client-key-file", key, "--tls-client-key-file-pass", "phrase", "--yes")
+    assert json.loads(run("status", "--json"))[0]["health"] == "healthy"
     cluster.reboot()
+
+
+@pytest.mark.real
+def test_status_opens_an_encrypted_key_of_a_cluster_with_the_tls_option(cluster, tmp_path):
+    own = create_certificates(tmp_path / "own")
+    own.write_encrypted_key(key := tmp_path / "node.key", "phrase")
+    files = ("--tls-cert-file", own.directory / "node.crt", "--tls-key-file", key, "--tls-ca-cert-file", own.authority)
+    options = ("--tls", *files, "--tls-key-file-pass", "phrase", "--tls-auth-clients", "yes")
+    cluster.start(*PAIR, *options, "--dir", tmp_path / "data", access=own.build_client_options("node"))
+    assert json.loads(run("status", "--json"))[0]["health"] == "healthy"
 
 
 def test_settings_with_which_only_the_nodes_could_connect_are_refused(good, monkeypatch):
