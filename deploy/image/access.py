@@ -6,6 +6,7 @@ without that protection. Heavy modules are imported where they are used, because
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,6 +27,9 @@ if TYPE_CHECKING:
 
 PROTECTION_FILE = "protection.json"
 _ACCESS_OPTIONS = {"include", "include-shared", "aclfile", "user", "requirepass", "tls-port", "tls-cluster"}
+_ACL_FILE_VARIABLE = re.compile(r"(?i)(REDIS|VALKEY|HASHSLOT)_ACL_?FILE(_FILE)?")
+_OPTION_VARIABLES = ("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS")
+"""The variables that hold options. They remain in the environment only if the server has not got those."""
 
 
 @contextmanager
@@ -122,15 +126,21 @@ def refuse_ignored_protection(config: Config, environ: Mapping[str, str], findin
 
     Raises: ContainerConfigError if it does not.
     """
-    for name in list_set_variables(environ, ("HASHSLOT_TLS", "REDIS_TLS_ENABLED")):
-        if not has_tls and environ[name].strip().lower() in YES_SPELLINGS:
-            raise ContainerConfigError(
-                f"{name} has no effect on this server, which would run without TLS. "
-                "Add the TLS settings to the command, or remove the variable."
-            )
+    ignored = {name: environ[name].lower() for name in list_set_variables(environ, _OPTION_VARIABLES)}
+    flags = list_set_variables(environ, ("HASHSLOT_TLS", "REDIS_TLS_ENABLED"))
+    tls_names = [name for name in flags if environ[name].strip().lower() in YES_SPELLINGS]
+    tls_names += [name for name, options in ignored.items() if re.search(r"--tls-port[ =]+[1-9]", options)]
+    if tls_names and not has_tls:
+        raise ContainerConfigError(
+            f"{tls_names[0]} has no effect on this server, which would run without TLS. "
+            "Add the TLS settings to the command, or remove the variable."
+        )
     findings = [*findings]
-    for name in list_set_variables(environ, ("REDIS_ACLFILE",)):
-        findings.append(f"{name} is IGNORED. To apply it, add --aclfile to the command.")
+    for name, value in environ.items():
+        if value and _ACL_FILE_VARIABLE.fullmatch(name):
+            findings.append(f"{name} is IGNORED. To apply it, add --aclfile to the command.")
+        elif re.search(r"--(aclfile|user)\b", ignored.get(name, "")):
+            findings.append(f"{name} is IGNORED. To apply its users, move its options to the command.")
     if may_restrict_default_user(config) and config.requirepass:
         findings.append("The default user's rules REPLACE the password. Set it in those rules.")
     if not findings or read_flag(environ, NO_PASSWORD):

@@ -55,8 +55,9 @@ def list_warnings(config: Config, environ: Mapping[str, str]) -> list[str]:
     warnings = describe_ignored_variables(_omit_primary_password(config, environ), [config.requirepass])
     if config.requirepass and may_restrict_default_user(config):
         warnings.append("An ACL file or a `user default` line REPLACES the password. Set it in the default user's rules.")
-    if environ.get("REDIS_PASSWORD") == "" and not config.requirepass and not may_restrict_default_user(config):
-        warnings.append("REDIS_PASSWORD is empty, and the server requires no password.")
+    for name in ("REDIS_PASSWORD", "VALKEY_PASSWORD"):
+        if environ.get(name) == "" and not config.requirepass and not may_restrict_default_user(config):
+            warnings.append(f"{name} is empty, and the server requires no password.")
     return warnings
 
 

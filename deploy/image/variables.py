@@ -41,7 +41,9 @@ _PASSWORD_VARIABLES = (
     "HASHSLOT_PASSWORD", "REDIS_PASSWORD", "REDIS_REQUIREPASS", "REDIS_MASTER_PASSWORD", "REDIS_PASS", "PASSWORD",
 )  # fmt: skip
 """The variables in which a file may expect a server to find its password, including those of derived images."""
-_LIKELY_PASSWORD = re.compile(r"(?i)(?!.*(TLS|EMPTY)).*(REQUIREPASS|(REDIS|VALKEY).*(PASS|PWD|_AUTH$)).*")
+_LIKELY_PASSWORD = re.compile(
+    r"(?i)(?!.*(TLS|EMPTY)|HASHSLOT_(NO|REUSE)_PASSWORD$).*(REQUIREPASS|(REDIS|VALKEY|HASHSLOT).*(PASS|PWD|_AUTH$)).*"
+)
 """Other names that suggest a password. They may be meant for another server, so they matter only if this one has none."""
 ROTATION_VARIABLES = ("HASHSLOT_NEW_PASSWORD", "HASHSLOT_OLD_PASSWORD")
 """The passwords that a member accepts besides HASHSLOT_PASSWORD, while deploy/rotate_password replaces that one."""

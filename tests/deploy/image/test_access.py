@@ -84,7 +84,10 @@ def check(request):
     return check
 
 
-@pytest.mark.parametrize("name", ["REDIS_PASSWORD", "VALKEY_PASSWORD", "REDIS_HOST_PASSWORD", "VALKEY_ACLFILE"])
+@pytest.mark.parametrize(
+    "name",
+    ["REDIS_PASSWORD", "VALKEY_PASSWORD", "REDIS_HOST_PASSWORD", "HASHSLOT_AUTH", "VALKEY_ACLFILE", "HASHSLOT_ACL_FILE"],
+)
 def test_server_that_ignores_a_variable_does_not_start_open(check, name):
     with pytest.raises(ContainerConfigError, match=f"{name} is IGNORED"):
         check([], {name: "secret"})
@@ -104,3 +107,19 @@ def test_server_that_ignores_tls_does_not_start(check, name):
     with pytest.raises(ContainerConfigError, match="without TLS"):
         check(["--requirepass", "secret"], {name: "yes"})
     check([], {name: "no"})
+
+
+@pytest.mark.parametrize("name", ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"])
+def test_server_that_ignores_options_for_users_or_tls_does_not_start(check, name):
+    for options in ("--aclfile /users.acl", "--user default on >secret +@all", "--tls-port 6380"):
+        with pytest.raises(ContainerConfigError, match=name):
+            check([], {name: options})
+    check([], {name: "--maxmemory 1gb --tls-port 0"})
+
+
+def test_switches_about_the_password_are_not_taken_for_one(check):
+    check([], {NO_PASSWORD: "no", REUSE_PASSWORD: "yes"})
+
+
+def test_empty_valkey_password_is_reported():
+    assert "VALKEY_PASSWORD is empty" in redis_server.list_warnings(read_config([]), {"VALKEY_PASSWORD": ""})[0]
