@@ -74,8 +74,7 @@ def decide_protection(
 ) -> Protection:
     """Return the protection to store when a cluster with the `stored` one gets `config`.
 
-    `exposure` is the reason why other machines can connect, unless the user has accepted that. A rotation, which
-    keeps a present password, may also lead back to a revoked one.
+    `exposure` is the reason why other machines can connect, unless the user has accepted that.
 
     Raises: LaunchError, with the `remedies`, if `config` breaks a rule.
     """
@@ -97,8 +96,7 @@ def decide_protection(
                 f"To let anyone in, use {remedies.exposure}."
             )
         return Protection(False, stored.passwords, stored.revoked)  # Only the next password revokes the removed one.
-    is_replacement = not stored.passwords & new.passwords
-    if is_replacement and stored.revoked & new.passwords and not may_reuse:
+    if stored.revoked & new.passwords and not may_reuse:
         is_from_option = hash_password(to_bytes(config.requirepass)).decode() in new.passwords
         place = f"with {remedies.password}" if is_from_option else f"in {config.aclfile or 'the rules of the default user'}"
         raise LaunchError(

@@ -52,6 +52,8 @@ def test_member_refuses_the_password_that_a_rotation_has_revoked_but_takes_a_new
         start_member(tmp_path, *options)
     with pytest.raises(ContainerConfigError, match="has been revoked"):
         start_member(tmp_path, "--requirepass", "old")
+    with pytest.raises(ContainerConfigError, match="has been revoked"):
+        start_member(tmp_path, "--user", "default on >old >new +@all")
     start_member(tmp_path, "--requirepass", "newest")
 
 
