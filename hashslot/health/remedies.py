@@ -144,14 +144,24 @@ def _propose_new_owners(observed: ObservedCluster, owners: Sequence[ObservedNode
 def _choose_successor(observed: ObservedCluster, owner: ObservedNode) -> ObservedNode | None:
     """Return the reachable node with the best data in the shard of `owner`, or None if none is reachable."""
     shard = [member for member in (owner, *observed.replicas_of(owner.id)) if member.is_reachable]
+    shard = shard or [member for member in observed.reachable_nodes if _follows_predecessor(observed, member, owner)]
     return choose_best_copy(shard) if shard else None
+
+
+def _follows_predecessor(observed: ObservedCluster, member: ObservedNode, owner: ObservedNode) -> bool:
+    """Return whether `member` has missed a failover, and replicates a node that has lost its slots to `owner`."""
+    followed = member.view.nodes.get(member.entry.primary) if member.view and member.entry.primary else None
+    if followed is None or observed.slots.get(followed.id):
+        return False
+    return any(observed.owners[slot] == owner.id for slot in expand_ranges(followed.slots))
 
 
 def _build_failover(
     observed: ObservedCluster, owner: ObservedNode, successor: ObservedNode, *, has_majority: bool
 ) -> Remedy:
     """Return the remedy that makes `successor` serve the slots of `owner`, which may be the same node."""
-    can_be_elected = has_majority and not owner.is_reachable and not successor.sync_state
+    is_own_replica = successor.entry.primary == owner.id
+    can_be_elected = has_majority and is_own_replica and not owner.is_reachable and not successor.sync_state
     text = (
         f"Let {successor.name} serve {format_slots(observed.slots[owner.id])}, as the running node with the most data. "
         "This gives up the writes that it lacks."
