@@ -129,8 +129,14 @@ class BusLogins:
         self._stop_waiting(link)
 
     def on_given_up(self, link: BusConnection) -> None:
-        """Explain why the state machine has waited in vain for `link`, if its peer has ignored the login."""
-        if link.is_open and not link.is_admitted and not link.login.is_supported:
+        """Explain why the state machine has waited in vain for `link`, if its peer has ignored the login.
+
+        A silent member is only slow or down. If it cannot log in, its own link to this node shows that.
+        """
+        if not link.is_open or link.is_admitted or link.login.is_supported:
+            return
+        addresses = [member.address for member in self._cluster.gossip.members.others() if not member.in_handshake]
+        if link.peer not in (f"{address.ip}:{address.bus_port}" for address in addresses):
             self._record_refusal(f"{link.peer} has not answered the login. It may be stalled. {_OTHER_SERVER_ADVICE}")
 
     def _stop_waiting(self, link: BusConnection) -> None:
