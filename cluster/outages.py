@@ -67,7 +67,8 @@ def _find_missing_data(core: ClusterCore, now_ms: int) -> Outage | None:
         return Outage(Reason.LACKS_DATA, sync_waits.list_awaited_nodes(core))
     if core.recovery.lacks_data and core.myself.owns_slots:
         return Outage(Reason.LACKS_DATA, _list_absent_copies(core))
-    if now_ms - core.started_ms > core.settings.node_timeout_ms and restarts.list_awaited_nodes(core):
+    is_awaiting_more_than_a_load = not all(map(restarts.is_loading, restarts.list_awaited_nodes(core)))
+    if now_ms - core.started_ms > core.settings.node_timeout_ms and is_awaiting_more_than_a_load:
         # This primary refuses new slots, so its wait must end before any repair.
         missing_voters = [] if core.reaches_majority() else [voter for voter in core.list_voters() if voter.is_down]
         return Outage(Reason.LACKS_DATA, _list_absent_copies(core) + missing_voters)

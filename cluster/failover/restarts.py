@@ -103,7 +103,13 @@ def _list_candidates(core: ClusterCore) -> list[Member]:
     nodes = [node for node in nodes if core.get_shard_name(node) == core.shard_name]
     if not core.recovery.lacks_data:
         nodes = [node for node in nodes if not node.flags & NOFAILOVER]
-    return [node for node in nodes if not node.has_answered or sync_queries.is_in_sync(core, node)]
+    return [node for node in nodes if _may_be_in_sync(core, node)]
+
+
+def _may_be_in_sync(core: ClusterCore, node: Member) -> bool:
+    """Return whether `node` is in sync, or has yet to say so. Its first answer can lack its `SyncStatus`."""
+    is_unknown = not node.has_answered or (node.is_hashslot and node.sync is None)
+    return is_unknown or sync_queries.is_in_sync(core, node)
 
 
 def _is_protected_by_in_sync_set(core: ClusterCore) -> bool:
@@ -135,8 +141,11 @@ def list_awaited_nodes(core: ClusterCore) -> list[Member]:
 
 
 def _list_loading(core: ClusterCore) -> list[Member]:
-    """Return the candidates whose copy is not final. An in-sync set protects the writes without them."""
-    return [] if _is_protected_by_in_sync_set(core) else [node for node in _list_candidates(core) if is_loading(node)]
+    """Return the candidates whose copy is not final.
+
+    A synchronous primary waits for them too, because an older copy of its directory can hold the present sync epoch.
+    """
+    return [node for node in _list_candidates(core) if is_loading(node)]
 
 
 def _has_unknown_replica(core: ClusterCore) -> bool:
@@ -325,7 +334,8 @@ def is_confirmed(core: ClusterCore) -> bool:
     """Return False if this is a primary that may lack data which another node has, or abstains.
 
     `core.is_confirmed` holds the result. A write, even the DEL of an expired key, could make its copy seem better. Without
-    its slots it would stop waiting, and with a new epoch it would outbid its successor.
+    its slots it would stop waiting, and with a new epoch it would outbid its successor. A primary that knows of no other
+    copy obeys an operator while it is undecided, because it may be the cluster's last node. It still lets no key expire.
     """
     if core.sync.stage is SyncStage.FENCED or _cannot_vouch(core) or (core.is_abstaining and core.myself.is_primary):
         return False

@@ -484,6 +484,7 @@ class Node:
         may_lack_data = restarts.may_lack_data(cluster) and (cluster.myself.owns_slots or cluster.is_inquiring)
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
+        self.expiry.is_undecided = restarts.is_undecided(cluster)
         self.migrations.pauses.pause_pending_slots()
         if cluster.is_confirmed == bool(self.flags.mask & _OFFSET_FROZEN):
             self._set_offset_frozen(not cluster.is_confirmed)

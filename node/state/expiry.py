@@ -43,6 +43,8 @@ class ActiveExpiry(ExpiryFields):
         self._clock, self._databases, self._paused_slots = clock, databases, paused_slots
         self.next_field_expiry_ms = LLONG_MAX
         """The earliest Unix time in ms at which a hash field may expire. Fields are not checked before then."""
+        self.is_undecided = False
+        """This primary has restarted, and has yet to compare its copy. Deletions would make that seem the longer one."""
         self._delete_natively: Callable[[Database, list[bytes]], list[bytes]] | None = None
 
     def attach_native(self, delete: Callable[[Database, list[bytes]], list[bytes]]) -> None:
@@ -64,7 +66,7 @@ class ActiveExpiry(ExpiryFields):
             return False
         paused = self._paused_slots
         is_slot_paused = paused and (self._databases[0].has_keys_in(paused) if slot is None else slot in paused)
-        return not (self.is_external or self._flags.mask & _WRITES_BARRED or is_slot_paused)
+        return not (self.is_external or self.is_undecided or self._flags.mask & _WRITES_BARRED or is_slot_paused)
 
     @property
     def is_external(self) -> bool:

@@ -96,6 +96,7 @@ def test_restored_primary_waits_for_a_replica_that_only_the_other_nodes_know(mod
     shards.advance(6000)
     shards.pipeline(D, "CLUSTER REPLICATE NO ONE")
     write(shards, ME, "old")
+    shards.pipeline(ME, *(f"SET {{b}}{number} value EX 60" for number in range(50)))
     shards.advance(TIMEOUT_MS)
     old_directory = copy_directory(shards, ME)
     nodes_conf = Path(old_directory, "nodes.conf")
@@ -104,7 +105,22 @@ def test_restored_primary_waits_for_a_replica_that_only_the_other_nodes_know(mod
     write(shards, ME, "new")
     shards.kill(*shards.nodes)
     shards.nodes[ME].settings["dir"] = old_directory
+    shards.advance(60_000)  # Deleting the expired keys would make the restored copy seem the longer one.
     shards.start_again(ME, B, C, E)
     shards.advance(3000)
     shards.start_again(D)
+    assert_shard_keeps(shards, [ME, D], "old", "new")
+
+
+@in_both_modes
+def test_restored_primary_waits_for_a_replica_that_is_loading_its_files(monkeypatch, mode):
+    shards = start_shards(appendonly="yes", **mode)
+    old_directory = copy_directory(shards, ME)
+    write(shards, ME, "new")
+    shards.kill(ME, D)
+    shards.nodes[ME].settings["dir"] = old_directory
+    with monkeypatch.context() as patch:
+        patch.setattr(type(shards.nodes[D].io), "load_delay_s", 3 * TIMEOUT_MS / 1000)
+        shards.start_again(D)
+    shards.start_again(ME)
     assert_shard_keeps(shards, [ME, D], "old", "new")

@@ -66,7 +66,7 @@ class AdviceFollower:
         entry = random.choice([host for host in intact if host.is_running] or intact)
         if not entry.is_running:
             deployment.start(entry)
-        return entry
+        return entry if entry.is_member else self._choose_entry(random)  # A wiped node starts with a new ID.
 
     def _take(self, remedy: Json, report: Json, entry: Host, random: Random) -> bool:
         """Take one `remedy` of the `report`. Return False if that is impossible, or if waiting has changed nothing."""
