@@ -89,7 +89,7 @@ def choose_catalog_without_slots(own: Catalog, *, is_alone: bool, is_joining_emp
 
 
 class VoterAnswer(Struct, frozen=True):
-    """A voter's `catalog`, and the `voters` that it knows. The latter are empty if it runs an older version."""
+    """A voter's `catalog`, and the `voters` that it knows."""
 
     catalog: Catalog
     voters: Collection[NodeId]

@@ -134,7 +134,7 @@ def explain_wait(state: str, awaited: Sequence[str]) -> tuple[str, str] | None:
 
 
 def find_wait_reason(state: str, *, has_awaited: bool) -> Reason | None:
-    """Return why a node with the `sync_state` `state` waits, or None if it does not. Older versions report no more."""
+    """Return why a node with the `sync_state` `state` waits, or None if it does not."""
     if not has_awaited and state != "fenced":
         return None
     return _REASONS_BY_SYNC_STATE.get(state, Reason.UNCOMMITTED)

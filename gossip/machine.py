@@ -340,6 +340,7 @@ class Gossip(GossipCore):
         if sender is None:
             return
         if kind is MessageType.PONG:
+            self._warn_of_old_version(sender, message)
             self._on_pong(sender, link, now_ms)
         if verification.predates_own_claim(sender, header):
             return
@@ -359,6 +360,16 @@ class Gossip(GossipCore):
         gossip_section.process_extensions(self, sender, message, now_ms)
         verification.on_verified_header(self, sender, link, header, now_ms)
         self.update_address(sender, header, now_ms)
+
+    def _warn_of_old_version(self, member: Member, pong: Ping) -> None:
+        """Log, at its first answer, that `member` is too old for a rolling upgrade. Its `pong` has no copy status."""
+        is_old = pong.header.message_flags & MessageFlag.HASHSLOT and not (pong.extensions.copy or pong.extensions.inquiry)
+        if is_old and not member.has_answered:
+            self.outbox.log(
+                Level.WARNING,
+                f"Node {member.display_name} runs hashslot 0.6 or earlier, and a mixed cluster can lose writes. "
+                "Stop all nodes, and start them with this version.",
+            )
 
     def _on_pong(self, member: Member, link: BusLink, now_ms: int) -> None:
         """Record a PONG from `member` on the outbound `link`, and clear its PFAIL flag.

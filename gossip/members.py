@@ -175,9 +175,9 @@ class Member(Struct, eq=False):
     loading_seen_ms: int = 0
     """When it last reported that it was loading its data."""
     copy: CopyStatus | None = None
-    """The copy status in its last verified ping. None if it has not answered, or is Redis, Valkey or hashslot 0.6."""
+    """The copy status in its last verified ping. None if it has not answered, or is a Redis or Valkey node."""
     lacks_numbers: bool = False
-    """It is known to have no handover numbers: it is a Redis or Valkey node, or hashslot 0.3 or earlier."""
+    """It is known to have no handover numbers: it is a Redis or Valkey node."""
     has_joined_empty: bool = False
     """It has been seen without slots, and with this cluster's handover numbers."""
     epoch_changed_ms: int = 0

@@ -122,14 +122,13 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     """On a primary: the links of all its replicas, to which `committed` applies."""
     committed: _Number = 0
     records: tuple[ShardRecord, ...] = ()
-    heir: str | None = None
-    """The node to which it has passed its standing, or "". None if its version cannot do that."""
+    heir: str = ""
+    """The node to which it has passed its standing, or ""."""
     stalled_primary: str = ""
     """The receiver's primary, if that answers the sender but says that it cannot serve."""
-    voters: VoterStatus | None = None
-    """None if its version has no list of voters."""
-    has_aof: bool | None = None
-    """Whether it has `appendonly yes`. None if its version does not say."""
+    voters: VoterStatus = VoterStatus()
+    has_aof: bool = False
+    """It has `appendonly yes`."""
     inherited: _Number = 0
     """The epoch that `won` inherits, or 0."""
     cannot_store: bool = False
@@ -148,7 +147,7 @@ class SyncStatus(Struct, frozen=True, array_like=True):
         """Return a tuple for comparing two statuses, without the fields that change with each write."""
         storage = self.has_aof, self.cannot_store, self.is_abstaining
         flags = self.is_eligible, self.is_established, self.is_forced, self.wants_records, storage
-        voters = self.voters and replace(self.voters, shards=None)
+        voters = replace(self.voters, shards=None)
         epochs = self.held, self.won, self.asked, self.inherited
         return self.shard, self.stage, flags, epochs, self.link, self.members, self.heir, voters
 
@@ -167,7 +166,7 @@ def decode_sync_status(data: bytes) -> SyncStatus:
     names = status.shard, *(node for node, _ in status.members), *(record.shard for record in status.records)
     if not all(map(is_id, names)):
         raise CodecError("a sync status with an invalid ID")
-    if status.voters is not None and not are_valid_voters(status.voters.shards or (), status.voters.ballot):
+    if not are_valid_voters(status.voters.shards or (), status.voters.ballot):
         raise CodecError("a sync status with invalid voters")
     return status
 

@@ -1,6 +1,6 @@
 """Let a replica replace, unasked, a running primary that has lost data and makes no decision of its own (`restarts.py`).
 
-Those are Redis, Valkey and hashslot 0.6 primaries, and any primary without slots. A replica that has received such a
+Those are Redis and Valkey primaries, and any primary without slots. A replica that has received such a
 primary's stream since its own start refuses a full sync of a shorter history. It then requests votes with the flag that
 needs no failed primary. It does the same if its link is down while the primary's pings keep advertising a lower offset,
 because a healthy primary's offset never decreases. After `restarts.max_wait_ms` it gives up, and copies the primary's data.

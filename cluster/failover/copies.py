@@ -8,8 +8,8 @@ So each history has a number, which is higher than those of the shard's earlier 
 the time. A promotion raises the epoch, and a restart the time. The primary puts the number into its stream before it serves,
 and every copy keeps it in memory and in its files (`node/replication/history.py`).
 
-Redis, Valkey and hashslot 0.6 have no such numbers. If one of two copies has none, only the offsets are compared, unless it
-is empty.
+Redis, Valkey and the files of hashslot 0.6 have no such numbers. If one of two copies has none, only the offsets are
+compared, unless it is empty.
 """
 
 from __future__ import annotations

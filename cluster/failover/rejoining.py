@@ -40,7 +40,7 @@ def is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
 
 def _can_revalidate(core: ClusterCore, others: list[Member]) -> bool:
     """Return whether answers can replace the delay: leases protect this primary, and its shard has loaded its files."""
-    all_know_leases = all(member.is_hashslot and member.timeout_ms for member in others)
+    all_know_leases = all(member.is_hashslot for member in others)
     is_shard_loading = core.loading or any(restarts.is_loading(replica) for replica in core.myself.replicas)
     return lease.is_needed(core) and all_know_leases and not is_shard_loading
 

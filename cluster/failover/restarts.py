@@ -380,15 +380,7 @@ def is_named(core: ClusterCore, now_ms: int) -> bool:
     primary = core.myself.primary
     if primary is None or not primary.is_primary or not has_recovering_flag(primary) or not can_stand(core):
         return False
-    if not copies.is_ahead(core, core.myself, primary) or (primary.copy is None and _may_have_better_sibling(core, primary)):
-        return False
-    return now_ms < primary.acked_ping_ms + primary.lease_ms
-
-
-def _may_have_better_sibling(core: ClusterCore, primary: Member) -> bool:
-    """Return whether a reachable replica of `primary` may be ahead of this one. hashslot 0.6 names all its replicas."""
-    siblings = [node for node in primary.replicas if node is not core.myself and not node.flags & NOFAILOVER]
-    return any(not node.has_answered or copies.is_ahead(core, node, core.myself) for node in siblings if not node.is_down)
+    return copies.is_ahead(core, core.myself, primary) and now_ms < primary.acked_ping_ms + primary.lease_ms
 
 
 def is_fenced(primary: Member) -> bool:

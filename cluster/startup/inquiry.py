@@ -107,7 +107,7 @@ def add_caller(core: ClusterCore, node: NodeId, address: Address, now_ms: int) -
 
 
 def record_answer(core: ClusterCore, sender: Member, header: BusHeader, status: InquiryStatus | None, now_ms: int) -> None:
-    """Record the answer of `sender`, and get ready to ask the members that it names. An older version sends no `status`."""
+    """Record the answer of `sender`, and get ready to ask the members that it names. Other servers send no `status`."""
     inquiry = core.inquiry
     is_serving = header.cluster_ok and header.primary is None and header.slots != NO_SLOTS
     is_caller = sender.id in inquiry.callers

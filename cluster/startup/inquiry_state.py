@@ -18,7 +18,7 @@ class InquiryAnswer(Struct, frozen=True):
     token: int = 0
     """See `InquiryStatus.token`."""
     state: SavedState | None = None
-    """Its nodes.conf, if that lists this node. Version 0.5 and earlier send none."""
+    """Its nodes.conf, if that lists this node. Other servers send none."""
     may_found: bool = False
     """It is inquiring too and knows of no survivor, so it may still found the cluster."""
 

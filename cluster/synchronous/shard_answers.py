@@ -63,7 +63,7 @@ def list_agreeing_shards(core: ClusterCore, answers: Mapping[NodeId, SyncStatus]
     shards = group_by_shard(core)
     agreeing = [shard for shard, nodes in shards.items() if _has_shard_agreed(shard, nodes, answers)]
     if all(node in answers for node in core.members):
-        # Version 0.5 took no epochs while the mode was off, so the winner of a shard's last one may have left since.
+        # In a nodes.conf of version 0.5, the winner of an asynchronous shard's last epoch may have left long ago.
         others = [shard for shard, nodes in shards.items() if nodes and shard not in agreeing]
         agreeing += [each for each in others if not is_synchronous_epoch(_find_latest_epoch(each, answers.values()))]
     return agreeing

@@ -234,7 +234,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
         core.outbox.log(
             Level.WARNING,
             f"Synchronous replication cannot guarantee acknowledged writes: the primary {foreign[0].display_name} is a "
-            "Redis, Valkey or older hashslot node, which may elect a replica that lacks them. Replace such nodes.",
+            "Redis or Valkey node, which may elect a replica that lacks them. Replace such nodes.",
         )
     sync.warned_of_foreign_voters = bool(foreign)
 
@@ -466,8 +466,6 @@ def list_nodes_blocking_promotion(core: ClusterCore) -> list[Member]:
     failed: list[Member] = []
     for shard, nodes in shard_answers.group_by_shard(core).items():
         statuses = [node.sync for node in nodes if node.sync is not None and not node.is_down]
-        # An older version does not pass its standing on.
-        statuses = [status for status in statuses if shard != core.shard_name or status.heir is not None]
         down = [node for node in nodes if node.is_down]
         if any(map(shard_answers.speaks_for_shard, statuses)) or (nodes and not down):
             available.append(shard)

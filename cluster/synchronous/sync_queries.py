@@ -33,7 +33,7 @@ def needs_confirmation(core: ClusterCore) -> bool:
 
 
 def is_foreign(member: Member) -> bool:
-    """Return whether `member` is known to lack synchronous replication: it runs Redis, Valkey or an older hashslot."""
+    """Return whether `member` is known to lack synchronous replication: it runs Redis or Valkey."""
     return member.verified_header is not None and not member.is_hashslot
 
 
@@ -76,7 +76,7 @@ def _was_named_in(core: ClusterCore, member: Member, epoch: int) -> bool:
 
 
 def list_foreign_voters(core: ClusterCore) -> list[Member]:
-    """Return the slot owners that run Redis, Valkey or an older hashslot, and so lack synchronous replication.
+    """Return the slot owners that run Redis or Valkey, and so lack synchronous replication.
 
     Their votes may elect a replica that lacks acknowledged writes.
     """

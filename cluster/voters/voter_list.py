@@ -187,16 +187,12 @@ def refresh(core: ClusterCore) -> None:
 def _may_have_list(core: ClusterCore, shards: Collection[str]) -> bool:
     """Return whether `shards` may use an explicit voter list, instead of letting the slot owners vote as in Redis.
 
-    At least one must be synchronous, and none may have a node that is known to lack support for the list.
+    At least one must be synchronous, and none may have a Redis or Valkey node.
     """
     if not any(is_synchronous_epoch(core.sync.get_record(shard).accepted) for shard in shards):
         return False
-    return not any(_ignores_lists(member) and core.get_shard_name(member) in shards for member in core.members.values())
-
-
-def _ignores_lists(member: Member) -> bool:
-    """Return whether `member` is known to be a Redis or Valkey node, or a hashslot node that has no list of voters."""
-    return sync_queries.is_foreign(member) or (member.sync is not None and member.sync.voters is None)
+    foreign = filter(sync_queries.is_foreign, core.members.values())
+    return not any(core.get_shard_name(member) in shards for member in foreign)
 
 
 def list_working_shards(core: ClusterCore) -> set[str]:

@@ -45,8 +45,6 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, now_ms: int
     """
     state = core.voters
     theirs = status.voters
-    if theirs is None:
-        return
     if theirs.shards is not None:
         offered = VoterList(theirs.generation, theirs.number, theirs.shards)
         if voter_list.should_take(core, offered, status.shard):

@@ -42,7 +42,7 @@ def list_sets(cluster: RemoteCluster) -> DiscardedListing:
 
 
 def has_no_sets(cluster: RemoteCluster, node: NodeId) -> bool:
-    """Return whether INFO confirms that `node` keeps no discarded keys. Nodes of 0.4 do not report that.
+    """Return whether INFO confirms that `node` keeps no discarded keys.
 
     Raises: AdminError if the request fails.
     """

@@ -35,7 +35,7 @@ from hashslot.local.launching.startup import wait_for_node_id
 from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.records.description import build_cluster_record, describe_cluster
 from hashslot.local.records.detached import find_detached
-from hashslot.local.records.run_directory import find_cluster_record, update_record
+from hashslot.local.records.run_directory import has_launcher, read_own_record, update_record
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
 
@@ -48,14 +48,14 @@ def open_live_cluster(directory: Path) -> Iterator[LiveCluster]:
 
     Raises: LaunchError if the cluster cannot be changed, or another command is changing it.
     """
-    record = find_cluster_record(directory)
+    record = read_own_record(directory)
+    if not record and has_launcher(directory):
+        raise LaunchError(
+            f"The `hashslot up` that runs {directory} is still starting, belongs to another user, or is version 0.6 or "
+            "earlier. Such a version must be stopped once, and the cluster started with this version's `hashslot up`."
+        )
     if not record:
         raise LaunchError(f"The `hashslot up` that started {directory} has exited. Run `hashslot up --dir {directory}`.")
-    if not record.get("follows_orders"):
-        raise LaunchError(
-            "An earlier version of hashslot has started this cluster, and cannot change it while it runs. "
-            "Stop it once, and start it with this version's `hashslot up`."
-        )
     if record["control"]:
         raise LaunchError("This cluster was started with --rehearse, and its control port manages its nodes. Use that port.")
     if directory.stat().st_uid != os.geteuid():

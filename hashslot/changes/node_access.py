@@ -85,7 +85,7 @@ def _fetch_access(child: ChildNode, options: ConnectOptions) -> NodeAccess:
         child,
         options,
         users,
-        has_unsaved_users=fields.get("cluster_acl_unsaved") != "0",  # Version 0.6 lacks the field.
+        has_unsaved_users=fields.get("cluster_acl_unsaved") != "0",
         peer_login=(values["masteruser"], values["masterauth"]),
         reads_secret=bool(values["launcher-secret-file"]),
     )

@@ -19,8 +19,8 @@ import click
 from hashslot.local.errors import LauncherExited, LaunchError, PortUnavailable, StartInterrupted
 from hashslot.local.records.run_directory import (
     LocalServerError,
-    find_cluster_record,
     has_launcher,
+    read_own_record,
     record_running,
     update_record,
     write_own_record,
@@ -227,9 +227,9 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
     from hashslot.local.records.description import describe_cluster
 
     setup = ClusterSetup(requested)
-    record = find_cluster_record(setup.directory)
+    record = read_own_record(setup.directory)
     # An order has the stored options and this installation. The launcher's own may be rejected ones, or deleted.
-    sends_orders = bool(record.get("follows_orders")) and not record["control"]
+    sends_orders = bool(record) and not record["control"]
     launcher = RunningLauncher(setup, follows_orders=sends_orders)
     try:
         for line in setup.load_running():
@@ -265,7 +265,7 @@ def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], deta
     from hashslot.local.launching.startup import judge_started_cluster
     from hashslot.local.records.detached import find_started_with
 
-    record = find_cluster_record(setup.directory)
+    record = read_own_record(setup.directory)
     health, reason = judge_started_cluster(setup)
     _require_healthy("cluster", record.get("url", setup.children[0].name), health, reason)
     names_only_directory = arguments[0] == "--dir" and len(arguments) == 2

@@ -364,7 +364,7 @@ def _check_in_sync_sets(observed: ObservedCluster) -> Iterator[Problem]:
             advice = "start its replica, or add one with `sync-eligible yes`"
             yield Problem("one-copy", text, advice, Severity.WARNING, nodes=(primary.id,))
     if any("foreign-voters" in primary.sync_warnings for primary in primaries):
-        text = "synchronous replication guarantees nothing while Redis, Valkey or older hashslot nodes own slots"
+        text = "synchronous replication guarantees nothing while Redis or Valkey nodes own slots"
         yield Problem("foreign-voters", text, "move their slots to current hashslot nodes", Severity.WARNING)
 
 

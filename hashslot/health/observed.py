@@ -200,7 +200,7 @@ class ObservedNode(Struct, frozen=True):
     has_snapshot_error: bool = False
     """Whether its last background save has failed."""
     down_reason: Reason | None = None
-    """Its `cluster_down_reason` in INFO cluster. None if it serves, or is Redis, Valkey or an older version."""
+    """Its `cluster_down_reason` in INFO cluster. None if it serves, or is Redis or Valkey."""
     down_waiting_for: tuple[NodeId, ...] = ()
     write_error: str = ""
     """The error code with which it refuses writes to its slots, such as "MISCONF". "" if it accepts them."""

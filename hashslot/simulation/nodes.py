@@ -98,7 +98,7 @@ class SimNode:
         load_ms: How long loading that data takes.
         lag: How many writes it stays behind as a replica.
         behaves_like_redis: Whether it lacks the protection against primaries that restart empty.
-        has_numbers: Whether it has handover numbers from its next start on. Redis, Valkey and hashslot 0.3 have none.
+        has_numbers: Whether it has handover numbers from its next start on. Redis and Valkey have none.
         reports_stale_data: Whether, as a replica, it acts as if it had no data for a failover, without telling its peers.
         full_sync_ms: How long a full sync takes. The replica keeps its old data until then.
     """

@@ -80,7 +80,7 @@ class ImportDurability:
 def _have_all_acknowledged(myself: Member, candidates: list[Member], links: Sequence[ConnectedReplica], offset: int) -> bool:
     """Return whether each of the `candidates` has acknowledged `offset` and finished its fsync, on a link of its own.
 
-    Redis and older versions of hashslot send no node ID, and may announce another address than on the bus. Such links can
+    Redis and Valkey send no node ID, and may announce another address than on the bus. Such links can
     only be counted, and only for the replicas that they could belong to.
     """
     anonymous = [

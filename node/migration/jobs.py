@@ -188,8 +188,8 @@ class SlotMigrations:
         return any(job.name in self._unreplayed_imports for job in self.active_jobs(ImportJob))
 
     def accepts_chunks(self) -> bool:
-        """Return whether an import may use RESTORE-CHUNK: every connected replica has announced that command."""
-        return all(replica.capabilities.value_chunks for replica in self._replication.primary_side.replicas.values())
+        """Return whether an import may use RESTORE-CHUNK: every connected replica is a hashslot node."""
+        return all(replica.capabilities.is_hashslot for replica in self._replication.primary_side.replicas.values())
 
     def to_unix_ms(self, at_ms: int) -> int:
         """Convert a time on the jobs' monotonic clock to Unix milliseconds."""
@@ -332,7 +332,7 @@ class SlotMigrations:
     def propagate_active_imports(self) -> None:
         """Send the replicas CLUSTER SYNCSLOTS ESTABLISH for each slot import in progress, and SETSLOT for each open slot.
 
-        That is how another server or an older version learns of them after a full sync, and how any replica catches up
+        That is how another server learns of them after a full sync, and how any replica catches up
         after a restart of its primary. Does nothing on a replica, or until a restarted primary is confirmed.
         """
         core = self._core
@@ -379,8 +379,8 @@ class SlotMigrations:
     def on_full_sync_loaded(self, records: RecordLoader) -> None:
         """After a full sync, replace this replica's state of slot migrations with the primary's, from the RDB's `records`.
 
-        That covers the slots that are importing or migrating, and the atomic imports in progress. Another server or an
-        older hashslot sends the states of its slots later, in the replication stream.
+        That covers the slots that are importing or migrating, and the atomic imports in progress. Another server sends
+        the states of its slots later, in the replication stream.
         """
         self.partial_values.clear()
         cluster, io = self._core.cluster, self._core.io

@@ -246,7 +246,7 @@ class MigrateBatch:
 
         If the target could not read a RESTORE payload and another RDB version might work, queue a retry instead.
         """
-        if sent is _OtherCommand.UNINDEXED:  # An earlier release lacks it, and indexes the key.
+        if sent is _OtherCommand.UNINDEXED:  # The key has moved all the same.
             return
         if not isinstance(sent, _SentPayload):
             self._setup_failed = True

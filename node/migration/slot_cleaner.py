@@ -15,8 +15,8 @@ putting its marks, its imports and its new slots into the replication stream and
 
 Any key in another shard's slot that is not being imported is therefore a *stray*, usually left by an interrupted deletion.
 It would be served again if its slot returned. So a node discards all strays whenever it begins to act as a primary: at
-startup, and when it is promoted. Only a promotion in a shard with other servers or earlier versions keeps them, because its
-stream can lack the marks and the claims.
+startup, and when it is promoted. Only a promotion in a shard with other servers keeps them, because its stream can
+lack the marks and the claims.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from hashslot.cluster.failover import lease
 from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotError, SlotRange, parse_ranges, slots_to_ranges
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.members import Member
 from hashslot.node.base.logs import log
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
@@ -49,14 +48,6 @@ _REPLICA, _LOADING = int(SlowPathFlags.REPLICA), int(SlowPathFlags.LOADING)
 _KEYS_PER_SLICE = 512
 _KEYS_PER_COMMAND = 128
 _FROZEN_RETRY_MS = 10
-
-
-def _may_omit_claims(member: Member) -> bool:
-    """Return whether `member`, as a primary, may gain slots without announcing that in its replication stream.
-
-    Other servers do, and so does hashslot up to 0.4, which is recognized by bus headers without a node timeout.
-    """
-    return member.lacks_numbers or (member.verified_header is not None and not member.verified_header.timeout_ms)
 
 
 class SlotCleaner:
@@ -272,7 +263,7 @@ class SlotCleaner:
         cluster = self._core.cluster
         assert cluster is not None
         shard = [member for member in cluster.members.values() if cluster.get_shard_name(member) == cluster.shard_name]
-        if any(map(_may_omit_claims, shard)):
+        if any(member.lacks_numbers for member in shard):
             self.custody.forget_handovers(ALL_SLOTS & ~self.slot_bitmap)
         elif not self._core.flags.mask & _LOADING:  # Loading ends with a cleanup of its own.
             self.discard_slots(self._find_stray_slots(), DiscardCause.PROMOTION)

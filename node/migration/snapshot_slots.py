@@ -1,7 +1,7 @@
 """The aux field in which a snapshot carries the marks, imports and claim that account for its keys. No I/O.
 
 The replication stream has them ahead of the keys (`slot_cleaner.py` says why). A snapshot replaces the beginning of that
-stream, so it must have them too. Other servers and older versions skip the field.
+stream, so it must have them too. Other servers skip the field.
 """
 
 from __future__ import annotations

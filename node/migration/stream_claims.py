@@ -4,7 +4,7 @@ A replica gets keys from the stream, and the owners of slots from the cluster bu
 keys of a slot that it still assigns to another shard would take them for strays (`slot_cleaner.py`). So a primary repeats
 in its stream what the bus says about each slot that it gains: the record, and its claim.
 
-The command is `REPLCONF GETACK * CLAIM node-id config-epoch records`. Other servers and older versions see a plain GETACK.
+The command is `REPLCONF GETACK * CLAIM node-id config-epoch records`. Other servers see a plain GETACK.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, r
 
 
 class GatherRequest(Struct, frozen=True, omit_defaults=True):
-    """The argument of FT._GATHER: a `ShardRequest`, the task, and the coordinator's catalog or only its stamp."""
+    """The argument of FT._GATHER: a `ShardRequest`, the task, and the stamp of the coordinator's catalog."""
 
     node: NodeId
     slots: bytes
@@ -34,14 +34,13 @@ class GatherRequest(Struct, frozen=True, omit_defaults=True):
     task_name: str
     task: Raw
     stamp: Stamp
-    catalog: Catalog | None = None
     may_postpone: bool = False
 
 
 class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
     """The reply to FT._GATHER: a `ShardAnswer`, or the task's `error`.
 
-    `catalog` is the shard's, if that is newer. A shard of an older version answers `needs_catalog` if it is older.
+    `catalog` is the shard's, if that is newer.
     `is_postponed` asks for the same request again later, and is set only if the request has `may_postpone`.
     """
 
@@ -53,7 +52,6 @@ class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
     moved: dict[NodeId, bytes] = {}
     error: bytes = b""
     catalog: Catalog | None = None
-    needs_catalog: bool = False
     is_postponed: bool = False
 
 

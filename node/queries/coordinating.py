@@ -33,7 +33,6 @@ def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | N
     slots = ALL_SLOTS if only_slot is None else 1 << only_slot
     gathering: Gathering[T] = Gathering(slots, read_clock_ms())
     requests: list[ShardRequest] = []
-    outdated: set[NodeId] = set()
     postponed: list[tuple[int, ShardRequest]] = []
     with PeerCalls[ShardRequest](shard, Lane.QUERY) as calls:
         while gathering.missing:
@@ -45,7 +44,7 @@ def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | N
             own = [request for request in requests if request.node == cluster.myself.id]
             for request in requests:
                 if request not in own:
-                    calls.send(request, request.node, _encode_request(shard, request, task, request.node in outdated))
+                    calls.send(request, request.node, _encode_request(shard, request, task))
             if own and len(own) < len(requests):
                 yield from pause(shard.core.io, 0)  # The requests leave first, so that the shards work in parallel.
             requests = []
@@ -58,7 +57,7 @@ def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | N
             if gathering.missing and not requests:
                 yield from calls.wait()
             for request, _, reply in calls.take_replies():
-                if (received := _read_reply(shard, request, task, reply, outdated)) is None:
+                if (received := _read_reply(shard, request, task, reply)) is None:
                     postponed.append((read_clock_ms() + _POSTPONEMENT_MS, request))
                 else:
                     requests += gathering.on_answer(request, received, read_clock_ms())
@@ -76,12 +75,8 @@ def _find_owners(cluster: ClusterMachine, slots: int) -> dict[NodeId, int]:
     return {node_id: bits for node_id, bits in owners.items() if is_reachable(cluster, node_id)}
 
 
-def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[Any], includes_catalog: bool) -> list[bytes]:
-    """Return the FT._GATHER command that asks another node to run the query `task` on the slots of `request`.
-
-    With `includes_catalog`, the command also carries this node's search index definitions.
-    """
-    catalog = shard.search.catalog
+def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[Any]) -> list[bytes]:
+    """Return the FT._GATHER command that asks another node to run the query `task` on the slots of `request`."""
     message = GatherRequest(
         request.node,
         pack_slots(request.slots),
@@ -90,19 +85,14 @@ def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[An
         request.keys,
         type(task).__name__,
         Raw(msgpack.encode(task)),
-        catalog.stamp,
-        catalog if includes_catalog else None,
+        shard.search.catalog.stamp,
         may_postpone=True,
     )
     return [b"FT._GATHER", msgpack.encode(message)]
 
 
-def _read_reply(
-    shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
-) -> ShardAnswer[T] | None:
+def _read_reply(shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply) -> ShardAnswer[T] | None:
     """Decode another node's `reply` to its part of a distributed query. Return None if it has postponed the `task`.
-
-    If that node needs this node's index definitions, its ID is added to `outdated`.
 
     Raises: CommandError if the task has failed there, or the node refuses the request permanently.
     """
@@ -111,8 +101,6 @@ def _read_reply(
         return ShardAnswer()
     if message.is_postponed:
         return None
-    if message.needs_catalog:
-        outdated.add(request.node)
     if message.catalog is not None:
         shard.catalog_keeper.on_stamp_seen(message.catalog.stamp)
     if message.error:

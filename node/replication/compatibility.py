@@ -29,11 +29,11 @@ from hashslot.node.types import VALUE_TYPES
 HASHSLOT_CAPABILITY = b"hashslot"
 """The REPLCONF capability that identifies a hashslot replica. Redis and Valkey ignore unknown capabilities."""
 CHUNKS_CAPABILITY = b"restore-chunk"
-"""The capability of having RESTORE-CHUNK, in REPLCONF and in CLUSTER SYNCSLOTS CAPA."""
+"""The capability of having RESTORE-CHUNK, in CLUSTER SYNCSLOTS CAPA. A primary of 0.7 needs it in REPLCONF too."""
 NOTICES_CAPABILITY = b"commit-notices"
 """The capability of reading the lines of `commit_notices.py`."""
 UNINDEXED_CAPABILITY = b"unindexed"
-"""The capability of having CLUSTER SYNCSLOTS UNINDEXED. Older hashslot replicas need none: they ignore it."""
+"""The capability of having CLUSTER SYNCSLOTS UNINDEXED."""
 SHARD_CAPABILITY_PREFIX = b"shard:"
 """Precedes the ID of the shard that a replica expects its primary in. Unlike an option, it is no error on other servers."""
 NODE_CAPABILITY_PREFIX = b"node:"
@@ -57,8 +57,6 @@ class FeatureLevel(IntEnum):
     """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
     HASHSLOT_ONLY = 5
     """Filters and sketches with legacy hash functions, and hashslot's internal commands."""
-    VALUE_CHUNKS = 6
-    """RESTORE-CHUNK, which older versions of hashslot lack."""
 
 
 _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"msetex"})
@@ -76,14 +74,13 @@ _ARRAY_COMMANDS = frozenset({b"arset", b"armset", b"ardel", b"ardelrange", b"ari
 
 _VECTOR_COMMANDS = frozenset({b"vadd", b"vrem", b"vsetattr"})
 
-_INTERNAL_COMMANDS = frozenset({b"ft._setcatalog", b"ts._insertchunks"})
+_INTERNAL_COMMANDS = frozenset({b"ft._setcatalog", b"ts._insertchunks", b"restore-chunk"})
 
 _LEVEL_BY_COMMAND = {
     **dict.fromkeys(_ARRAY_COMMANDS | _VECTOR_COMMANDS, FeatureLevel.MODULES),
     **dict.fromkeys(_NEWER_COMMANDS, FeatureLevel.NEWER_COMMANDS),
     **dict.fromkeys(_FIELD_EXPIRY_COMMANDS, FeatureLevel.FIELD_EXPIRY),
     **dict.fromkeys(_PRODUCER_COMMANDS, FeatureLevel.PRODUCERS),
-    b"restore-chunk": FeatureLevel.VALUE_CHUNKS,
 }
 _RESTORE_COMMANDS = frozenset({b"restore", b"restore-asking"})
 _MODULE_PAYLOAD_PREFIXES = (bytes((TAG_MODULE_2,)), bytes((TAG_ARRAY,)))
@@ -167,9 +164,7 @@ def supported_level(capabilities: ReplicaCapabilities, foreign_have_modules: boo
     `foreign_have_modules` says that Redis and Valkey replicas have the module types (`foreign-replicas-have-modules`).
     A client that announced no port, or wants only the RDB, is taken to be a tool that accepts any data.
     """
-    if capabilities.value_chunks or capabilities.rdb_only or not (capabilities.port or capabilities.is_hashslot):
-        return FeatureLevel.VALUE_CHUNKS
-    if capabilities.is_hashslot:
+    if capabilities.is_hashslot or capabilities.rdb_only or not capabilities.port:
         return FeatureLevel.HASHSLOT_ONLY
     if foreign_have_modules:
         return FeatureLevel.MODULES

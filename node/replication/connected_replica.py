@@ -30,8 +30,6 @@ class ReplicaCapabilities(Struct):
     version: str | None = None
     is_hashslot: bool = False
     """The replica is a hashslot node."""
-    value_chunks: bool = False
-    """The replica has RESTORE-CHUNK."""
     commit_notices: bool = False
     """The replica reads the lines of `commit_notices.py`."""
     setslot: bool = False

@@ -1,6 +1,6 @@
 """The formats of a history number (`cluster/failover/copies.py`) in the replication stream and in RDB data. No I/O.
 
-A primary begins its history with the *marker* `REPLCONF GETACK * HISTORY number`. Other servers and older versions see a
+A primary begins its history with the *marker* `REPLCONF GETACK * HISTORY number`. Other servers see a
 plain GETACK. That gets no reply, so the AOF has the annotation `#HISTORY:number` in its place, except in version 0.7.
 RDB files, AOF bases and full syncs have the number in an aux field.
 """

@@ -15,10 +15,11 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
+from typing import IO
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.startup.nodes_conf import NodesConfError, is_complete, parse_nodes_conf
@@ -292,7 +293,7 @@ def _check_unused_aof(config: Config) -> None:
 
 
 def _hold_lock(
-    config: Config, names: Sequence[str], find_path: Callable[[], Path | None], lock: Callable[[Path], ExitStack]
+    config: Config, names: Sequence[str], find_path: Callable[[], Path | None], lock: Callable[[Path], IO[str]]
 ) -> None:
     """Hold `lock` on the path that `find_path` returns, if any, and move it when CONFIG SET of one of `names` changes that.
 
@@ -300,7 +301,7 @@ def _hold_lock(
 
     Raises: StartError if the first path cannot be locked.
     """
-    held: dict[Path, ExitStack] = {}
+    held: dict[Path, IO[str]] = {}
 
     def move_lock(_value: object = None) -> str | None:
         """Lock the current path, and release the previous one. Return an error message on failure, else None."""
@@ -329,7 +330,7 @@ def _lock_aof(config: Config) -> None:
     Raises: StartError if `appendonly` is on and another server holds the lock, or the lock file cannot be opened.
     """
 
-    def lock(path: Path) -> ExitStack:
+    def lock(path: Path) -> IO[str]:
         """Lock the AOF in the directory `path`. Raises: StartError if another server holds the lock; OSError."""
         try:
             return lock_aof(path, config.appendfilename)
@@ -360,20 +361,18 @@ def _fit_maxclients_to_file_limit(config: Config) -> None:
         config.load("maxclients", [str(possible)])
 
 
-def _lock_nodes_conf(path: Path) -> ExitStack:
+def _lock_nodes_conf(path: Path) -> IO[str]:
     """Lock the nodes.conf at `path`, until the result is closed.
 
     Raises: StartError if another node holds the lock; OSError.
     """
-    lock = ExitStack()
     try:
-        lock.enter_context(acquire_lock(path.with_name(path.name + ".lock")))
+        return acquire_lock(path.with_name(path.name + ".lock"))
     except LockHeldError:
         raise StartError(
             f"Sorry, the cluster configuration file {path.absolute()} is already used by a different node. Please make "
             "sure that different nodes use different directories (dir) or cluster configuration files."
         ) from None
-    return lock
 
 
 def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterMachine:

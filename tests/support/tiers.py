@@ -33,6 +33,7 @@ GROUPS = {
     "resources": ("bench", "system/resources"),
     "simulation": ("hashslot/simulation", "hashslot/sweeps", "system/simulation"),
     "tools": ("deploy", "hashslot"),
+    "upgrade": ("system/generated/test_rolling_upgrade.py",),
 }
 """The tests of each group. The most specific entry decides."""
 

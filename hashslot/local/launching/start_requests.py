@@ -137,8 +137,8 @@ class RunningLauncher:
             if time.monotonic() > deadline:
                 request.unlink(missing_ok=True)
                 raise LaunchError(
-                    f"The `hashslot up` that runs {directory} does not answer. It may be stopping or suspended, or be an "
-                    "earlier version. Stop it, and run this command again."
+                    f"The `hashslot up` that runs {directory} does not answer. It may be stopping or suspended. "
+                    "Stop it, and run this command again."
                 )
             time.sleep(_POLL_INTERVAL_S)
         own_pid, *lines = reply.read_text(encoding="utf-8").splitlines()

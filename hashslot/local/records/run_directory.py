@@ -55,7 +55,7 @@ def open_run_directory() -> Path:
 def list_run_files() -> list[Path]:
     """Return the files in the run directory, where this user's running clusters and servers are recorded.
 
-    Includes the run directories that another environment or an earlier version has used.
+    Includes the run directories that another environment has used.
 
     Raises: LocalServerError if there is no usable run directory.
     """
@@ -167,20 +167,6 @@ def _read_record_files() -> dict[Path, dict[str, Any]]:
             else:
                 path.unlink()
     return records
-
-
-def find_cluster_record(directory: Path) -> dict[str, Any]:
-    """Return the record that this user's running `hashslot up` of the cluster in `directory` has written about itself.
-
-    Returns {} if there is none, as during its start.
-    """
-    if record := read_own_record(directory):
-        return record
-    with suppress(LocalServerError):  # Version 0.6 has written only this one.
-        for record in read_records():
-            if _is_launcher_of(record, directory):
-                return record
-    return {}
 
 
 def _is_launcher_of(record: Mapping[str, Any], directory: Path) -> bool:

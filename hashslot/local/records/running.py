@@ -80,7 +80,7 @@ def find_running(host: str | None = None, port: int | None = None, directory: Pa
         record = next((record for record in records if record["pid"] == description["pid"]), None)
         if record is None and any(other["directory"] == description["directory"] for other in records):
             continue  # Its launcher has died, and another has adopted the nodes that were left.
-        if record is None:  # An earlier version has started it, or its launcher has died.
+        if record is None:  # Its launcher has died.
             logs = Path(description["directory"])
             nodes = [node | {"log": str(logs / str(node["port"]) / LOG_FILE)} for node in description["nodes"]]
             records.append(record := description | {"nodes": nodes})

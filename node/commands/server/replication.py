@@ -16,7 +16,6 @@ from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
 from hashslot.node.replication.compatibility import (
-    CHUNKS_CAPABILITY,
     HASHSLOT_CAPABILITY,
     NODE_CAPABILITY_PREFIX,
     NOTICES_CAPABILITY,
@@ -274,8 +273,6 @@ def _record_capability(announced: ReplicaCapabilities, value: bytes) -> None:
         announced.rdb_channel = True
     elif name == HASHSLOT_CAPABILITY:
         announced.is_hashslot = True
-    elif name == CHUNKS_CAPABILITY:
-        announced.value_chunks = True
     elif name == NOTICES_CAPABILITY:
         announced.commit_notices = True
     elif value.startswith(NODE_CAPABILITY_PREFIX):

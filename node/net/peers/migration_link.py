@@ -44,7 +44,7 @@ _RECEIVE_BYTES = 32 * 1024
 _APPLIED_BYTES = 4 * 1024
 """An import is applied in pieces of this size."""
 _OFFER = [b"CLUSTER", b"SYNCSLOTS", b"CAPA"]
-"""A target accepts by repeating it. Valkey and older versions of hashslot do not reply."""
+"""A target accepts by repeating it. Valkey does not reply."""
 _DRAIN_ITERATIONS = 64
 """Enough iterations to run every request that can be buffered here or in the kernel, however short the requests are."""
 

@@ -44,8 +44,8 @@ class PreparedQuery(Struct, dict=True):
     Attributes:
         statistics: Those of the whole cluster; None if a shard's own are those of all documents, or none are needed.
         nearest_count: The k of a KNN clause.
-        fingerprint: That of the index for which the query was authorized and planned. Older releases send none.
-        read_fields: The fields that are sorted by or loaded. None, from older releases, stands for any.
+        fingerprint: That of the index for which the query was authorized and planned.
+        read_fields: The fields that are sorted by or loaded.
     """
 
     options: QueryOptions
@@ -55,7 +55,7 @@ class PreparedQuery(Struct, dict=True):
     distance_names: list[bytes] = []
     statistics: TermStatistics | None = None
     fingerprint: bytes = b""
-    read_fields: list[bytes] | None = None
+    read_fields: list[bytes] = []
 
     def get_tree(self, index: SearchIndex) -> syntax.Clause:
         """Return the parsed query. It is parsed once on each node."""
@@ -65,8 +65,6 @@ class PreparedQuery(Struct, dict=True):
 
     def names_any(self, index: SearchIndex, fields: set[bytes]) -> bool:
         """Return whether the query on `index`, or one of its options, may refer to any of the schema `fields`."""
-        if self.read_fields is None:
-            return bool(fields)
         options = self.options
         named = [*self.read_fields, *(options.in_fields or ()), *[name for name, _ in options.filters or ()]]
         return not (fields.isdisjoint(named) and fields.isdisjoint(_iterate_fields(self.get_tree(index))))
@@ -125,8 +123,7 @@ def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
 def gather_from_index(shard: LocalShard, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
     """Run `task` on each shard that `index` covers, and return the results.
 
-    Raises: CommandError if `gather` fails, or if the index has been redefined meanwhile. That is checked here because
-    shards that run an older release do not check it.
+    Raises: CommandError if `gather` fails, or if the index has been redefined meanwhile.
     """
     results = yield from gather(shard, task, index.only_slot)
     if shard.search.indexer is not None and (current := shard.search.indexer.find(index.name)) is not None:

@@ -63,7 +63,7 @@ def test_detached_cluster_is_listed_recognized_and_reached_by_its_url(tmp_path, 
 
     os.kill(replica["pid"], signal.SIGKILL)
     until(lambda: "killed by SIGKILL" in run("logs"), "the exit is logged")
-    next(run_directory.glob("*.running")).unlink()  # Earlier versions wrote no record.
+    next(run_directory.glob("*.running")).unlink()  # As if its launcher had died.
     assert f"no answer from 127.0.0.1:{replica['port']}" in run("status", url, status=1)
     repaired = json.loads(run(*command, "--json"))
     assert (repaired["health"], repaired["pid"], repaired.keys()) == ("healthy", up["pid"], up.keys())
@@ -173,7 +173,7 @@ def test_password_in_a_url_or_setting_is_hidden_from_the_process_list(text):
 
 @pytest.mark.real
 @pytest.mark.filterwarnings("ignore:subprocess .* is still running")
-def test_cluster_that_an_earlier_version_recorded_in_the_temporary_directory_is_found(tmp_path, monkeypatch):
+def test_cluster_that_another_environment_recorded_in_the_temporary_directory_is_found(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / f"hashslot.run.{os.getuid()}"))
         url = json.loads(run("up", "--detach", "--standalone", "--port", free_port(), "--json"))["url"]

@@ -65,17 +65,6 @@ def test_lock_covers_only_the_same_directory_and_file_name(tmp_path: Path) -> No
 
 
 @pytest.mark.skipif(os.name != "posix", reason="there are no such locks")
-def test_this_version_and_a_released_one_exclude_each_other(tmp_path: Path) -> None:
-    released_lock = tmp_path / "a.aof.lock"
-    with lock_aof(tmp_path / "aof", "a.aof"), pytest.raises(LockHeldError):
-        acquire_lock(released_lock)
-    with acquire_lock(released_lock):
-        assert is_aof_locked(tmp_path / "aof", "a.aof")
-        with pytest.raises(LockHeldError):
-            lock_aof(tmp_path / "aof", "a.aof")
-
-
-@pytest.mark.skipif(os.name != "posix", reason="there are no such locks")
 def test_lock_succeeds_on_a_file_system_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Some network file systems have no locks, which must not be mistaken for another server."""
     with acquire_lock(tmp_path / "lock"), pytest.raises(LockHeldError):

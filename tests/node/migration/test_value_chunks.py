@@ -140,9 +140,9 @@ def test_partial_value_is_freed_once_an_aborted_import_has_deleted_its_key() -> 
     assert not migrations.partial_values
 
 
-def test_replica_of_an_older_version_is_not_sent_chunks() -> None:
-    older, newer = (ReplicaCapabilities(port=1, is_hashslot=True, value_chunks=has) for has in (False, True))
-    assert supported_level(older, True) < required_level([b"RESTORE-CHUNK", b"k"]) <= supported_level(newer, False)
+def test_replica_of_another_server_is_not_sent_chunks() -> None:
+    foreign, own = ReplicaCapabilities(port=1), ReplicaCapabilities(port=1, is_hashslot=True)
+    assert supported_level(foreign, True) < required_level([b"RESTORE-CHUNK", b"k"]) <= supported_level(own, False)
 
 
 def test_vector_set_is_loaded_only_if_its_links_are_mutual() -> None:

@@ -344,8 +344,8 @@ def test_dotted_command_names_all_belong_to_modules() -> None:
         (ReplicaCapabilities(port=1, version="8.1.0"), FeatureLevel.BASIC),
         (ReplicaCapabilities(port=1, version="9.1.0"), FeatureLevel.NEWER_COMMANDS),
         (ReplicaCapabilities(port=1, is_hashslot=True), FeatureLevel.HASHSLOT_ONLY),
-        (ReplicaCapabilities(), FeatureLevel.VALUE_CHUNKS),
-        (ReplicaCapabilities(port=1, rdb_only=True), FeatureLevel.VALUE_CHUNKS),
+        (ReplicaCapabilities(), FeatureLevel.HASHSLOT_ONLY),
+        (ReplicaCapabilities(port=1, rdb_only=True), FeatureLevel.HASHSLOT_ONLY),
     ],
 )
 def test_supported_level_follows_announced_capabilities(announced: ReplicaCapabilities, known: FeatureLevel) -> None:

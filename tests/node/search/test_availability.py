@@ -268,7 +268,7 @@ def test_target_keeps_its_own_document_if_it_refuses_a_skipped_key(migrating):
 
 def test_skipped_key_is_not_announced_to_a_redis_replica(migrating):
     [replica] = migrating.nodes[ME].node.replication.primary_side.replicas.values()
-    replica.capabilities.is_hashslot = replica.capabilities.value_chunks = False
+    replica.capabilities.is_hashslot = False
     assert migrating.query(C, "MIGRATE", IP, PORTS[ME], "a", 0, 1000) == b"OK"
     migrating.advance(100)
     assert [migrating.nodes[each].node.search.indexer.list_keys_now(b"i") for each in (ME, D)] == [[], [b"a"]]

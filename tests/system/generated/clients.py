@@ -8,7 +8,6 @@ from typing import Any
 from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
-from tests.system.generated.corrections import find_omitted_commands
 from tests.system.generated.requests import Unit, build_single, generate_unit, list_keys
 from tests.system.generated.router import UNKNOWN, ComparingClient, Router, check_lost_connection
 from tests.system.generated.world import OUTPUT_LIMIT_BYTES, World
@@ -37,8 +36,7 @@ def run_commands(client: Client) -> None:
         elif random.random() < 0.02:
             client.execute(build_single("FCALL", "version", 1, key := list_keys(tag)[0], keys=[key]))
         else:
-            omitted = find_omitted_commands(client.world.hosts)
-            client.execute(*(generate_unit(random, tag, omitted) for _ in range(random.choice((1, 1, 1, 2, 6)))))
+            client.execute(*(generate_unit(random, tag) for _ in range(random.choice((1, 1, 1, 2, 6)))))
 
 
 def _copy_through_dump(client: Client, tag: bytes) -> None:
@@ -236,5 +234,5 @@ def read_slowly(client: Client) -> None:
                 check_lost_connection(host, began_s, error)
         if any(reply != value and not isinstance(reply, ErrorReply) for reply in replies):
             raise Finding("different reply", f"a slow reader got a wrong value of {key} from {host.name}")
-        if is_too_much and replies.count(value) == count and not host.was_absent(began_s) and not host.checkout:
+        if is_too_much and replies.count(value) == count and not host.was_absent(began_s):
             raise Finding("no output limit", f"{host.name} buffered {count} replies of {len(value)} bytes")

@@ -6,7 +6,6 @@ from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import Connection, ConnectionLost
-from tests.system.generated.corrections import find_omitted_commands
 from tests.system.generated.requests import build_single, generate_unit
 from tests.system.generated.router import check_lost_connection
 from tests.system.generated.world import World
@@ -22,7 +21,7 @@ def watch_keyspace(client: Client) -> None:
         tag = random.choice(client.tags)
         client.execute(build_single("EXISTS", b"{%s}" % tag))
         host, began_s = client.router.last_host, world.now_s
-        unit = generate_unit(random, tag, find_omitted_commands(world.hosts, compares_events=True))
+        unit = generate_unit(random, tag)
         listeners: list[Connection] = []
         try:
             listeners += (_subscribe(world, each, tag) for each in (world.oracle, host))

@@ -20,7 +20,7 @@ class Features(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=Tr
     processes: bool = False
     """Whether the nodes are real processes instead of objects on simulated time."""
     upgrade_from: str = ""
-    """A built checkout of an earlier version, on which the processes start."""
+    """A built checkout of the last release, on which the processes start."""
     shards: int = 3
     replicas: int = 1
     tls: bool = False
@@ -200,9 +200,9 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
     clients = ["run_commands"] * 3 + ["renew_ttls", *random.sample(LISTENERS, 3), "subscribe"]
     to_steps = partial(create_steps, random)
     client_steps, steps = to_steps(clients), to_steps(["upgrade_each_node"] * bool(upgrade_from) + operations)
-    if flip(0.3) and not upgrade_from:  # Chosen last, so that the fixed seeds keep their other choices.
+    if flip(0.3):  # Chosen last, so that the fixed seeds keep their other choices.
         features, steps = replace(features, rehearse=True), steps + to_steps(["delay_input"])
-    client_steps += to_steps([name for name in SEARCHERS if flip() and not upgrade_from])
+    client_steps += to_steps([name for name in SEARCHERS if flip()])
     features = replace(features, small_thresholds=flip() and not processes, keyspace_events=flip(0.3))
     client_steps += to_steps(["watch_keyspace"] * features.keyspace_events)
     for name, chance in OCCASIONAL_OPERATIONS.items():
@@ -210,15 +210,15 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
             index = random.randint(1, len(steps))
             steps = steps[:index] + to_steps([name]) + steps[index:]
     names = {step.name for step in (*steps, *client_steps)}
-    if "add_used_primary" in names and "search_documents" not in names and not upgrade_from:
+    if "add_used_primary" in names and "search_documents" not in names:
         client_steps += to_steps(["search_documents"])
     client_steps += to_steps(["process_stream"] * (features.small_thresholds or flip(0.2)))
-    if flip(0.3) and not upgrade_from:
+    if flip(0.3):
         features = replace(features, module_defaults=flip(0.7))
         client_steps += to_steps(["write_under_other_defaults"])
-    if flip(0.3) and not upgrade_from:
+    if flip(0.3):
         steps += to_steps(["move_there_and_back"])
-    if flip(0.3) and features.replicas and not upgrade_from:
+    if flip(0.3) and features.replicas:
         steps += to_steps(["detach_replica"])
     return Plan(seed, features, client_steps, steps)
 

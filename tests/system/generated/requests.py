@@ -5,7 +5,6 @@ The templates of the comparison of the two engines are reused, without those who
 
 from __future__ import annotations
 
-from collections.abc import Container
 from dataclasses import dataclass
 from random import Random
 from typing import Any
@@ -128,8 +127,8 @@ def list_keys(tag: bytes) -> list[bytes]:
     return [b"{%s}%s%d" % (tag, kind.encode(), number) for kind in KINDS for number in range(2)]
 
 
-def generate_command(random: Random, tag: bytes, omitted: Container[bytes] = ()) -> tuple[Args, list[bytes]]:
-    """Return a command on keys with the hash tag `tag`, and those keys. Its name is not in `omitted`."""
+def generate_command(random: Random, tag: bytes) -> tuple[Args, list[bytes]]:
+    """Return a command on keys with the hash tag `tag`, and those keys."""
     while True:
         (templates,) = random.choices(list(TEMPLATES.values()), _KIND_WEIGHTS)
         args: Args = []
@@ -143,17 +142,17 @@ def generate_command(random: Random, tag: bytes, omitted: Container[bytes] = ())
                 kind = random.choice(KINDS.replace("e", "")) if word == "k" else word
                 keys.append(b"{%s}%s%d" % (tag, kind.encode(), random.random() < 0.3))
                 args.append(keys[-1])
-        if _HISTORY_DEPENDENT.isdisjoint(args) and args[0] not in omitted:
+        if _HISTORY_DEPENDENT.isdisjoint(args):
             return args, keys
 
 
-def generate_unit(random: Random, tag: bytes, omitted: Container[bytes]) -> Unit:
-    """Return a command, a transaction, a script or a function call, without the commands named in `omitted`."""
+def generate_unit(random: Random, tag: bytes) -> Unit:
+    """Return a command, a transaction, a script or a function call."""
     form = random.choice((*["command"] * 7, "transaction", "watched transaction", "script", "function"))
     if form == "command":
-        command, keys = generate_command(random, tag, omitted)
+        command, keys = generate_command(random, tag)
         return Unit([command], keys)
-    generated = [generate_command(random, tag, omitted) for _ in range(random.randint(1, 3))]
+    generated = [generate_command(random, tag) for _ in range(random.randint(1, 3))]
     commands = [command for command, _ in generated]
     keys = sorted({key for _, own in generated for key in own})
     if form.endswith("transaction"):

@@ -55,6 +55,6 @@ def _choose_values(random: Random, values: dict[str, tuple[int, ...]]) -> None:
 
 
 def migrate_as_commands() -> None:
-    """Make the target of each atomic migration decline RDB chunks, as earlier versions do."""
+    """Make the target of each atomic migration decline RDB chunks, as it does if it has a replica of another server."""
     SlotMigrations.accepts_chunks = lambda migrations: False
     LOCAL_STREAM_FIELDS.add(b"iids-added")  # No command sets this statistic.

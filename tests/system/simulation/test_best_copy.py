@@ -198,3 +198,14 @@ def test_history_number_grows_although_the_clock_is_set_back():
     primary.start()
     shard.write(primary, 4)
     assert primary.cluster.history.own_number > before > 0
+
+
+def test_node_names_only_a_member_that_is_too_old_for_a_rolling_upgrade():
+    shard = Restarts()
+    old, (new,) = shard.primary, shard.replicas
+    old.cluster.build_copy_status = lambda receiver: None
+    new.kill()
+    shard.world.revive_nodes([new])
+    shard.world.run(T)
+    (warning,) = [line for line in new.logs if "0.6 or earlier" in line]
+    assert old.id in warning

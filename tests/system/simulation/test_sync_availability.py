@@ -173,11 +173,11 @@ def test_standing_is_inherited_only_once_and_only_by_the_heir(shard: Shard) -> N
         sync.is_established = False  # As if it had passed its standing on, and had been promoted again.
 
 
-def test_failover_from_an_older_version_is_refused_if_the_successor_would_wait() -> None:
+def test_failover_from_a_primary_without_standing_is_refused_if_the_successor_would_wait() -> None:
     shard = Shard(replicas=2, shards=1)
     (dead,) = lose_zone(shard)
     primary = shard.replica.cluster.myself.primary
-    primary.sync = replace(primary.sync, heir=None)
+    primary.sync = replace(primary.sync, is_established=False)
     with pytest.raises(ClusterError, match=f"would wait for the failed nodes {dead.id}"):
         shard.fail_over(shard.replica)
     assert shard.write(shard.primary)
