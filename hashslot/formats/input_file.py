@@ -6,23 +6,25 @@ import io
 import os
 import zlib
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
-from typing import IO, Any
 
 from hashslot.node.base.standard_streams import get_standard_input
 
 STANDARD_INPUT = "-"
 BLOCK_BYTES = 1 << 18
-_HEAD_BYTES = 8
 _COMPRESSIONS = {
     "gzip": ((b"\x1f\x8b",), "gzip"),
     "bzip2": (tuple(b"BZh%d1AY" % level for level in range(1, 10)), "bz2"),
     "xz": ((b"\xfd7zXZ\0",), "lzma"),
 }
 """Each supported compression -> the bytes with which its files may start, and the module that reads them."""
-_UNPACKERS = {b"\x28\xb5\x2f\xfd": "zstd -dc", b"\x04\x22\x4d\x18": "lz4 -dc", b"PK\x03\x04": "unzip -p"}
-"""The first bytes of a file with any other compression -> the command that unpacks it."""
+_REFUSALS = {
+    b"\x28\xb5\x2f\xfd": "its compression is not supported. Unpack it first, with `zstd -dc`.",
+    b"\x04\x22\x4d\x18": "its compression is not supported. Unpack it first, with `lz4 -dc`.",
+    b"PK\x03\x04": "it is a ZIP archive or a spreadsheet. Unpack it first, with `unzip -p`, or save the sheet as CSV.",
+}
+"""The first bytes of a file with any other compression -> what to do with it."""
 
 
 def is_stream(name: str) -> bool:
@@ -35,31 +37,13 @@ class UnreadableFileError(Exception):
     """A file cannot be read or decompressed. The message gives the reason, but not the file's name."""
 
 
-class _PeekedFile(io.RawIOBase):
-    """A file or pipe whose first bytes, `head`, can be seen before it is read."""
-
-    def __init__(self, file: IO[bytes]) -> None:
-        """Wrap `file`, and read its first bytes into `head` so that they can be inspected without being lost."""
-        self._file = file
-        self.head = self._unread = file.read(_HEAD_BYTES)
-        self.bytes_read = 0
-
-    def readinto(self, buffer: Any) -> int:
-        """Fill `buffer` as far as the file has data, and return the number of bytes."""
-        data, self._unread = self._unread[: len(buffer)], self._unread[len(buffer) :]
-        data += self._file.read(len(buffer) - len(data))
-        buffer[: len(data)] = data
-        self.bytes_read += len(data)
-        return len(data)
-
-
 class InputFile:
     """A file that may be compressed. Its attributes are set as it is read.
 
     Attributes:
         compression: "gzip", "bzip2", "xz" or "".
         size: Its bytes before decompression, or 0 if that is unknown.
-        bytes_read: How many of those have been read.
+        bytes_read: How many of those have been read. From a pipe, it counts the bytes after decompression.
     """
 
     def __init__(self, name: str) -> None:
@@ -77,10 +61,9 @@ class InputFile:
         try:
             with nullcontext(get_standard_input()) if is_standard_input else open(self._name, "rb") as file:
                 self.size = 0 if is_standard_input else os.fstat(file.fileno()).st_size
-                raw = _PeekedFile(file)
-                with self._decompress(raw) as data:
+                with self._decompress(file) as data:
                     while block := data.read(BLOCK_BYTES):
-                        self.bytes_read = raw.bytes_read
+                        self.bytes_read = file.tell() if file.seekable() else self.bytes_read + len(block)
                         yield block
         except Exception as error:
             # Python may lack lzma, so it is imported only for a file that needs it.
@@ -88,16 +71,17 @@ class InputFile:
                 raise UnreadableFileError(getattr(error, "strerror", None) or str(error)) from None
             raise
 
-    def _decompress(self, raw: _PeekedFile) -> Any:
-        """Return a stream of the decompressed contents of `raw`.
+    def _decompress(self, file: io.BufferedReader) -> AbstractContextManager[io.BufferedIOBase]:
+        """Return a stream of the decompressed contents of `file`.
 
         Raises: UnreadableFileError if its compression is not supported.
         """
         for compression, (starts, module) in _COMPRESSIONS.items():
-            if raw.head.startswith(starts):
+            if file.peek().startswith(starts):
                 self.compression = compression
-                return import_module(module).open(raw)
-        for start, command in _UNPACKERS.items():
-            if raw.head.startswith(start):
-                raise UnreadableFileError(f"its compression is not supported. Unpack it first, with `{command}`.")
-        return raw
+                stream: io.BufferedIOBase = import_module(module).open(file)
+                return stream
+        for start, refusal in _REFUSALS.items():
+            if file.peek().startswith(start):
+                raise UnreadableFileError(refusal)
+        return nullcontext(file)
