@@ -10,6 +10,7 @@ the file atomically.
 from __future__ import annotations
 
 import re
+from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 
@@ -305,11 +306,11 @@ def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
 
     Raises: NodesConfError if a line contains anything but printable ASCII outside its labels.
     """
-    lines = data.split(b"\n")
+    lines = data.removeprefix(BOM_UTF8).split(b"\n")
     for number, raw in enumerate(lines, 1):
         line = raw.removesuffix(b"\r")
         if any(byte < 0x20 or byte > 0x7E for byte in _LABEL.sub(b"", line)):
-            raise NodesConfError(number, "contains bytes that are not printable ASCII")
+            raise NodesConfError(number, "contains bytes that are not printable ASCII, as in UTF-16 or with CR line endings")
         text = line.decode("ascii", "surrogateescape").strip()
         if text:
             yield number, text

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from deploy.image.mounts import DATA_DIRECTORIES, has_data, is_mounted, list_entries
@@ -90,5 +91,6 @@ def list_named_paths(arguments: Sequence[str]) -> set[Path]:
         if os.access(name, os.R_OK) and (path := Path(name).resolve()) not in paths:
             paths.add(path)
             if path.suffix == ".conf" and path.is_file():
-                pending += [tokens[1] for tokens in read_directives(path, "include|aclfile")]
+                with suppress(OSError):  # The server reports it.
+                    pending += [tokens[1] for tokens in read_directives(path, "include|aclfile")]
     return paths

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
-import io
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -45,11 +43,6 @@ def write_frame(frame: Frame, file: IO[str]) -> None:
     file.flush()
 
 
-def _detect_encoding(start: bytes) -> str:
-    """Return the encoding of a recording that begins with `start`. PowerShell redirects `--json` as UTF-16."""
-    return "utf-16" if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-
-
 def read_frames(path: Path) -> Iterator[Frame]:
     """Yield the frames (snapshots of the cluster, one per line of JSON) of the lab recording at `path`.
 
@@ -58,7 +51,7 @@ def read_frames(path: Path) -> Iterator[Frame]:
     Raises: InvalidRecordingError if another line is invalid or there are no frames; OSError if the file cannot be read.
     """
     count = 0
-    with path.open("rb") as raw, io.TextIOWrapper(raw, _detect_encoding(raw.peek()), errors="replace") as file:
+    with path.open(encoding="utf-8-sig", errors="replace") as file:
         for number, line in enumerate(file, 1):
             if not line.strip():
                 continue
@@ -68,7 +61,8 @@ def read_frames(path: Path) -> Iterator[Frame]:
             except msgspec.DecodeError as error:
                 if count and not line.endswith("\n") and not isinstance(error, msgspec.ValidationError):
                     return
-                raise InvalidRecordingError(f"{path}, line {number}: not a valid frame. {_ADVICE} ({error})") from None
+                advice = "Save the file as UTF-8, not UTF-16" if "\0" in line else _ADVICE
+                raise InvalidRecordingError(f"{path}, line {number}: not a valid frame. {advice} ({error})") from None
             count += 1
             yield frame
     if not count:

@@ -47,8 +47,7 @@ if TYPE_CHECKING:
     metavar="NAME|FILE",
     help="Also list what a managed service would refuse: elasticache, elasticache-serverless, memorydb or a target file.",
 )
-@click.option("--check", is_flag=True, help="Exit with status 1 if a cluster or the target would refuse something.")
-@click.option("--strict", is_flag=True, help="Like --check, but an unknown or uncertain verdict fails too.")
+@click.option("--check", "--strict", is_flag=True, help="Exit with status 1 unless the verdict is yes.")
 @click.option(
     "--accept",
     multiple=True,
@@ -73,7 +72,6 @@ def plan(
     monitor_s: float,
     target: str | None,
     check: bool,
-    strict: bool,
     accept: tuple[str, ...],
     hide_keys: bool,
     as_json: bool,
@@ -89,7 +87,7 @@ def plan(
       hashslot plan shop.log --tag 'user:{*}:*'       as if the keys had these hash tags
       hashslot plan 127.0.0.1:6379 --for 30s          a running server or cluster, which is only read
 
-    A SOURCE is a MONITOR log, a list of keys with or without counts, an RDB file, an AOF, saved slot statistics, or
+    A SOURCE is a MONITOR log, a list of keys, a table with a header, an RDB file, an AOF, saved slot statistics, or
     [HOST:]PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
     """
     from hashslot.plan.sources import expand_port, is_server_address
@@ -122,7 +120,7 @@ def plan(
     except PlanError as error:
         click.echo(f"hashslot plan: {error}", err=True)
         sys.exit(2)
-    if (check or strict) and not report.passes_check(strict=strict):
+    if check and not report.passes_check():
         sys.exit(1)
 
 

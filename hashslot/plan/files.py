@@ -1,13 +1,11 @@
-"""Stream a file as blocks or lines, whatever its compression, encoding and line endings. Performs I/O: reads files."""
+"""Stream a file as blocks or lines, whatever its compression and line endings. Performs I/O: reads files."""
 
 from __future__ import annotations
 
-import codecs
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
 from hashslot.formats.input_file import InputFile, UnreadableFileError
-from hashslot.node.text.encodings import detect_encoding
 from hashslot.plan.records import PlanError
 
 
@@ -25,14 +23,6 @@ def read_blocks(name: str, on_progress: Callable[[float | None], None]) -> Itera
             yield block
     except UnreadableFileError as error:
         raise PlanError(f"it cannot be read: {error}") from None
-
-
-def convert_to_utf8(blocks: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the text in `blocks` without a byte-order mark, and as UTF-8 if it is UTF-16 or UTF-32."""
-    first = next(blocks, b"")
-    encoding, mark_bytes = detect_encoding(first)
-    text = chain([first[mark_bytes:]], blocks)
-    return text if encoding == "utf-8" else (part.encode() for part in codecs.iterdecode(text, encoding, "replace"))
 
 
 def split_lines(blocks: Iterable[bytes]) -> Iterator[bytes]:

@@ -195,8 +195,8 @@ class PlanReport(Struct):
     hides_keys: bool = False
     accepted: list[AcceptedCount] = field(default_factory=list)
 
-    def passes_check(self, *, strict: bool = False) -> bool:
-        """Return whether `--check` passes or, with `strict`, whether `--strict` does."""
+    def passes_check(self, *, strict: bool = True) -> bool:
+        """Return whether `--check` passes, which needs the verdict "yes". Unless `strict`, only a problem fails it."""
         return self.verdict == "yes" if strict else self.runs_on_cluster
 
     def json(self) -> str:

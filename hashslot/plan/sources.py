@@ -11,10 +11,11 @@ detected from the contents, and only a block of the input is in memory at a time
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 from collections.abc import Callable, Iterator
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 
 from hashslot.client.defaults import AUTH_VARIABLES
@@ -22,9 +23,10 @@ from hashslot.client.options import ConnectOptions
 from hashslot.formats.aof_files import list_aof_files
 from hashslot.formats.input_file import STANDARD_INPUT
 from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.node.text.encodings import refuse_wide_text
 from hashslot.plan.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
-from hashslot.plan.files import convert_to_utf8, read_blocks, split_lines
-from hashslot.plan.key_list import BARE_KEYS, AmbiguousKeysError, detect_key_list, parse_key_list, remove_separator_hint
+from hashslot.plan.files import read_blocks, split_lines
+from hashslot.plan.key_list import read_key_list
 from hashslot.plan.live import parse_server_address, read_server
 from hashslot.plan.monitor_log import is_monitor_log, parse_monitor_log
 from hashslot.plan.options import DEFAULT_MONITOR_S
@@ -75,18 +77,15 @@ class WorkloadSource:
         connect_options: ConnectOptions | None = None,
         monitor_s: float = DEFAULT_MONITOR_S,
         on_progress: ProgressCallback | None = None,
-        assumes_keys: bool = False,
     ) -> None:
         """Prepare to read `name`. A running server is monitored for `monitor_s`, with the login in `connect_options`.
-
-        With `assumes_keys`, ambiguous lines are read as one key each, with a note in place of the error.
 
         Raises: PlanError if it is neither a file nor a valid address.
         """
         self.name = os.fspath(name)
         self.format = ""
         self.notes: list[str] = []
-        self._monitor_s, self._on_progress, self._assumes_keys = monitor_s, on_progress, assumes_keys
+        self._monitor_s, self._on_progress = monitor_s, on_progress
         self._server = None
         if is_server_address(self.name):
             self._server = parse_server_address(self.name, connect_options or get_default_connect_options())
@@ -155,34 +154,27 @@ class WorkloadSource:
         if _AOF_START.match(first):
             self.format = AOF
             return parse_aof(blocks, self.notes)
-        text = convert_to_utf8(blocks)
-        first = next(text, b"")
-        text = chain([first], text)
+        first = _check_encoding(first).removeprefix(codecs.BOM_UTF8)
+        text = chain([first], map(_check_encoding, islice(blocks, 1, None)))
         refuse_other_output(first, self.notes)
         if _JSON_START.match(first):
             self.format = "slot statistics"
             return iter([parse_slot_statistics(_join_blocks(text))])
-        return self._read_lines(split_lines(chain(text, [b"\r\n"])))  # An empty line then follows a complete one.
-
-    def _read_lines(self, lines: Iterator[bytes]) -> Iterator[SourceRecord]:
-        """Detect whether `lines` are a MONITOR log or a key list, and return an iterator over their records."""
-        sample, filled = [], 0
-        while filled < _SAMPLE_LINES and (line := next(lines, None)) is not None:
-            sample.append(line)
-            filled += bool(line.strip())
-        if is_monitor_log(sample):
+        if is_monitor_log([line for line in first.splitlines() if line.strip()][:_SAMPLE_LINES]):
             self.format = "MONITOR log"
-            return parse_monitor_log(chain(sample, lines), self.notes)
-        sample = remove_separator_hint(sample)
-        try:
-            form = detect_key_list(sample)
-        except AmbiguousKeysError as error:
-            if not self._assumes_keys:
-                raise
-            form = BARE_KEYS
-            self.notes.append(f"each line was read as one key, although {error.doubt}")
-        self.format = form.description
-        return parse_key_list(chain(sample, lines), form, self.notes)
+            lines = split_lines(chain(text, [b"\r\n"]))  # An empty line then follows a complete one.
+            return parse_monitor_log(lines, self.notes)
+        self.format, records = read_key_list(text, self.notes)
+        return records
+
+
+def _check_encoding(block: bytes) -> bytes:
+    """Return the `block` of a text file. Raises: PlanError if it is UTF-16 or UTF-32."""
+    try:
+        refuse_wide_text(block)
+    except OSError as error:
+        raise PlanError(f"{error.strerror}.") from None
+    return block
 
 
 def _join_blocks(blocks: Iterator[bytes]) -> bytes:

@@ -57,20 +57,16 @@ class KeySource:
 
     Args:
         name: A file, or the address of a server.
-        assumes_keys: Whether ambiguous lines are read as key names.
 
     Raises: ScenarioError if `name` is neither a file nor a server.
     """
 
-    def __init__(self, name: str, *, assumes_keys: bool = False) -> None:
-        """Prepare to read keys from the file or server `name`. With `assumes_keys`, ambiguous lines are read as key names.
-
-        Raises: ScenarioError if it is neither.
-        """
+    def __init__(self, name: str) -> None:
+        """Prepare to read keys from the file or server `name`. Raises: ScenarioError if it is neither."""
         from hashslot.plan.sources import WorkloadSource
 
         with convert_plan_errors():
-            self._source = WorkloadSource(name, assumes_keys=assumes_keys)
+            self._source = WorkloadSource(name)
         self.__name__ = self._source.name
 
     @cached_property
@@ -134,21 +130,18 @@ def convert_plan_errors() -> Iterator[None]:
 
 
 def wrap_key_source(keys: Any) -> Any:
-    """Return a `KeySource` if the scenario parameter `keys` names a file or a server, and otherwise `keys` unchanged.
-
-    Ambiguous lines of a file are read as key names. The source's description says so.
-    """
+    """Return a `KeySource` if the scenario parameter `keys` names a file or a server, and otherwise `keys` unchanged."""
     is_source = isinstance(keys, str) and keys not in GENERATED_KEY_SETS and ".py:" not in keys
-    return _open_key_source(keys, assumes_keys=True) if is_source else keys
+    return _open_key_source(keys) if is_source else keys
 
 
-def _open_key_source(name: str, *, assumes_keys: bool = False) -> KeySource:
+def _open_key_source(name: str) -> KeySource:
     """Return the `KeySource` for `name`, such as the path of a MONITOR log or of a list of keys.
 
     Raises: ScenarioError if `name` is not a valid source. The message lists the choices for a scenario's `keys` parameter.
     """
     try:
-        return KeySource(name, assumes_keys=assumes_keys)
+        return KeySource(name)
     except ScenarioError as error:
         choices = f"{', '.join(GENERATED_KEY_SETS)}, a MONITOR log, a file with one key per line, or FILE.py:FUNCTION"
         raise ScenarioError(f"{error} keys can be {choices}.") from None

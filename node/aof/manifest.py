@@ -94,8 +94,12 @@ def parse_manifest(data: bytes) -> Manifest:
 
     Raises: ManifestError if it is invalid.
     """
+    try:
+        text = normalize_text(data)
+    except OSError as error:
+        raise ManifestError(error.strerror) from None
     manifest = Manifest()
-    for number, entry in _iter_entries(normalize_text(data)):
+    for number, entry in _iter_entries(text):
         if entry.kind == BASE:
             if manifest.base is not None:
                 raise ManifestError(f"line {number}: more than one base file")

@@ -50,7 +50,6 @@ from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemoniz
 from hashslot.node.runtime.early_ports import open_missing_ports
 from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.process import ProcessIdentity
-from hashslot.node.text.encodings import normalize_text
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
 """Set by a launcher that does not fork. It makes the node shut down when its standard input is closed."""
@@ -383,7 +382,7 @@ def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterM
     """
     now_ms = monotonic_ms()
     settings = build_cluster_settings(config)
-    data = normalize_text(path.read_bytes()) if path.exists() else b""
+    data = path.read_bytes() if path.exists() else b""
     if not data:
         cluster = ClusterMachine(settings, source, now_ms=now_ms)
         if config.starts_with_all_slots:

@@ -198,7 +198,10 @@ class ConfigLoader:
         text = self._read_file(path) if path else ""
         first_option = text.count("\n") + (2 if stdin is None else 1)
         if stdin is not None:
-            text += to_text(normalize_text(stdin.read()))
+            try:
+                text += to_text(normalize_text(stdin.read()))
+            except OSError as error:
+                raise FatalConfigError(f"Fatal error, can't read config from stdin: {error.strerror}") from None
         self.load_text(f"{text}\n{extra}" if extra else text, first_option)
 
     def _read_file(self, path: str) -> str:

@@ -58,14 +58,14 @@ def load_target(name_or_path: str | os.PathLike[str], command_exists: Callable[[
     location = locate_target(name_or_path)
     path = Path(location) if os.path.isabs(location) else _BUILT_IN_DIRECTORY / f"{location}.conf"
     try:
-        data = path.read_bytes()
+        data = normalize_text(path.read_bytes())
     except OSError as error:
         raise TargetError(
             f"Cannot read the target '{os.fspath(name_or_path)}': {error.strerror}. "
             f"Choose {', '.join(list_built_in_targets())}, or the path of a target file."
         ) from None
     parser = _TargetParser(command_exists)
-    for number, raw in enumerate(to_text(normalize_text(data)).split("\n"), 1):
+    for number, raw in enumerate(to_text(data).split("\n"), 1):
         line = raw.strip(" \t\r")
         try:
             parser.parse_line(line)

@@ -28,7 +28,6 @@ from hashslot.local.records.run_directory import is_locked
 from hashslot.node.base.files import Durability, fsync_directory, write_atomically
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import INPUT_PATH
-from hashslot.node.text.encodings import normalize_text
 
 MANIFEST_FILE = "cluster.json"
 NODES_CONF = "nodes.conf"
@@ -99,7 +98,7 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
     if not path.exists():
         return None
     try:
-        data = json.loads(normalize_text(path.read_bytes()))
+        data = json.loads(path.read_bytes())
         members = tuple(
             {
                 **member,
@@ -242,7 +241,7 @@ def read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:
     """Yield the directory and parsed nodes.conf of each node under `directory`, skipping unreadable files."""
     for path in sorted(directory.glob(f"*/{NODES_CONF}")):
         try:
-            yield path.parent, parse_nodes_conf(normalize_text(path.read_bytes()))
+            yield path.parent, parse_nodes_conf(path.read_bytes())
         except (OSError, NodesConfError):
             continue
 

@@ -17,7 +17,6 @@ from hashslot.gossip.ids import Address
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.cluster_dir import NODES_CONF, ClusterManifest, StoredMembership, is_in_use, write_manifest
 from hashslot.node.base.files import fsync_directory, write_atomically
-from hashslot.node.text.encodings import normalize_text
 
 _FORMER_PORT = "former_port"
 
@@ -75,7 +74,7 @@ def _rewrite_addresses(path: Path, addresses: Mapping[str, Address]) -> None:
     Raises: LaunchError if the file is corrupt.
     """
     try:
-        state = parse_nodes_conf(normalize_text(path.read_bytes()))
+        state = parse_nodes_conf(path.read_bytes())
     except FileNotFoundError:  # The node gets another node's file.
         return
     except NodesConfError as error:

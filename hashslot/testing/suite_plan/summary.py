@@ -105,7 +105,7 @@ class SuiteSummary:
             cause.databases.add(find_database(culprit))
 
     def passes_check(self, *, strict: bool) -> bool:
-        """Return whether the suite passes, as for `hashslot plan --check` or `--strict`."""
+        """Return whether the suite has no problem and, if `strict`, leaves no doubt."""
         return not strict if self._report is None else self._report.passes_check(strict=strict)
 
     def format_lines(self, *, is_verbose: bool) -> Iterator[str]:

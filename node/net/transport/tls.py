@@ -195,16 +195,13 @@ def _read_setting_file(name: str, path: str) -> str:
     """
     try:
         data = Path(path).read_bytes()
+        if data.startswith(_DER_SEQUENCE) and b"-----BEGIN" not in data:
+            raise TlsError(
+                f"{name} {path} is binary (DER or PKCS #12), not PEM: convert it with openssl's -inform DER or pkcs12"
+            )
+        return normalize_text(data).decode("latin-1")
     except OSError as error:
         raise TlsError(f"{name} {path} cannot be read: {error.strerror}") from None
-    if b"-----BEGIN" in normalize_text(data):
-        if not data.endswith(normalize_text(data)):
-            raise TlsError(f"{name} {path} is UTF-16 or has CR line endings: save it as ASCII with LF or CR LF line endings")
-    elif data.startswith(_DER_SEQUENCE):
-        raise TlsError(
-            f"{name} {path} is binary (DER or PKCS #12), not PEM: convert it with openssl's -inform DER or pkcs12"
-        )
-    return data.decode("latin-1")
 
 
 def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name: str, key_name: str, password: str) -> None:

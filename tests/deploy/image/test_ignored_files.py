@@ -36,13 +36,19 @@ def test_only_the_users_mounts_are_listed():
     assert parse_mounts(mountinfo) == [Path("/my data")]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("line", ['RequirePass "s3 cret"', "user default on >cret"])
 def test_password_in_a_file_is_reported_unless_the_server_reads_it(volume, encoding, line):
     (file := volume / "any.conf").write_text(f"{line}\r\n", encoding=encoding)
     for mount in (file, volume):
         assert f"The password in {file} is IGNORED" in report([mount])
         assert report([mount], file) == report([mount], "--include", file) == ""
+
+
+def test_file_in_utf_16_is_reported_as_unreadable(volume):
+    (file := volume / "any.conf").write_text("requirepass secret", encoding="utf-16")
+    assert "IGNORED, because the server cannot read it: it has text in UTF-16" in report([volume])
+    assert ignored_files.list_named_paths([str(file)]) == {file}
 
 
 def test_empty_volume_is_reported_unless_it_has_a_use_or_the_data_is_in_another(volume):

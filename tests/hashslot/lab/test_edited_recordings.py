@@ -13,7 +13,7 @@ RECORDING = ROOT / "tests/system/released/of_0_2_0_dev1/lab.jsonl"
 TEXT = "".join(RECORDING.read_text(encoding="utf-8").splitlines(keepends=True)[:3])
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r", " \n\n"])
 def test_frames_are_the_same_and_a_truncated_last_line_is_skipped(encoding: str, end: str, tmp_path: Path) -> None:
     (tmp_path / "lab.jsonl").write_bytes((TEXT.replace("\n", end) + TEXT[:50]).encode(encoding))
@@ -27,9 +27,10 @@ def test_frames_are_the_same_and_a_truncated_last_line_is_skipped(encoding: str,
         (TEXT.replace('"t":0.01', '"t":"0.01"'), r"line 1: .*got `str` - at `\$.t`"),
         (TEXT.replace('"t":0.01', '"t":NaN'), "line 1: .*malformed"),
         (TEXT.replace('"role":"primary",', ""), "line 1: .*missing required field `role`"),
+        (TEXT.encode("utf-16").decode(errors="replace"), "line 1: .*not UTF-16"),
         ("", "is empty"),
     ],
-    ids=["trailing comma", "number as text", "nan", "missing field", "empty"],
+    ids=["trailing comma", "number as text", "nan", "missing field", "utf-16", "empty"],
 )
 def test_invalid_recording_is_rejected_with_the_cause(text: str, cause: str, tmp_path: Path) -> None:
     (tmp_path / "lab.jsonl").write_text(text, encoding="utf-8")

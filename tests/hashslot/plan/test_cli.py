@@ -54,26 +54,24 @@ def format_unix_log(*requests: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("source", "verdict", "reason", "check_status"),
+    ("source", "verdict", "reason"),
     [
-        (format_unix_log("GET a"), "Yes", "needs a cluster client", 0),
-        ("a\nb\n", "Unknown", "no commands", 0),
-        (format_log("PING"), "Unknown", "no commands with keys", 0),
-        (format_log("GET a", "[0 lua] set a 1", "[0 lua] set b 1"), "Uncertain", "2 commands of scripts", 0),
-        (format_log("GET a", "GRAPH.QUERY g q"), "Uncertain", "the keys of 1 request", 0),
-        (format_log("GET a") + "Error: Server closed the connection\n", "Uncertain", "ended the recording", 0),
-        ("*2\r\n$3\r\nDEL\r\n$1\r\na\r\n", "Uncertain", "Not checked: reads", 0),
-        (format_unix_log("MULTI", "GET page:1", "INCR visits", "EXEC"), "Uncertain", "Unix socket", 1),
-        (format_unix_log("MULTI", "GET a", "EXEC", "MGET a b"), "Not yet", "Unix socket", 1),
-        ("database,key,size_in_bytes\n3,a,100\n", "Not yet", "Databases other than 0", 1),
+        (format_unix_log("GET a"), "Yes", "needs a cluster client"),
+        ("a\nb\n", "Unknown", "no commands"),
+        (format_log("PING"), "Unknown", "no commands with keys"),
+        (format_log("GET a", "[0 lua] set a 1", "[0 lua] set b 1"), "Uncertain", "2 commands of scripts"),
+        (format_log("GET a", "GRAPH.QUERY g q"), "Uncertain", "the keys of 1 request"),
+        (format_log("GET a") + "Error: Server closed the connection\n", "Uncertain", "ended the recording"),
+        ("*2\r\n$3\r\nDEL\r\n$1\r\na\r\n", "Uncertain", "Not checked: reads"),
+        (format_unix_log("MULTI", "GET page:1", "INCR visits", "EXEC"), "Uncertain", "Unix socket"),
+        (format_unix_log("MULTI", "GET a", "EXEC", "MGET a b"), "Not yet", "Unix socket"),
+        ("database,key,size_in_bytes\n3,a,100\n", "Not yet", "Databases other than 0"),
     ],
 )
-def test_verdict_gives_its_limits_and_only_yes_passes_strict(
-    source: str, verdict: str, reason: str, check_status: int
-) -> None:
+def test_verdict_gives_its_limits_and_only_yes_passes_the_check(source: str, verdict: str, reason: str) -> None:
     check, strict = (run_plan("-", "--shards", "1", flag, stdin=source) for flag in ("--check", "--strict"))
     assert f"cluster? {verdict}" in check.stdout and reason in check.stdout
-    assert (check.exit_code, strict.exit_code) == (check_status, int(verdict != "Yes"))
+    assert check.exit_code == strict.exit_code == int(verdict != "Yes")
 
 
 def test_hidden_keys_are_in_no_report(tmp_path: Path) -> None:

@@ -132,7 +132,7 @@ def test_sets_and_streams_of_an_rdb_file_are_loaded_into_redis_7_0(tmp_path: Pat
 
 
 def test_key_list_is_sent_as_reads(cluster: ProcessCluster, tmp_path: Path) -> None:
-    (tmp_path / "keys.csv").write_text(f"{NEAR},900\n{FAR},100\n")
+    (tmp_path / "keys.csv").write_text(f"key,count\n{NEAR},900\n{FAR},100\n")
     stats = replay(cluster, tmp_path / "keys.csv")
     assert stats.served == 1000 and 850 < stats.by_node[cluster.addresses[0]] < 950
 

@@ -57,8 +57,7 @@ def test_any_arguments_survive_quoting(args: list[bytes]) -> None:
         lambda text: gzip.compress(text.encode()),
         lambda text: bz2.compress(text.encode(), 1),
         lambda text: lzma.compress(text.encode()),
-        lambda text: gzip.compress(text.replace("\n", "\r\n").encode("utf-16")),
-        lambda text: text.encode("utf-16-be"),
+        lambda text: gzip.compress(text.replace("\n", "\r\n").encode("utf-8-sig")),
         lambda text: text.encode("utf-8-sig"),
         lambda text: text.replace("\n", "\r"),
         lambda text: text.replace("\n", " \n\n").rstrip(),
@@ -98,15 +97,14 @@ def test_log_can_be_cut_at_any_byte_of_its_last_line(tmp_path: Path) -> None:
         "a:1\na:1\nb c\n",
         'key\n"a:1"\n"a:1"\n"b c"\n',
         '1) "a:1"\n2) "a\\x3a1"\n3) "b c"\n',
-        "a:1,2\nb c,1\n",
+        "Warning: Using a password with '-a' may not be safe.\na:1\na:1\nb c\n",
+        " KEY \r\n a:1\r\n\r\na:1 \r\nb c",
         "sep=,\nkey,count\na:1,2\nb c,1\n",
-        "a:1\t2\n\nb c\t1",
-        'Key; Count\n"a:1"; 2\nb c;1\n;\n',
-        "name,hits\na:1,1\nb c,1\na:1,1\n",
+        "key\tcount\ra:1\t2\r\rb c\t1",
+        ';\nKey; Count\n"a:1"; 2\nb c;1\n;\n',
+        "key,hits\na:1,1\nb c,1\nkey,hits\na:1,1\n",
         "count,type,key\n2,hash,a:1\n1,set,b c\n",
-        'a:1 2\n"b c" 1\n',
-        "      2 a:1\n      1 b c\n",
-        "      2 a:1  \n      1 b c \n      3 total\n",
+        'count key\n      2 a:1  \n      1 "b c"\n      3 total\n',
         "a:1 \na:1  \nb c \n",
         "key,count\na:1,2\nb c,1\nTotal,3\n",
     ],
@@ -120,9 +118,28 @@ def test_header_declares_sizes_or_keys_that_look_like_counts(read: Read) -> None
     assert read("db,key,count\ndb3,a,2\n") == [KeyCount(b"a", 2), StoredKey(3, b"a", 0)]
     assert read("key\nredis_version:7\n") == [KeyCount(b"redis_version:7", 1)]
     assert read("key\nroom 1\nroom 2\n") == [KeyCount(b"room 1", 1), KeyCount(b"room 2", 1)]
-    assert read("a,5\ntotal,2\n") == [KeyCount(b"a", 5), KeyCount(b"total", 2)]
-    assert read("GET /a\ntotal\nGET /b\n") == [KeyCount(b"GET /a", 1), KeyCount(b"total", 1), KeyCount(b"GET /b", 1)]
+    assert read("key,n\na,5\ntotal,2\n") == [KeyCount(b"a", 5), KeyCount(b"total", 2)]
+    assert read("key\nGET /a\ntotal\nGET /b\n") == [KeyCount(b"GET /a", 1), KeyCount(b"total", 1), KeyCount(b"GET /b", 1)]
     assert read("{a}b\nREDIS0011:x\n") == [KeyCount(b"{a}b", 1), KeyCount(b"REDIS0011:x", 1)]
+
+
+@pytest.mark.parametrize("header", [b"key", b'"key"', b"key,n"])
+def test_cells_are_read_as_csv_and_keep_their_bytes(read: Read, header: bytes) -> None:
+    keys = [b"a,b", b"two\r\nlines", b'say "x"', b"App\\Models\\User:1", b"\xff\0\x85\xa0"]
+    rows = [b'"%b"%b' % (key.replace(b'"', b'""'), b",1" if b"," in header else b"") for key in keys]
+    assert read(b"\n".join([header, *rows])) == [KeyCount(key, 1) for key in keys]
+
+
+def test_long_table_does_not_depend_on_where_blocks_end(read: Read) -> None:
+    keys = [b"%d\r\n" % number for number in range(60_000)]
+    assert [record.key for record in read(b"key\r\n" + b"".join(b'"%b"\r\n' % key for key in keys))] == keys
+
+
+def test_unused_columns_are_named(tmp_path: Path) -> None:
+    (tmp_path / "input").write_text("time,key,key_size,Size (KB)\n1,a,60,2\n")
+    source = WorkloadSource(tmp_path / "input")
+    assert list(source.read()) == [TracedRequest(b"a", 1, b"GET", 0)]
+    assert source.notes == ["unused columns: key_size, Size (KB)"]
 
 
 TRACE = [("set", "a:1", 70), ("get", "a:1", 70), ("get", "b", 0), ("delete", "a:1", 0), ("set", "b", 5)]
@@ -136,16 +153,11 @@ TRACE = [("set", "a:1", 70), ("get", "a:1", 70), ("get", "b", 0), ("delete", "a:
         ("Timestamp;Op;Key;Size", "2026-01-01T10:00:0{n}Z;{op};{key};{size}"),
         ("timestamp,anonymized key,key size,value size,client id,operation,TTL", "{n},{key},40,{size},7,{op},0"),
         ("", "{n},{key},40,{size},7,{op},0"),
-        ("", "170000000{n}.5\t{op}\t{key}\t{size}"),
-        ("", "2026-01-01 10:00:0{n} {OP} {key} {size}"),
         ("# time, object, size, next_access_vtime", "{n}, {key}, {size}, -1"),
-        ("key,size", "{key},{size}"),
-        ("", "170000000{n} {key}"),
-        ("", "{OP} {key}"),
-        ("", "{op},{key}"),
-        ("", "170000000{n}|{op}|{key}"),
-        ("", "0.0{n} {key}"),
-        ("", "1{n} {key}"),
+        ("timestamp,cacheKey,objectSize", "3/4/2026 10:0{n},{key},{size}"),
+        ("Time (ms)|Key|Size (bytes)", "{n}|{key}|{size}"),
+        ("time key value-size", "{n} {key} {size}"),
+        ("op\tkey", "{OP}\t{key}"),
     ],
 )
 def test_trace_gives_a_request_for_each_row(read: Read, header: str, row: str) -> None:
@@ -159,9 +171,13 @@ def test_trace_gives_a_request_for_each_row(read: Read, header: str, row: str) -
 
 def test_trace_may_have_counts_redis_commands_and_commas_in_keys(read: Read) -> None:
     assert read("key,op,op_count\n7,HSET,3\n") == [TracedRequest(b"7", 3, b"SET", 0)]
-    assert read("R,a\nhset,a\n") == [TracedRequest(b"a", 1, b"GET", 0), TracedRequest(b"a", 1, b"SET", 0)]
+    assert read("op,key\nR,a\nhset,a\n") == [TracedRequest(b"a", 1, b"GET", 0), TracedRequest(b"a", 1, b"SET", 0)]
     assert read("0,a,b,3,9,1,gets,0\n") == [TracedRequest(b"a,b", 1, b"GET", 9)]
-    assert read("1668757755,5\n1668757756,2\n") == [KeyCount(b"1668757755", 5), KeyCount(b"1668757756", 2)]
+
+
+@pytest.mark.parametrize("text", ["time,op,key,size\n1,get,a,9\nTotal,,,9\n", "key,time,size\na,1,9\nTotal,,9\n"])
+def test_total_of_a_trace_is_left_out(read: Read, text: str) -> None:
+    assert read(text) == [TracedRequest(b"a", 1, b"GET", 9)]
 
 
 def test_columns_key_and_size_win_over_other_names_for_them(read: Read) -> None:
@@ -169,21 +185,11 @@ def test_columns_key_and_size_win_over_other_names_for_them(read: Read) -> None:
     assert read("time,object,key,value_size,size\n1,hash,a,10,70\n") == [TracedRequest(b"a", 1, b"GET", 70)]
 
 
-@pytest.mark.parametrize(
-    ("data", "keys"),
-    [
-        ("key,count,method\n/a,5,GET\n/a,2,HEAD\n", [b"/a", b"/a"]),
-        ("key,calls,time\na,5,0.3\nb,2,0.1\n", [b"a", b"b"]),
-        ("      5 GET /a\n      2 GET /b\n", [b"GET /a", b"GET /b"]),
-        ("v:2026-01-01 10:00:00,5\nv:2026-01-01 10:01:00,2\n", [b"v:2026-01-01 10:00:00", b"v:2026-01-01 10:01:00"]),
-        ("  5 v:2026-01-01 10:00:00\n  2 v:2026-01-01 10:01:00\n", [b"v:2026-01-01 10:00:00", b"v:2026-01-01 10:01:00"]),
-    ],
-)
-def test_list_with_counts_is_no_trace_although_it_has_times_or_operations(read: Read, data: str, keys: list[bytes]) -> None:
-    assert read(data) == [KeyCount(keys[0], 5), KeyCount(keys[1], 2)]
+def test_list_with_counts_is_no_trace_although_it_has_times(read: Read) -> None:
+    assert read("key,calls,time\na,5,0.3\nb,2,0.1\n") == [KeyCount(b"a", 5), KeyCount(b"b", 2)]
 
 
-def test_size_of_a_key_that_repeats_late_counts_once_with_a_note(tmp_path: Path) -> None:
+def test_size_of_a_key_that_repeats_counts_once_with_a_note(tmp_path: Path) -> None:
     (tmp_path / "input").write_text("key,size\n" + "".join(f"k{number % 300},10\n" for number in range(400)))
     source = WorkloadSource(tmp_path / "input")
     assert sum(record.memory for record in source.read()) == 3000
@@ -201,30 +207,24 @@ def test_size_counts_once_in_all_traces_even_if_the_table_forgets_keys(tmp_path:
 
 
 @pytest.mark.parametrize(
-    ("data", "message"),
+    ("data", "header"),
     [
-        ("0,1305,737,13\n0,99,10,-1\n1,7,5,2\n", "seems to be a request trace"),
-        ("READ usertable user1 [ <all fields>]\n", "seems to be a request trace"),
-        ("when,op,id\n5,get,a\n6,set,b\n", "seems to be a request trace"),
-        ("when,name\n1700000000,a\n1700000001,b\n", "seems to be a request trace"),
-        ("1,a,70\n2,b,50\n", "seems to be a request trace"),
-        ("get,a,70\nget,b,50\n", "seems to be a request trace"),
-        ("1700000000,get,1234567001,70\n1700000001,get,1234567002,50\n", "seems to be a request trace"),
-        ("get,1234567001,70\nget,1234567002,50\n", "seems to be a request trace"),
-        ("LLEN a\nGET b\n", "a command without MONITOR's time"),
-        ("op,key\nget,a\nfrob,b\n", "line 3 does not fit a request trace"),
-        ('get,a\nget,"b\nget,c\n', "line 2 does not fit a request trace"),
-        ("op,key\nget,\n", "line 2 does not fit a request trace"),
-        ("My trace\ntime,op,key\n5,get,a\n", "line 2 looks like a table's header"),
-        ("# Workload A\nrecordcount=1000\nreadproportion=0.5\n", "YCSB"),
+        ("3/4/2026 10:01,hot\n", "time,key,size"),
+        ("time,redis_key\n2026-03-04,hot\n", "time,key,size"),
+        ("04.03.2026 10:01;hot\n", "time;key;size"),
+        ("1 1 120\n2 1 120\n", "time key size"),
+        ("1700000000|get|a\n", "time|key|size"),
+        ("a\t1\nb\t2\n", "key\tcount"),
+        ('"a","1"\n"b","2"\n', "key,count"),
+        ("user:1,\nuser:2,\n", "key,count"),
+        ("key,type\na,hash\n", "key,count"),
+        ("      2 a\n      1 b\n", "count key"),
     ],
 )
-def test_unclear_trace_is_refused_even_if_doubtful_lines_would_count_as_keys(
-    tmp_path: Path, data: str, message: str
-) -> None:
-    (tmp_path / "input").write_text(data)
-    with pytest.raises(PlanError, match=message):
-        list(WorkloadSource(tmp_path / "input", assumes_keys=True).read())
+def test_table_without_a_known_header_is_refused_with_one_to_add(read: Read, data: str, header: str) -> None:
+    with pytest.raises(PlanError, match="line 1 seems to start a table") as refusal:
+        read(data)
+    assert f"`{header}`" in str(refusal.value)
 
 
 def test_slot_statistics_are_detected(read: Read) -> None:
@@ -241,19 +241,23 @@ def test_slot_statistics_are_detected(read: Read) -> None:
         (LOG.replace('"x"', '"\\q"'), "line 3 is not"),
         ("".join(f"redis-1 | {line}\n" for line in LOG.splitlines()), "line 1 is not a line of MONITOR"),
         ("NOAUTH Authentication required.\n", "line 1 shows that MONITOR did not run: NOAUTH"),
-        ("GET a\nSET b c\n", "line 1 is a command without MONITOR's time"),
+        ("GET a\nSET b c\n", "line 1 seems to start a table"),
         ("1:M 01 Jan 2026 10:00:00.000 * Ready to accept connections\n", "a server's own log"),
-        ("Some text that is no log\n", "line 1 is neither"),
-        ("a,1\nb,2\nc\nd,4\n", "line 3 does not fit a key list with counts"),
-        ("a,1\nb,1,234\n", "line 2 does not fit"),
-        ("a;1.234\nb;2.000\n", "line 1 does not fit"),
-        ("a,-1\n", "line 1 does not fit"),
-        ("a,n/a\nb,2\nc,3\n", "line 1 does not fit"),
-        ("a;1\xa0250\nb;1.2E+04\n", "line 1 does not fit"),
-        ("room 1\nroom 2\n", "line 1 may be a key, or a key and its count"),
-        ("tile:1,1\ntile:1,2\n", "line 1 may be a key, or a key and its count"),
-        ("5,a\n7,b\n", "table without a header"),
-        ("key,type\na,hash\n", "names no column `count` or `size`"),
+        ("# Workload A\nrecordcount=1000\nreadproportion=0.5\n", "YCSB"),
+        ("key,n\na,1\nb,2\nc\nd,4\n", "line 4 does not fit a key list with counts"),
+        *((f"key;n\na;{count}\n", "line 2 does not fit") for count in ("1;2", "1.234", "-1", "n/a", "1\xa0250", "1.2E+04")),
+        ("op,key\nget,a\nfrob,b\n", "line 3 does not fit a request trace"),
+        ("op,key\nget,\n", "line 2 does not fit a request trace"),
+        ('op,key\nget,a\nget,"b\nget,c\n', "line 3 is not valid CSV"),
+        ('"App\\Models"\n', "(?s:.*)If the file is CSV"),
+        ("My trace\ntime,op,key\n5,get,a\n", "line 2 looks like a table's header"),
+        ("Keys\nkey,count\na,5\n", "line 2 looks like a table's header"),
+        ("Shop export\nkey\na\n", "line 2 looks like a table's header"),
+        ("  key   \n--------\n user:1\n(1 row)\n", "line 2 is the border"),
+        ("a\n" + "b," * 300_000, "line 2 is longer than 131,072 bytes"),
+        *((text.encode(name), "UTF-16") for text in ("a\nb\n", LOG) for name in ("utf-16", "utf-16-le", "utf-16-be")),
+        (b"key\n" + b"a\n" * 140_000 + "b\nc\n".encode("utf-16"), "UTF-16"),
+        (b"PK\x03\x04....", "save the sheet as CSV"),
         ("a\n" * 300 + LOG, "line 301 does not fit a key list"),
         (Random(1).randbytes(5000), "binary data"),
         ('{"command": "GET"}\n{"command": "SET"}\n', "no slot statistics .*line 2"),

@@ -30,7 +30,7 @@ WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
 ZIPF_KEYS = [f"user:{rank}" for rank in Random(1).choices(range(300), [(n + 1) ** -1.1 for n in range(300)], k=2000)]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r", "\n\n"])
 def test_key_files_load_in_every_encoding_and_line_ending(tmp_path: Path, encoding: str, end: str) -> None:
     path = tmp_path / "keys.txt"
@@ -154,7 +154,7 @@ def zipf_file(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     lines = {
         "keys": ZIPF_KEYS,
         "monitor": ["OK", *(f'{1e9 + at:.6f} [0 10.0.0.1:{at}] "GET" "{key}"' for at, key in enumerate(ZIPF_KEYS))],
-        "counts": [f"{key},{count}" for key, count in Counter(ZIPF_KEYS).items()],
+        "counts": ["key,count", *(f"{key},{count}" for key, count in Counter(ZIPF_KEYS).items())],
     }
     (tmp_path / "requests").write_text("\n".join(lines[request.param]) + "\n")
     return tmp_path / "requests"
@@ -190,11 +190,13 @@ def test_what_if_adds_or_removes_nodes_to_reach_a_number_of_shards(shards: int) 
 
 
 @pytest.mark.parametrize("form", ["room {}", "tile:7,{}", "geo:52.5,13.{}", "user:{0}|{0}", "a\tb{}", "q:how to {} it now"])
-def test_placement_still_reads_ambiguous_lines_as_keys_and_says_so(tmp_path: Path, form: str) -> None:
+def test_placement_reads_lines_that_look_like_a_table_as_keys_only_under_a_header(tmp_path: Path, form: str) -> None:
     keys = [form.format(number) for number in range(300)]
     (tmp_path / "keys").write_text("\n".join(keys))
+    with pytest.raises(ScenarioError, match="add a first line that says: key"):
+        run("placement", keys=tmp_path / "keys")
+    (tmp_path / "keys").write_text("\n".join(["key", *keys]))
     from_file, from_function = (
         run("placement", keys=each, scheme="slots", nodes=4).rows()[0] for each in (tmp_path / "keys", lambda: keys)
     )
     assert from_file["largest_over_mean"] == from_function["largest_over_mean"]
-    assert "each line was read as one key, although line 1" in from_file["source"]

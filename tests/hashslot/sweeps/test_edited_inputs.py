@@ -14,8 +14,8 @@ TOML = 'question = "Größe?"\nnodes = 9\n\n[[faults]]\nat = "2s"\nkill = "p1"\n
 LOADS = '{"slots": {"a": [[0, 16383]]},\n"costs": {"cpu": {"5": 1200}}}\n'
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
 def test_files_load_in_every_encoding_and_line_ending(encoding: str, end: str, tmp_path: Path) -> None:
     (tmp_path / "a.toml").write_bytes(TOML.replace("\n", end).encode(encoding))
     scenario = load_scenario(str(tmp_path / "a.toml"))

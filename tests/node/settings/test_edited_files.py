@@ -24,9 +24,7 @@ NODES = f"{'a' * 40} 127.0.0.1:7000@17000 myself,master - 0 0 3 connected 0-99\n
 
 EDITS: dict[str, Callable[[str], bytes]] = {
     "bom": lambda text: text.encode("utf-8-sig"),
-    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
     "crlf": lambda text: text.replace("\n", "\r\n").encode(),
-    "cr": lambda text: text.replace("\n", "\r").encode(),
     "mixed line ends": lambda text: text.replace("\n", "\r\n", 1).encode(),
     "no final newline": lambda text: text.rstrip().encode(),
     "blank lines": lambda text: text.replace("\n", "\n  \n\n").encode(),
@@ -67,6 +65,15 @@ def test_edited_file_gives_the_same_result(kind: str, tmp_path: Path) -> None:
     for name, edit in EDITS.items():
         edited.write_bytes(edit(text))
         assert read(edited) == read(clean), name
+
+
+@pytest.mark.parametrize("kind", READERS)
+def test_utf_16_and_cr_line_endings_are_named_in_the_error(kind: str, tmp_path: Path) -> None:
+    text, read = READERS[kind]
+    for data, cause in ((text.encode("utf-16"), "UTF-16"), (text.replace("\n", "\r").encode(), "CR line endings")):
+        (tmp_path / "file").write_bytes(data)
+        with pytest.raises((ConfigFileError, AclFileError, ManifestError, StartError), match=cause):
+            read(tmp_path / "file")
 
 
 @pytest.mark.parametrize("kind", READERS)

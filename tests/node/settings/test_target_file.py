@@ -1,4 +1,4 @@
-"""Target files: the built-in ones, other encodings, errors, and how their defaults combine with the user's settings."""
+"""Target files: the built-in ones, edited ones, errors, and how their defaults combine with the user's settings."""
 
 import pytest
 
@@ -21,9 +21,9 @@ def test_serverless_lacks_all_that_elasticache_lacks():
     assert load_target("elasticache").unavailable.keys() < load_target("elasticache-serverless").unavailable.keys()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
-@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
-def test_file_gives_the_same_target_in_any_encoding(tmp_path, encoding, newline):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_file_gives_the_same_target_with_a_byte_order_mark_and_cr_lf(tmp_path, encoding, newline):
     lines = ["# Ours", "source users 2026-05-01 our wiki", "\tUNAVAILABLE keys Client|List ", "Max-Arguments 10", "TLS Yes"]
     (tmp_path / "ours.conf").write_bytes(newline.join(lines).encode(encoding))
     target = load_target(tmp_path / "ours.conf")

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import codecs
 from collections.abc import Set
 from pathlib import Path
 
+from hashslot.node.text.encodings import normalize_text
 from hashslot.testing.exploration.findings.identities import SEPARATOR, FindingId
 
 _HEADER = "# Findings that pytest --hashslot-explore only counts: function | problem | command | statement"
@@ -33,8 +33,7 @@ class AcceptedFile:
         """
         self.path = path
         try:
-            data = path.read_bytes()
-            text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+            text = normalize_text(path.read_bytes()).decode()
         except FileNotFoundError:
             if not may_be_missing:
                 raise ValueError("The file does not exist. To create it, add --hashslot-explore-update.") from None

@@ -12,7 +12,7 @@ from hashslot.testing.exploration.findings.key_masks import mask_key
 from hashslot.testing.exploration.points import KeyGeneralizer
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_file_gives_the_same_entries_in_each_encoding(tmp_path, encoding):
     entry = FindingId("shop.py::pay", "double write", "RPUSH", "r.rpush('café', a | b) #2")
     (tmp_path / "known").write_bytes(f"# Why.\r\n\r\n  {entry} \r\n".encode(encoding))
