@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from hashslot.node.base.files import remove_unneeded_file, sync_file
+from hashslot.node.base.files import Durability, write_atomically
 
 
 def write_output_file(path: Path, parts: Iterable[bytes], mode: int = 0o666) -> int:
@@ -17,23 +17,10 @@ def write_output_file(path: Path, parts: Iterable[bytes], mode: int = 0o666) -> 
 
     Raises: OSError if the file cannot be written.
     """
-    opener = partial(os.open, mode=mode)
-    if not _is_replaceable(path):
-        with open(path, "wb", opener=opener) as file:
-            return sum(map(file.write, parts))
-    draft = path.with_name(f"hashslot-{os.urandom(6).hex()}.tmp")
-    try:
-        with open(draft, "xb", opener=opener) as file:
-            if path.exists():
-                draft.chmod(path.stat().st_mode)
-            size = sum(map(file.write, parts))
-            file.flush()
-            sync_file(file.fileno())
-        draft.replace(path)
-    except BaseException:
-        remove_unneeded_file(draft)
-        raise
-    return size
+    if _is_replaceable(path):
+        return write_atomically(path, parts, mode, durability=Durability.OLD_OR_NEW, keeps_mode=True)
+    with open(path, "wb", opener=partial(os.open, mode=mode)) as file:
+        return sum(map(file.write, parts))
 
 
 def _is_replaceable(path: Path) -> bool:

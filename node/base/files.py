@@ -9,6 +9,7 @@ import errno
 import os
 import shutil
 import stat
+from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum
 from pathlib import Path
@@ -93,25 +94,34 @@ def _open_and_sync(path: Path, flags: int) -> None:
 
 
 def write_atomically(
-    path: Path, data: bytes, mode: int = 0o644, *, durability: Durability = Durability.NEW, keeps_mode: bool = False
-) -> None:
-    """Replace the file at `path` with `data`, so that after a crash it has either the old or the new content.
+    path: Path,
+    data: bytes | Iterable[bytes],
+    mode: int = 0o644,
+    *,
+    durability: Durability = Durability.NEW,
+    keeps_mode: bool = False,
+) -> int:
+    """Replace the file at `path` with `data` or its parts, so that after a crash it has either the old or the new content.
 
     Writes a temporary file, fsyncs it, renames it, and fsyncs the directory to make the rename durable. A lower
     `durability` skips the second fsync or both. The new content always survives a process crash.
 
     The file gets the permissions `mode`, less the umask. With `keeps_mode`, an existing file keeps its own instead.
 
+    Returns: The size of the new content.
     Raises: OSError if the file cannot be written.
     """
-    name = f"{path}.{os.urandom(6).hex()}.tmp"
+    name = str(path.with_name(f"{path.name[-50:]}.{os.urandom(6).hex()}.tmp"))  # Within the limit on a name's length.
     kept_mode = stat.S_IMODE(path.stat().st_mode) if keeps_mode and path.exists() else None
     descriptor = open_descriptor(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode if kept_mode is None else 0o600)
+    size = 0
     try:
         try:
-            unwritten = memoryview(data)
-            while unwritten:
-                unwritten = unwritten[os.write(descriptor, unwritten) :]
+            for part in [data] if isinstance(data, bytes) else data:
+                size += len(part)
+                unwritten = memoryview(part)
+                while unwritten:
+                    unwritten = unwritten[os.write(descriptor, unwritten) :]
             if durability is not Durability.NONE:  # Otherwise the rename can reach the disk before the data.
                 sync_file(descriptor)
         finally:
@@ -124,6 +134,7 @@ def write_atomically(
         raise
     if durability is Durability.NEW:
         fsync_directory(path.parent)
+    return size
 
 
 def remove_durably(path: Path) -> None:
