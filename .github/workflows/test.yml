@@ -49,7 +49,7 @@ jobs:
     env:
       HASHSLOT_NATIVE: "1"
     steps:
-      - run: apk add bash build-base git openssl
+      - run: apk add bash build-base git
       - uses: actions/checkout@v6
         with:
           persist-credentials: false

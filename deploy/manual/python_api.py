@@ -64,7 +64,7 @@ _SHARED_NOTE = """\
 clients' password, and `tls_options` holds redis-py's arguments for TLS.
 
 In `settings`, the directives `rename-command`, `user`, `include` and `loadmodule` also take a list. `tls=True`
-generates certificates with `openssl`, unless `settings` has `tls-cert-file`, `tls-key-file` and `tls-ca-cert-file`."""
+generates certificates, unless `settings` has `tls-cert-file`, `tls-key-file` and `tls-ca-cert-file`."""
 _SHARED_MEMBERS = {
     "Starting and connecting": "start close host port ports url connect node",
     "Seed data and the reset": "reset renew load read_changes keep_changes drop_changes",

@@ -19,7 +19,6 @@ from hashslot.changes.stored_options import merge_options
 from hashslot.changes.tls_checks import check_certificates, list_tls_candidates
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching import tls_setup
-from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.node_options import choose_admin_login, choose_replication_login, needs_launcher_login
 from hashslot.local.launching.protection import UP_REMEDIES, Protection, decide_protection, explain_exposure, read_protection
@@ -142,13 +141,10 @@ def _renew_generated_certificate(cluster: LiveCluster, settings: Config, *, dry_
     Raises: LaunchError if it cannot be created.
     """
     setup = cluster.setup
-    try:
-        if not setup.manifest.tls or not tls_setup.is_renewal_due(setup.directory, setup.manifest.bind, settings):
-            return []
-        if not dry_run:
-            tls_setup.ensure_cluster_certificates(setup.directory, setup.manifest.bind, settings)
-    except CertificateError as error:
-        raise LaunchError(str(error)) from error
+    if not setup.manifest.tls or not tls_setup.is_renewal_due(setup.directory, setup.manifest.bind, settings):
+        return []
+    if not dry_run:
+        tls_setup.ensure_cluster_certificates(setup.directory, setup.manifest.bind, settings)
     return ["The generated certificate is renewed, by the same authority."]
 
 

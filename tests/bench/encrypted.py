@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from hashslot.local.launching.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
+from hashslot.local.launching.certificates import ensure_certificates
 from tests.bench.load import run
 from tests.bench.requests import REQUESTS, generate_setup_requests
 from tests.bench.servers import start_servers
@@ -31,10 +31,10 @@ def measure(kinds: Sequence[ServerProgram], rounds: int, show_status: Callable[[
         options: dict[str, list[str]] = {}
         for server in servers:
             port = free_port()
-            files = {"tls-cert-file": CERT_FILE, "tls-key-file": KEY_FILE, "tls-ca-cert-file": CA_FILE}
+            files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
             words = [word for name, file in files.items() for word in (name, str(directory / file))]
             server.execute("CONFIG", "SET", *words, "tls-auth-clients", "no", "tls-port", port)
-            options[server.kind.name] = ["-p", str(port), "--tls", "--cacert", str(directory / CA_FILE)]
+            options[server.kind.name] = ["-p", str(port), "--tls", "--cacert", str(directory / "ca.crt")]
             with server.connect() as client:
                 client.execute_all(generate_setup_requests())
         for number in range(rounds):

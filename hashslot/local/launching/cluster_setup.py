@@ -24,7 +24,6 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, PortUnavailable
 from hashslot.local.launching import changed_logins, cluster_dir, relocation, replication_mode, tls_setup
-from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
 from hashslot.local.launching.launch_options import LaunchOptions
@@ -525,10 +524,7 @@ class ClusterSetup:
         Raises: LaunchError if the certificates cannot be created or loaded.
         """
         if self.manifest.tls:
-            try:
-                tls_setup.ensure_cluster_certificates(self.directory, self.manifest.bind, self.settings)
-            except CertificateError as error:
-                raise LaunchError(str(error)) from error
+            tls_setup.ensure_cluster_certificates(self.directory, self.manifest.bind, self.settings)
         self._create_tls_context()
 
     def _create_tls_context(self) -> None:
@@ -538,8 +534,6 @@ class ClusterSetup:
         """
         try:
             self.tls_context = tls_setup.create_client_context(self.settings)
-        except CertificateError as error:
-            raise LaunchError(str(error)) from error
         except OSError as error:
             remedy = "Check their paths and contents, or use generated ones (--tls, or tls=True in tests)"
             raise LaunchError(f"Cannot load the TLS files ({error}). {remedy}.") from error

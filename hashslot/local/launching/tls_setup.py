@@ -8,8 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hashslot.local.launching.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates, is_node_certificate_due
-
 if TYPE_CHECKING:
     import ssl
 
@@ -32,9 +30,9 @@ def build_node_options(directory: Path) -> dict[str, str]:
     return {
         "tls-cluster": "yes",
         "tls-replication": "yes",
-        "tls-cert-file": str(tls_dir / CERT_FILE),
-        "tls-key-file": str(tls_dir / KEY_FILE),
-        "tls-ca-cert-file": str(tls_dir / CA_FILE),
+        "tls-cert-file": str(tls_dir / "node.crt"),
+        "tls-key-file": str(tls_dir / "node.key"),
+        "tls-ca-cert-file": str(tls_dir / "ca.crt"),
         "tls-auth-clients": "no",
         **dict.fromkeys(_REPLACED_SETTINGS, ""),
     }
@@ -43,18 +41,19 @@ def build_node_options(directory: Path) -> dict[str, str]:
 def ensure_cluster_certificates(directory: Path, bind: str, config: Config) -> None:
     """Make sure that the cluster in `directory` has a certificate for `bind`, loopback and the addresses it announces.
 
-    Raises: CertificateError if the certificates cannot be created.
+    Raises: LaunchError if the certificates cannot be created.
     """
+    from hashslot.local.launching.certificates import ensure_certificates
+
     ensure_certificates(directory / TLS_DIR, _list_hosts(bind, config))
 
 
 def is_renewal_due(directory: Path, bind: str, config: Config) -> bool:
-    """Return whether nodes with `config` use the generated certificate, and it expires soon or lacks one of their hosts.
+    """Return whether nodes with `config` use the generated certificate, and it expires soon or lacks one of their hosts."""
+    from hashslot.local.launching.certificates import is_node_certificate_due
 
-    Raises: CertificateError if `openssl` is missing.
-    """
     tls_dir = directory / TLS_DIR
-    return config.tls_cert_file == str(tls_dir / CERT_FILE) and is_node_certificate_due(tls_dir, _list_hosts(bind, config))
+    return config.tls_cert_file == str(tls_dir / "node.crt") and is_node_certificate_due(tls_dir, _list_hosts(bind, config))
 
 
 def _list_hosts(bind: str, config: Config) -> list[str]:

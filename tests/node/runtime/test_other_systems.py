@@ -10,7 +10,6 @@ import contextlib
 import ctypes
 import errno
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -26,7 +25,6 @@ from hashslot.__main__ import run_command_line
 from hashslot.cli.main import main
 from hashslot.gossip.ids import Address
 from hashslot.local import ports, supervisor
-from hashslot.local.launching import certificates
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
 from hashslot.node.native.choice import NATIVE
@@ -42,7 +40,7 @@ from tests.support.processes.up import COMMAND, READY, is_alive
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="is about other systems than this one")
 
 MACOS = """
-import asyncio, os, subprocess, sys, sysconfig
+import asyncio, os, psutil, subprocess, sys, sysconfig
 
 def fork():
     raise AssertionError("fork without exec")
@@ -179,17 +177,3 @@ def test_with_parent_is_refused_where_the_parent_cannot_be_watched(monkeypatch):
     monkeypatch.setattr(supervisor, "CAN_WATCH_PARENT", False)
     result = CliRunner().invoke(main, ["up", "--with-parent", "--port", "0"])
     assert result.exit_code == 2 and "--with-parent is not available on Windows" in result.output
-
-
-@pytest.mark.real
-def test_openssl_is_found_in_gits_installation_or_the_error_says_how_to_get_it(monkeypatch, tmp_path):
-    openssl = shutil.which("openssl")
-    for directory in ("cmd", "usr/bin"):
-        (tmp_path / directory).mkdir(parents=True)
-    (tmp_path / "cmd" / "git").touch(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path / "cmd"))
-    with pytest.raises(certificates.CertificateError, match=r"openssl is not installed.*on Windows"):
-        certificates.ensure_certificates(tmp_path / "tls", ["localhost"])
-    (tmp_path / "usr" / "bin" / "openssl").symlink_to(openssl)
-    certificates.ensure_certificates(tmp_path / "tls", ["localhost"])
-    assert (tmp_path / "tls" / certificates.CERT_FILE).exists()
