@@ -14,6 +14,7 @@ from pathlib import Path
 from deploy.image.mounts import DATA_DIRECTORIES, has_data, is_mounted, list_entries
 from hashslot.node.settings.config_file import split_config_line
 from hashslot.node.text.encodings import normalize_text
+from hashslot.node.text.terminal import format_command
 
 
 def read_directives(path: Path, names: str) -> list[list[str]]:
@@ -43,8 +44,8 @@ def describe_ignored_passwords(mounts: Sequence[Path], password: str, used: Coll
         passwords = [tokens[1] for tokens in lines if tokens[0].lower() == "requirepass"]
         has_user_password = any(rule.startswith((">", "#")) for tokens in lines for rule in tokens[2:])
         if (passwords and passwords[-1] not in ("", password)) or (has_user_password and not password):
-            option = "--aclfile" if path.suffix == ".acl" else "--include"
-            warnings.append(f"The password in {path} is IGNORED. To require it, add `{option} {path}` to the command.")
+            option = format_command("--aclfile" if path.suffix == ".acl" else "--include", path)
+            warnings.append(f"The password in {path} is IGNORED. To require it, add `{option}` to the command.")
     return warnings
 
 
@@ -67,11 +68,12 @@ def describe_ignored_directories(mounts: Sequence[Path], directory: Path | None,
     for path in _list_possible_data_directories(mounts, unused):
         if path == directory or path in used:
             continue
+        option = format_command("--dir", path)
         contents = [file for file in used if file.parent == path]
         if has_data(path) and not any(file.suffix == ".rdb" for file in contents):
-            warnings.append(f"The data in {path} is IGNORED: {actual}. To load it, run `redis-server --dir {path}`.")
+            warnings.append(f"The data in {path} is IGNORED: {actual}. To load it, run `redis-server {option}`.")
         elif path in unused and not is_kept and not contents and _is_meant_for_data(path):
-            warnings.append(f"The volume at {path} is IGNORED: {actual}. To use it, add `--dir {path}` to the command.")
+            warnings.append(f"The volume at {path} is IGNORED: {actual}. To use it, add `{option}` to the command.")
     return warnings
 
 

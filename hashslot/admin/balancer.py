@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import shlex
 import threading
 import time
 from collections.abc import Callable
@@ -28,6 +27,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
 from hashslot.health.checks import format_slots
+from hashslot.node.text.terminal import format_command
 from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import MoveError
 from hashslot.placement.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
@@ -102,7 +102,7 @@ class Balancer:
         ):
             args += [option, f"{value:g}"] if value != default else []
         args += ["--use-empty-primaries"] if settings.use_empty else []
-        return shlex.join([*args, *to_command_line_args(self._connect_options)])
+        return format_command(*args, *to_command_line_args(self._connect_options))
 
     @property
     def is_running(self) -> bool:

@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-import click
-
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import reply_to_text
 from hashslot.formats.host_port import HostPort
+from hashslot.formats.printing import echo
 from hashslot.health.observed import ObservedNode
+from hashslot.node.text.terminal import escape_text
 
 _NOT_SAVED = "(not saved to a configuration file, so a restart resets it)"
 
@@ -46,15 +45,18 @@ def _print_reply(member: ObservedNode, reply: Any) -> None:
     """Print the name of the node `member` and its `reply`: on one line if the reply is one line, otherwise indented."""
     lines = list(format_reply_lines(reply))
     if len(lines) == 1:
-        click.echo(f"{member.name}: {lines[0]}")
+        echo(f"{member.name}: {lines[0]}")
         return
-    click.echo(f"{member.name}:")
+    echo(f"{member.name}:")
     for line in lines:
-        click.echo(f"  {line}")
+        echo(f"  {line}")
 
 
-def format_reply_lines(reply: Any) -> Iterator[str]:
-    """Yield the lines of `reply` in the style of redis-cli, with array items numbered and nested arrays indented."""
+def format_reply_lines(reply: Any, *, is_item: bool = False) -> Iterator[str]:
+    """Yield the lines of `reply` in the style of redis-cli, with array items numbered and nested arrays indented.
+
+    A string that `is_item` of an array, such as a key, stays on one line.
+    """
     if isinstance(reply, AdminError):
         yield f"(error) {getattr(reply, 'text', '') or getattr(reply, 'reason', '') or reply}"
     elif reply is None:
@@ -64,10 +66,12 @@ def format_reply_lines(reply: Any) -> Iterator[str]:
             yield "(empty)"
         for number, item in enumerate(reply, 1):
             prefix = f"{number}) "
-            for index, line in enumerate(format_reply_lines(item)):
+            for index, line in enumerate(format_reply_lines(item, is_item=True)):
                 yield (prefix if index == 0 else " " * len(prefix)) + line
     else:
-        yield from reply_to_text(reply).splitlines() or [""]
+        text = reply.decode("utf-8", "backslashreplace") if isinstance(reply, bytes) else str(reply)
+        lines = [text] if is_item else text.splitlines()
+        yield from map(escape_text, lines or [""])
 
 
 def set_node_timeout(seed: HostPort, options: ConnectOptions, milliseconds: int) -> bool:

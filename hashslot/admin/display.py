@@ -17,6 +17,7 @@ from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.health.checks import KeyCounts, Problem, Severity, format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.node.text.terminal import escape_text
 from hashslot.placement.layout import PlannedShard
 from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import Move
@@ -38,7 +39,7 @@ def make_console(*, stderr: bool = False) -> Console:
 
 def print_line(text: str) -> None:
     """Print `text` as one line, without wrapping or markup."""
-    make_console().print(text, markup=False, soft_wrap=True)
+    make_console().print(escape_text(text, keep="\n"), markup=False, soft_wrap=True)
 
 
 def print_table(headings: Sequence[str], rows: Iterable[Sequence[str]], *, right: Collection[str] = ()) -> None:
@@ -91,9 +92,8 @@ def print_nodes(observed: ObservedCluster) -> None:
             "keys": "" if member.keys is None else f"{member.keys:,}",
             "epoch": str(member.entry.config_epoch),
             "server": member.server,
-            "state": _format_node_state(observed, member),
         }
-        rows.append([cells[heading] for heading in headings])
+        rows.append([*(escape_text(cells[heading]) for heading in headings[:-1]), _format_node_state(observed, member)])
     print_table(headings, rows, right=("slots", "keys", "epoch"))
 
 
@@ -116,9 +116,9 @@ def print_problems(problems: Sequence[Problem]) -> None:
     for problem in problems:
         label, colour = ("ERROR", "red") if problem.severity is Severity.ERROR else ("warning", "yellow")
         out.print(f"[{colour}]{label}[/]", end=" ")
-        out.print(problem.text, markup=False, soft_wrap=True)
+        out.print(escape_text(problem.text), markup=False, soft_wrap=True)
         if problem.advice:
-            out.print(f"        {problem.advice}", markup=False, soft_wrap=True, style="dim")
+            out.print(f"        {escape_text(problem.advice)}", markup=False, soft_wrap=True, style="dim")
 
 
 def print_json(value: Any) -> None:
@@ -180,7 +180,7 @@ def print_layout(shards: Sequence[PlannedShard], zones: Mapping[HostPort, str] |
     rows = []
     for shard in shards:
         primary, *replicas = (
-            f"{node} ({zones[node]})" if zones and zones.get(node) else str(node)
+            f"{node} ({escape_text(zones[node])})" if zones and zones.get(node) else str(node)
             for node in (shard.primary, *shard.replicas)
         )
         rows.append((format_range(shard.slots), primary, ", ".join(replicas)))
@@ -283,7 +283,7 @@ class ProgressBars:
 
     def print_line(self, text: str) -> None:
         """Print `text` above the bars."""
-        self._console.print(text, markup=False, soft_wrap=True)
+        self._console.print(escape_text(text, keep="\n"), markup=False, soft_wrap=True)
 
     def __enter__(self) -> Self:
         """Start displaying the bars."""

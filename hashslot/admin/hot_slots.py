@@ -15,6 +15,7 @@ from hashslot.admin.memory_usage import measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import hash_tag
 from hashslot.gossip.ids import NodeId
+from hashslot.node.text.terminal import format_key
 
 METRIC_NOUNS = {"cpu": "CPU time", "requests": "requests", "memory": "memory", "keys": "keys"}
 _MAX_KEYS = 1000
@@ -118,6 +119,4 @@ def _track_keys(cluster: RemoteCluster, owner: NodeId, slot: int, by: str) -> di
 
 def _format_key(key: bytes) -> str:
     """Return `key` as printable text on one line, shortened if it is long."""
-    text = key[:_MAX_KEY_LENGTH].decode("utf-8", "backslashreplace")
-    printable = "".join(character if character.isprintable() else repr(character)[1:-1] for character in text)
-    return (printable or '""') + ("..." if len(key) > _MAX_KEY_LENGTH else "")
+    return format_key(key, _MAX_KEY_LENGTH) or '""'

@@ -14,6 +14,7 @@ import click
 
 from hashslot.client.defaults import AUTH_VARIABLES, get_default_port
 from hashslot.formats.option_types import ADDRESS, TIMEOUT, TextFromUrl
+from hashslot.formats.printing import echo
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions, TlsOptions
@@ -157,7 +158,7 @@ def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddres
     for address in addresses:
         options = apply_url_options(address, options)
     if options.tls is not None and (problem := options.tls.explain_unused_file()):
-        click.echo(f"Warning: {problem}", err=True)
+        echo(f"Warning: {problem}", err=True)
     return options
 
 
@@ -203,7 +204,7 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
 
 def exit_with_error(name: str, text: str, status: int) -> None:
     """Print `text` to standard error, prefixed with the subcommand `name`, and exit with `status`."""
-    click.echo(f"hashslot cluster {name}: {text}", err=True)
+    echo(f"hashslot cluster {name}: {text}", err=True)
     sys.exit(status)
 
 
@@ -241,16 +242,16 @@ def confirm_plan(yes: bool, dry_run: bool, question: str = "Continue?") -> bool:
     declines.
     """
     if dry_run:
-        click.echo("Dry run: nothing was changed.")
+        echo("Dry run: nothing was changed.")
         return False
     if yes:
         return True
     try:
         confirmed = click.confirm(question)
     except click.Abort:
-        click.echo()
+        echo()
         confirmed = False
     if not confirmed:
-        click.echo("Nothing was changed. (Pass --yes to skip the confirmation.)", err=True)
+        echo("Nothing was changed. (Pass --yes to skip the confirmation.)", err=True)
         sys.exit(1)
     return True

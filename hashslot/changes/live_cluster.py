@@ -38,6 +38,7 @@ from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import find_cluster_record, update_record
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
+from hashslot.node.text.terminal import format_command
 
 _PORT_ATTEMPTS = 100
 
@@ -50,7 +51,8 @@ def open_live_cluster(directory: Path) -> Iterator[LiveCluster]:
     """
     record = find_cluster_record(directory)
     if not record:
-        raise LaunchError(f"The `hashslot up` that started {directory} has exited. Run `hashslot up --dir {directory}`.")
+        command = format_command("hashslot", "up", "--dir", directory)
+        raise LaunchError(f"The `hashslot up` that started {directory} has exited. Run `{command}`.")
     if not record.get("follows_orders"):
         raise LaunchError(
             "An earlier version of hashslot has started this cluster, and cannot change it while it runs. "

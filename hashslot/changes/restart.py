@@ -42,6 +42,7 @@ from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
+from hashslot.node.text.terminal import format_command
 
 _REDIRECT_S = 1.0
 """How long a replaced primary keeps redirecting its clients before it stops."""
@@ -271,7 +272,7 @@ def _switch_replication_settings(
         running = mode | {name: str(minimum) for name, minimum in highest.items()}
         switched_options = _store_early(cluster, stored_options, running)
     if mode:
-        display.print_line(f"All nodes run with {' '.join(format_arguments(mode))}, and those values are stored.")
+        display.print_line(f"All nodes run with {format_command(*format_arguments(mode))}, and those values are stored.")
     if interrupt.stop_requested:
         raise Interrupted("stopped before the first restart")
     return switched_options

@@ -11,6 +11,7 @@ from typing import BinaryIO, NoReturn
 import click
 
 from hashslot.formats.aof_files import list_aof_files
+from hashslot.formats.printing import echo
 from hashslot.node.aof import length_record
 from hashslot.node.aof.file_format import CorruptAofError, explain_converted_line_ends
 from hashslot.node.aof.locking import is_aof_locked
@@ -140,7 +141,7 @@ def check(path: Path, fix: bool) -> None:
                 _exit_with_error(f"{file}: {error.args[0]}.")
             except CorruptAofError as error:
                 reason, valid_bytes = error.args
-                click.echo(f"\n{file}: damaged at offset {valid_bytes}: {reason}", err=True)
+                echo(f"\n{file}: damaged at offset {valid_bytes}: {reason}", err=True)
                 if file != paths[-1]:
                     _exit_with_error(
                         "Later files depend on this one, and only the last file can be truncated. Restore from a backup."
@@ -155,7 +156,7 @@ def check(path: Path, fix: bool) -> None:
                     _exit_with_error("A running server is using this file. Stop it first.")
                 _repair_file(file, valid_bytes)
                 return
-            click.echo(f"{file}: valid, {count} requests")
+            echo(f"{file}: valid, {count} requests")
 
 
 def _repair_file(path: Path, valid_bytes: int) -> None:
@@ -167,12 +168,12 @@ def _repair_file(path: Path, valid_bytes: int) -> None:
         _exit_with_error(
             f"Cannot repair {path}: {error.strerror}. Its directory must be writable, and have room for the removed bytes."
         )
-    click.echo(f"{path} was truncated to {valid_bytes} bytes. The removed bytes are in {backup}")
+    echo(f"{path} was truncated to {valid_bytes} bytes. The removed bytes are in {backup}")
 
 
 def _exit_with_error(text: str) -> NoReturn:
     """Print `text` to stderr and exit with status 1."""
-    click.echo(f"hashslot aof check: {text}", err=True)
+    echo(f"hashslot aof check: {text}", err=True)
     sys.exit(1)
 
 

@@ -16,6 +16,7 @@ import click
 from hashslot.admin.options import INTERRUPTED_STATUS, METHOD_OPTION, PLAN_OPTIONS
 from hashslot.cli.running import SELECTION, explain_several, select_servers
 from hashslot.formats.option_types import SETTING
+from hashslot.formats.printing import echo
 from hashslot.formats.sentences import end_sentence
 from hashslot.local.launching.cluster_options import CommandWithSettings
 from hashslot.local.records.run_directory import LocalServerError
@@ -138,5 +139,5 @@ def _choose_directory(selection: dict[str, Any]) -> Path:
 
 def _fail(command: str, problem: str, status: int) -> NoReturn:
     """Print the `problem` of the subcommand `command`, and exit with `status`."""
-    click.echo(f"hashslot {command}: {problem}", err=True)
+    echo(f"hashslot {command}: {problem}", err=True)
     sys.exit(status)

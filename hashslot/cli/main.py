@@ -15,6 +15,7 @@ import click
 
 from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import SETTING
+from hashslot.formats.printing import echo
 from hashslot.local.launching.cluster_options import with_cluster_options
 from hashslot.node.base.hidden_passwords import mask_url
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
@@ -232,7 +233,7 @@ def _find_option_conflict(given: dict[str, Any], detach: bool) -> str:
 
 def _fail(command: str, problem: str) -> NoReturn:
     """Print the `problem` of the subcommand `command`, and exit with status 2."""
-    click.echo(f"hashslot {command}: {problem}", err=True)
+    echo(f"hashslot {command}: {problem}", err=True)
     sys.exit(2)
 
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
-from shlex import quote
 from typing import TYPE_CHECKING
 
-import click
-
 from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
+from hashslot.formats.printing import echo
 from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
 from hashslot.local.launching.node_options import saves_on_stop
@@ -17,6 +16,7 @@ from hashslot.local.launching.replication_mode import describe_promise
 from hashslot.local.launching.tls_setup import get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.runtime.configuration import read_config
+from hashslot.node.text.terminal import format_command
 
 if TYPE_CHECKING:
     from hashslot.local.launching.children import ChildNode
@@ -34,7 +34,7 @@ def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, dict[st
         role = "primary" if status["role"] == "master" else "replica"
         primary = "" if role == "primary" else f"{status['master_host']}:{status['master_port']}"
         rows.append((child.name, role, status.get("slots", ""), primary, str(child.pid), child.id[:8]))
-    click.echo(format_table(_COLUMNS, rows))
+    echo(format_table(_COLUMNS, rows))
 
 
 def print_connect_hints(
@@ -46,8 +46,10 @@ def print_connect_hints(
     """
     host, port = setup.children[0].address.ip, setup.children[0].address.port
     tls_files = get_client_files(setup.settings)
-    python = "".join(f', {REDIS_PY_ARGUMENTS[name]}="{path}"' for name, path in tls_files.items())
-    shell = "".join(f" --{name} {quote(path)}" for name, path in tls_files.items())
+    python = "".join(
+        f", {REDIS_PY_ARGUMENTS[name]}={json.dumps(path, ensure_ascii=False)}" for name, path in tls_files.items()
+    )
+    shell = "".join(f" --{name} {format_command(path)}" for name, path in tls_files.items())
     if tls_files:
         python, shell = f", ssl=True{python}", f" --tls{shell}"
     if setup.settings.requirepass:
@@ -57,23 +59,23 @@ def print_connect_hints(
     opening = "To connect:" if reason else f"The {ready} is ready."
     if reason:
         advice = f"See `hashslot cluster check {setup.children[0].name}`." if setup.is_clustered else "See its log."
-        click.echo(f"The {ready} is running, but its health is {health}: {reason}. {advice}")
-    click.echo(f'{opening} redis-py:  {client}(host="{host}", port={port}{python})')
-    click.echo(f"{'':{len(opening) + 1}} shell:     hashslot cli{shell} -h {host} -p {port}")
+        echo(f"The {ready} is running, but its health is {health}: {reason}. {advice}")
+    echo(f'{opening} redis-py:  {client}(host="{host}", port={port}{python})')
+    echo(f"{'':{len(opening) + 1}} shell:     hashslot cli{shell} -h {host} -p {port}")
     if control is not None:
-        click.echo(f"Faults, the clock and the reset: hashslot cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
+        echo(f"Faults, the clock and the reset: hashslot cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
     if setup.is_persistent:
         config = read_config(setup.build_node_arguments(setup.children[0]))
-        click.echo(describe_persistence(config, setup.directory))
+        echo(describe_persistence(config, setup.directory))
         if config.appendonly and not any(child.is_left_running for child in setup.children):  # Those keep their settings.
             is_active = all(status.get("sync_state") == "active" for status in statuses.values() if status["slots"])
-            click.echo(describe_promise(config, is_active=is_active))
+            echo(describe_promise(config, is_active=is_active))
         if sum(bool(status["slots"]) for status in statuses.values()) < 3 and setup.manifest.replicas:
-            click.echo("Note: a replica replaces a failed primary by itself only with --shards 3 or more.")
+            echo("Note: a replica replaces a failed primary by itself only with --shards 3 or more.")
     else:
-        click.echo("Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else ""))
+        echo("Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else ""))
     if FALLBACK_REASON:
-        click.echo(f"Using the Python engine, which is slower than the native engine: {FALLBACK_REASON}.")
+        echo(f"Using the Python engine, which is slower than the native engine: {FALLBACK_REASON}.")
 
 
 def describe_persistence(config: Config, directory: Path) -> str:

@@ -13,12 +13,14 @@ import click
 
 from hashslot.cli.rdb_summary import RdbSummary
 from hashslot.formats.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
+from hashslot.formats.printing import echo
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.node.base.standard_streams import write_fully
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord, RdbRecord
+from hashslot.node.text.terminal import escape_text, format_key
 
 _KEY_SHOWN_MAX = 60
 _RESCUE_ADVICE = (
@@ -95,7 +97,7 @@ def rdb() -> None:
 
 def _fail(error: UnreadableRdbFileError, advice: str = "") -> None:
     """Print `error` and the line `advice` to stderr, and exit with status 1."""
-    click.echo(f"hashslot rdb: {error}\n{advice}".rstrip(), err=True)
+    echo(f"hashslot rdb: {error}\n{advice}".rstrip(), err=True)
     sys.exit(1)
 
 
@@ -106,7 +108,7 @@ def _summarize_file(file: Path, biggest: int = 0) -> RdbSummary:
         for record in read_records(file):
             summary.add(record)
     except UnreadableRdbFileError as error:
-        click.echo(f"{summary.count:,} keys were read before the error.", err=True)
+        echo(f"{summary.count:,} keys were read before the error.", err=True)
         _fail(error, _RESCUE_ADVICE)
     return summary
 
@@ -117,7 +119,7 @@ def check(file: Path) -> None:
     """Check that a node could load the whole file."""
     summary = _summarize_file(file)
     checksum = "checksum OK" if summary.checksum_verified else "no checksum"
-    click.echo(f"{_format_path(file)} is valid: {format_count(summary.count, 'key')}, {checksum}.")
+    echo(f"{_format_path(file)} is valid: {format_count(summary.count, 'key')}, {checksum}.")
 
 
 @rdb.command()
@@ -126,11 +128,11 @@ def check(file: Path) -> None:
 def info(file: Path, biggest: int) -> None:
     """Show a file's databases, types and biggest keys."""
     summary = _summarize_file(file, biggest)
-    click.echo(f"{_format_path(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} function libraries")
+    echo(f"{_format_path(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} function libraries")
     for name, value in summary.aux_fields.items():
         if name == "ctime" and value.isdigit():
             value = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(int(value), 1 << 36)))
-        click.echo(f"  {name}: {_escape_unprintable(value)}")
+        echo(f"  {name}: {escape_text(value)}")
     databases = [(str(item), f"{keys:,}", f"{summary.expiring[item]:,}") for item, keys in sorted(summary.keys.items())]
     _print_table(("database", "keys", "expire"), databases)
     types = sorted(summary.types.items(), key=lambda item: -item[1].bytes)
@@ -141,7 +143,7 @@ def info(file: Path, biggest: int) -> None:
     _print_table(
         ("bytes", "elements", "type", "database", "biggest keys"),
         [
-            (f"{size:,}", f"{elements:,}", kind, str(database), _format_key(key))
+            (f"{size:,}", f"{elements:,}", kind, str(database), format_key(key, _KEY_SHOWN_MAX))
             for size, _, database, key, kind, elements in sorted(summary.biggest, reverse=True)
         ],
     )
@@ -150,18 +152,7 @@ def info(file: Path, biggest: int) -> None:
 def _print_table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
     """Print `rows` as a table after a blank line. Print nothing if there are no rows."""
     if rows:
-        click.echo("\n" + format_table(headings, rows))
-
-
-def _escape_unprintable(text: str) -> str:
-    """Return `text` with unprintable characters replaced by backslash escapes."""
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
-
-
-def _format_key(key: bytes) -> str:
-    """Return `key` as printable text: its first 60 bytes, escaped, followed by "..." if it is longer."""
-    text = _escape_unprintable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
-    return f"{text}..." if len(key) > _KEY_SHOWN_MAX else text
+        echo("\n" + format_table(headings, rows))
 
 
 @rdb.command("json")

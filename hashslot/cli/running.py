@@ -17,7 +17,9 @@ import click
 
 from hashslot.admin.options import LOGIN_OPTIONS, combine_options
 from hashslot.formats.option_types import ADDRESS
+from hashslot.formats.printing import echo
 from hashslot.local.records.run_directory import LocalServerError
+from hashslot.node.text.terminal import escape_text
 
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
@@ -38,7 +40,7 @@ def _report_errors(command: str) -> Iterator[None]:
     try:
         yield
     except (LocalServerError, PermissionError) as error:
-        click.echo(f"hashslot {command}: {error}", err=True)
+        echo(f"hashslot {command}: {error}", err=True)
         sys.exit(2)
 
 
@@ -83,13 +85,13 @@ def status(as_json: bool, user: str, password: str | None, **selection: Any) -> 
             to_builtins(server) | {"health": summary.health, "reason": summary.reason, "remedies": summary.remedies}
             for server, summary in checked
         ]
-        click.echo(json.dumps(to_builtins(entries), indent=2))
+        echo(json.dumps(to_builtins(entries), indent=2))
     elif servers:
         _print_statuses(checked)
     elif is_chosen:
-        click.echo("You run no such cluster or server here. For any other cluster, use `hashslot cluster check ADDRESS`.")
+        echo("You run no such cluster or server here. For any other cluster, use `hashslot cluster check ADDRESS`.")
     else:
-        click.echo("Nothing is running. Start a cluster with `hashslot up --detach`.")
+        echo("Nothing is running. Start a cluster with `hashslot up --detach`.")
     if is_chosen and {summary.health for _, summary in checked} != {"healthy"}:
         sys.exit(1)
 
@@ -111,15 +113,15 @@ def _print_statuses(checked: Sequence[tuple[RunningServer, HealthSummary]]) -> N
     from hashslot.health.remedies import format_remedies
 
     rows = [
-        (server.url, server.kind, str(len(server.nodes)), summary.health, server.command, server.directory)
+        (server.url, server.kind, str(len(server.nodes)), summary.health, server.command, escape_text(server.directory))
         for server, summary in checked
     ]
-    click.echo(format_table(("url", "kind", "nodes", "health", "started by", "directory"), rows))
+    echo(format_table(("url", "kind", "nodes", "health", "started by", "directory"), rows))
     for server, summary in checked:
         if summary.reason:
-            click.echo(f"{server.url}: {summary.reason}.")
+            echo(f"{server.url}: {summary.reason}.")
         for line in format_remedies(summary.remedies):
-            click.echo(line)
+            echo(line)
 
 
 @click.command()
@@ -150,7 +152,7 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
         while True:
             is_last = not follow or server not in select_servers(**selection)
             for line in merge_new_lines(readers):
-                click.echo(line)
+                echo(line)
             if is_last:
                 return
             time.sleep(_FOLLOW_INTERVAL_S)
@@ -179,14 +181,12 @@ def down(stop_all: bool, **selection: Any) -> None:
             assert server.log is not None and server.pid is not None
             if failure := DetachedCluster(Path(server.log).parent).stop(server.pid, Path(server.directory)):
                 has_failed = True
-                click.echo(
-                    f"hashslot down: {server.url} has ended, but may have lost its latest writes.\n{failure}", err=True
-                )
+                echo(f"hashslot down: {server.url} has ended, but may have lost its latest writes.\n{failure}", err=True)
             else:
-                click.echo(f"Stopped {server.url}.")
+                echo(f"Stopped {server.url}.")
     if has_failed:
         sys.exit(1)
     if not detached:
-        click.echo("No such cluster is running in the background.")
+        echo("No such cluster is running in the background.")
         for server in servers:
-            click.echo(f"`hashslot {server.command}` runs {server.url}. Stop it with {server.explain_stop()}.")
+            echo(f"`hashslot {server.command}` runs {server.url}. Stop it with {server.explain_stop()}.")

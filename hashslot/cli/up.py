@@ -14,8 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-import click
-
+from hashslot.formats.printing import echo
 from hashslot.local.errors import LauncherExited, LaunchError, PortUnavailable, StartInterrupted
 from hashslot.local.records.run_directory import (
     LocalServerError,
@@ -64,7 +63,7 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
 
 def _fail(error: Exception) -> NoReturn:
     """Print `error`, and exit with status 2, or with a status after which systemd tries again if that may help."""
-    click.echo(f"hashslot up: {error}", err=True)
+    echo(f"hashslot up: {error}", err=True)
     is_retried = isinstance(error, PortUnavailable) and os.environ.get("NOTIFY_SOCKET")
     sys.exit(_TEMPORARY_FAILURE_STATUS if is_retried else 2)
 
@@ -111,17 +110,17 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
     record = ExitStack()
     try:
         for line in launcher.prepare():
-            click.echo(line)
+            echo(line)
         launcher.start()
         from hashslot.cli.output import print_connect_hints, print_nodes_table
         from hashslot.local.records.description import build_cluster_record, describe_cluster
 
-        statuses = launcher.wait_until_usable(click.echo)
+        statuses = launcher.wait_until_usable(echo)
         if any(child.is_joining for child in setup.children):
             from hashslot.local.launching.growth import join_new_nodes
 
             join_new_nodes(setup)
-            statuses = launcher.wait_until_usable(click.echo)
+            statuses = launcher.wait_until_usable(echo)
         health, reason = judge_started_cluster(setup)
         control = _open_control_port(launcher, control_port) if setup.settings.enable_rehearse_command else None
         description = describe_cluster(setup, statuses, control) | {"health": health, "reason": reason}
@@ -133,14 +132,14 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
         print_connect_hints(setup, statuses, control, health, reason)
         # The container image sets this variable for tools that watch its log.
         if setup.is_clustered and not reason and (line := os.environ.get("HASHSLOT_READY_LINE", "")):
-            click.echo(line)
+            echo(line)
         if os.environ.get("NOTIFY_SOCKET"):  # Also if it is degraded: systemd would otherwise stop the nodes that work.
             notify_systemd("READY=1\n")
         if as_json:
             with json_output:
                 print(json.dumps(description), file=json_output)
         else:
-            click.echo("Ctrl-C ends all nodes.")
+            echo("Ctrl-C ends all nodes.")
     except LaunchError:
         launcher.abandon_start()
         raise
@@ -160,7 +159,7 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     try:
         control = ControlPort(launcher, port)
     except OSError as error:
-        click.echo(f"There is no control port, because the nodes cannot be controlled: {error}")
+        echo(f"There is no control port, because the nodes cannot be controlled: {error}")
         return None
     launcher.serve_control_port = control.serve
     return control.address
@@ -182,9 +181,7 @@ def _run_detached(
         for server in find_running(description["host"], description["port"]):
             summary = check_health(server, read_login(server, options))
             _require_healthy(server.kind, server.url, summary.health, summary.reason)
-            click.echo(
-                f"Your {server.kind} {server.url} is already running with these options, and keeps its data.", err=as_json
-            )
+            echo(f"Your {server.kind} {server.url} is already running with these options, and keeps its data.", err=as_json)
         _print_background_cluster(description, as_json)
         return
     cluster = start_detached(arguments, run_attached)
@@ -193,7 +190,7 @@ def _run_detached(
         update_record(Path(description["directory"]), {"log": str(cluster.log_path)})
     for line in cluster.log_path.read_text(errors="replace").splitlines():
         if not as_json or line.startswith(("Note:", "Warning:")):
-            click.echo(line, err=as_json)
+            echo(line, err=as_json)
     _print_background_cluster(description, as_json)
     if description["reason"]:
         sys.exit(_NOT_HEALTHY_STATUS)
@@ -202,10 +199,10 @@ def _run_detached(
 def _print_background_cluster(description: dict[str, Any], as_json: bool) -> None:
     """Print how to inspect and stop a background cluster or, with `as_json`, print its `description` as JSON."""
     if as_json:
-        click.echo(json.dumps(description))
+        echo(json.dumps(description))
     else:
-        click.echo("It runs in the background: see `hashslot status` and `hashslot logs`.")
-        click.echo(f"Stop it with `hashslot down --port {description['port']}`.")
+        echo("It runs in the background: see `hashslot status` and `hashslot logs`.")
+        echo(f"Stop it with `hashslot down --port {description['port']}`.")
 
 
 def _require_healthy(kind: str, url: str, health: str, reason: str) -> None:
@@ -233,13 +230,13 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
     launcher = RunningLauncher(setup, follows_orders=sends_orders)
     try:
         for line in setup.load_running():
-            click.echo(line, err=as_json)
+            echo(line, err=as_json)
         if all(child.is_left_running for child in setup.children):
             _report_complete_cluster(setup, arguments, detach, as_json)
             return
         with lock_starts(setup.directory):
             try:
-                statuses = launcher.start_missing_nodes(partial(click.echo, err=as_json))
+                statuses = launcher.start_missing_nodes(partial(echo, err=as_json))
             finally:  # The launcher would otherwise outlive its nodes.
                 for child in setup.children:
                     if sends_orders and not child.is_left_running:
@@ -249,7 +246,7 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
     health, reason = judge_started_cluster(setup)
     if as_json:
         description = describe_cluster(setup, statuses, None) | {"health": health, "reason": reason, "pid": launcher.pid}
-        click.echo(json.dumps(description | {"control": record.get("control")}))
+        echo(json.dumps(description | {"control": record.get("control")}))
     else:
         print_nodes_table(setup.children, statuses)
         print_connect_hints(setup, statuses, None, health, reason)
@@ -272,6 +269,6 @@ def _report_complete_cluster(setup: ClusterSetup, arguments: Sequence[str], deta
     description = find_started_with(arguments) if record else {}
     if not detach or not (description or names_only_directory) or (as_json and not record):
         raise LaunchError(setup.explain_conflict())
-    click.echo(f"Your cluster in {setup.directory} is already running with these options, and keeps its data.", err=as_json)
+    echo(f"Your cluster in {setup.directory} is already running with these options, and keeps its data.", err=as_json)
     if description or as_json:
         _print_background_cluster((description or record) | {"health": health, "reason": reason}, as_json)

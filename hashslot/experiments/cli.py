@@ -19,6 +19,7 @@ from click.core import ParameterSource
 
 from hashslot.admin.options import confirm_plan, with_connection_options
 from hashslot.formats.option_types import SETTING
+from hashslot.formats.printing import echo
 from hashslot.local.launching.cluster_options import CommandWithSettings
 from hashslot.sweeps.cli import (
     ScenarioCommand,
@@ -75,7 +76,7 @@ def _exit_on_interrupt() -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        click.echo("hashslot experiment: interrupted.", err=True)
+        echo("hashslot experiment: interrupted.", err=True)
         sys.exit(130)
     finally:
         signal.signal(signal.SIGTERM, previous_handler)
@@ -122,8 +123,8 @@ def experiment(access: ConnectOptions, scenario: str | None, assignments: tuple[
     tolerate_unprintable_text()
     if scenario is None:
         for name in BUILT_IN:
-            click.echo(f"{name:<14} {load_experiment(name).question}")
-        click.echo("\nRun one with `hashslot experiment NAME`. Add --help to list its parameters.")
+            echo(f"{name:<14} {load_experiment(name).question}")
+        echo("\nRun one with `hashslot experiment NAME`. Add --help to list its parameters.")
         return
     try:
         given = parse_assignments(assignments, flags)
@@ -137,7 +138,7 @@ def experiment(access: ConnectOptions, scenario: str | None, assignments: tuple[
         else:
             _run_and_report(loaded, plans, flags)
     except ScenarioError as error:
-        click.echo(f"hashslot experiment: {error}", err=True)
+        echo(f"hashslot experiment: {error}", err=True)
         sys.exit(2)
 
 
@@ -169,7 +170,7 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
     if set(map(os.path.realpath, recordings)) & set(map(os.path.realpath, flags["files"])):
         raise ScenarioError("--record and --out name the same file. Give each its own.")
     if changes := describe_changes(plans, len(seeds)):
-        click.echo(changes)
+        echo(changes)
         confirm_plan(flags["yes"], dry_run=False)
     report = ExperimentReport(scenario, [])
     try:
@@ -179,12 +180,12 @@ def _run_and_report(scenario: Scenario, plans: list[ExperimentPlan], flags: dict
                 _save_finished_runs(report, flags["files"], flags["figure"])
     finally:
         if report.runs:
-            click.echo(str(report))
+            echo(str(report))
             if len(report.runs) < run_count:
-                click.echo(f"Warning: these results have only {len(report.runs)} of {run_count} runs.", err=True)
+                echo(f"Warning: these results have only {len(report.runs)} of {run_count} runs.", err=True)
             write_report(report, flags["files"], flags["figure"])
     for path in recordings:
-        click.echo(f"Wrote {path}")
+        echo(f"Wrote {path}")
 
 
 def _save_finished_runs(report: Report, files: tuple[Path, ...], figure: str) -> None:

@@ -16,6 +16,7 @@ from hashslot.cluster.settings import MIN_NODE_TIMEOUT_MS
 from hashslot.experiments.parameters import OWN_CLUSTER, find_setting
 from hashslot.experiments.run_plan import ExperimentPlan
 from hashslot.experiments.throttle import MAX_STOP_S
+from hashslot.node.text.terminal import format_command
 from hashslot.simulation.values import format_name
 
 _MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs")
@@ -43,7 +44,7 @@ def _format_command(plan: ExperimentPlan, seed: int) -> str:
             arguments.append(f"--setting={setting}={value}")
         elif value != "" and not (plan.existing and name in OWN_CLUSTER):
             arguments.append(f"{format_name(name)}={value}")
-    return shlex.join([*arguments, "--seed", str(seed)])
+    return format_command(*arguments, "--seed", str(seed))
 
 
 def find_file_system(directory: str) -> str:

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hashslot.formats.printing import echo
+
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
 
@@ -63,7 +65,7 @@ class Duration(OptionType):
 def warn_about_unused_parts(address: ServerAddress) -> None:
     """Print a warning to standard error for each part of `address` that has no effect."""
     for warning in address.explain_unused_parts():
-        click.echo(f"Warning: {warning}", err=True)
+        echo(f"Warning: {warning}", err=True)
 
 
 def _parse_address(text: str, *, writes_keys: bool = False) -> ServerAddress:

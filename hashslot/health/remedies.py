@@ -6,7 +6,6 @@ because they lose nothing. The list ends with at most one command, since that ch
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 
@@ -18,6 +17,7 @@ from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem, find_uncovered_slots, format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode, choose_best_copy
+from hashslot.node.text.terminal import format_command
 
 _FIXABLE_KINDS = frozenset(("uncovered", "two-owners", "disagreement", "open"))
 _MANUAL_KINDS = frozenset(
@@ -93,7 +93,7 @@ def format_remedies(remedies: Sequence[Remedy]) -> Iterator[str]:
     for number, remedy in enumerate(remedies, 1):
         yield f"  {number}. {remedy.text}"
         if remedy.command:
-            yield f"     {shlex.join(remedy.command)}"
+            yield f"     {format_command(*remedy.command)}"
 
 
 def _list_absent(observed: ObservedCluster) -> list[ObservedNode]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import shlex
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -33,6 +32,7 @@ from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.local.remote_control.faults import InjectedFaults
 from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.subprocesses import build_hashslot_command
+from hashslot.node.text.terminal import format_command
 
 _REQUEST_TIMEOUT_S = 5.0
 _ZONE_ACTIONS: dict[str, Callable[..., Awaitable[str]]] = {
@@ -308,7 +308,7 @@ class LabActions:
             raise ActionError(last_line or f"hashslot cluster {args[0]} exited with status {process.returncode}")
         if self.on_admin_output is not None:
             self.on_admin_output(b"\n".join([stdout, stderr]).decode("utf-8", "replace"))
-        return shlex.join(["hashslot", "cluster", *args])
+        return format_command("hashslot", "cluster", *args)
 
     async def _change_load(self, load: str) -> str:
         """Switch the generated traffic to `load`, such as "zipf:1.1,rate=500". Return the equivalent shell command.
@@ -320,7 +320,7 @@ class LabActions:
             raise ActionError("a file can be named only on the command line. Start the lab with --load file=LOG.")
         self._load_generator.set_load(spec, self._monitor.add_event)
         permission = ["--allow-changes"] if spec.sources else []
-        return shlex.join(["hashslot", "lab", self.find_entry_node(), "--load", str(spec), *permission])
+        return format_command("hashslot", "lab", self.find_entry_node(), "--load", str(spec), *permission)
 
 
 def _get_verb(action: str) -> str:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import with_connection_options
+from hashslot.formats import printing
 from hashslot.formats.host_port import split_host_port
 from hashslot.formats.option_types import ADDRESS_FOR_WRITES, TAG_OPTION, OptionType
 from hashslot.local.launching.cluster_options import (
@@ -101,13 +102,13 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
     if flags["zones"] and (entry or recording):
         raise click.UsageError("--zones applies only to a cluster that the lab starts. Any other shows its own zones.")
     for flag in list_given_cluster_options() if entry or recording else ():
-        click.echo(f"hashslot lab: {flag} is ignored. It applies only to a cluster that the lab starts.", err=True)
+        printing.echo(f"hashslot lab: {flag} is ignored. It applies only to a cluster that the lab starts.", err=True)
     page = _parse_page_address(flags["page"], flags["watch"] or flags["as_json"])
     open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 
     def echo(text: str) -> None:
         """Print the status message `text`: to stderr with `--json`, which needs stdout, and otherwise to stdout."""
-        click.echo(text, err=flags["as_json"])
+        printing.echo(text, err=flags["as_json"])
 
     try:
         with ExitStack() as exit_stack:
@@ -130,7 +131,7 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
             )
             asyncio.run(_run_until_signal(run_lab(options, echo, on_frame)))
     except (InvalidLoadError, ClusterNotFoundError, NotStarted, InvalidRecordingError, OSError) as error:
-        click.echo(f"hashslot lab: {error}", err=True)
+        printing.echo(f"hashslot lab: {error}", err=True)
         sys.exit(2)
     except KeyboardInterrupt:
         pass

@@ -21,6 +21,7 @@ from hashslot.lab.monitor import ClusterMonitor
 from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.text.terminal import format_command
 
 FULL_COVERAGE = "cluster-require-full-coverage"
 _REQUEST_TIMEOUT_S = 5.0
@@ -265,7 +266,7 @@ class OwnNodes:
             for reply in replies:
                 if isinstance(reply, NodeReplyError):
                     raise reply
-        return [f"hashslot cli -p {address[1]} {' '.join(request)}" for request in missing]
+        return [format_command("hashslot", "cli", "-p", address[1], *request) for request in missing]
 
     async def _send_requests(self, address: Address, requests: Sequence[tuple[str, ...]]) -> list[object]:
         """Send the idempotent `requests`, and once more if that fails, because the node may have closed the connection.

@@ -13,6 +13,7 @@ from rich.text import Text
 from hashslot.formats.quantities import format_bytes
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.metrics import Frame, find_common_host_prefix
+from hashslot.node.text.terminal import escape_text
 
 _COLORS = ("blue", "yellow", "green", "magenta", "cyan", "bright_blue", "bright_yellow", "bright_green")
 _WIDTH, _LINES = 64, 2
@@ -65,9 +66,8 @@ class TerminalView:
             self._heat = base64.b64decode(frame["heat"])
         host_prefix = find_common_host_prefix(frame)
         for event in frame["events"]:
-            self._events.append(
-                Text(f"{event['t']:9.2f} s  {event['text'].replace(host_prefix, '') if host_prefix else event['text']}")
-            )
+            text = escape_text(event["text"].replace(host_prefix, ""))
+            self._events.append(Text(f"{event['t']:9.2f} s  {text}"))
         event_lines = max(_EVENT_LINES_RANGE[0], self._console.height - len(frame["nodes"]) - _FIXED_LINES)
         return Group(
             self._render_nodes(frame, host_prefix),
@@ -91,7 +91,7 @@ class TerminalView:
         for node in (nodes[member] for shard in frame["shards"] for member in shard["nodes"]):
             is_replica = node["role"] == "replica"
             state = next((name for name in ("killed", "paused") if node["id"] in faults.get(name, ())), node["state"])
-            label = f"{names[node['id']]} {node.get('zone', '')}".strip()
+            label = escape_text(f"{names[node['id']]} {node.get('zone', '')}".strip())
             cells = (
                 Text(label, self._colors[node["id"]]),
                 Text(state, "" if state == "up" else "red"),

@@ -14,6 +14,8 @@ import sys
 import time
 from contextlib import suppress
 
+from hashslot.node.text.terminal import escape_text, format_command
+
 TYPE_CHECKING = False  # Importing `typing` would cost memory.
 if TYPE_CHECKING:
     import subprocess
@@ -305,7 +307,7 @@ class NodeSupervisor:
     def explain_start(self, node: SupervisedProcess) -> str:
         """Return how the user can start the stopped `node`."""
         if self._is_persistent:
-            return f"To start it again: hashslot up --dir {self._directory}"
+            return f"To start it again: hashslot up --dir {format_command(self._directory)}"
         return f"To start this one manually: {node.command}"
 
     def wait(self, timeout_s: float) -> None:
@@ -404,7 +406,7 @@ def _read_process_name() -> str:
 def _print_line(line: str) -> None:
     """Print `line`. If stdout is a closed pipe or terminal, discard this and all further output."""
     try:
-        print(line, flush=True)
+        print(escape_text(line, keep="\n\t"), flush=True)
     except OSError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.formats.option_types import COUNTS
+from hashslot.formats.printing import echo
 from hashslot.node.base.hidden_passwords import mask_url
 
 if TYPE_CHECKING:
@@ -51,7 +52,7 @@ class ScenarioCommand(click.Command):
         from hashslot.simulation.values import ScenarioError
 
         try:
-            click.echo(self.format_scenario_help(name, ctx.command_path))
+            echo(self.format_scenario_help(name, ctx.command_path))
         except ScenarioError as error:
             ctx.fail(str(error))
         ctx.exit()
@@ -124,7 +125,7 @@ def simulate(scenario: str | None, assignments: tuple[str, ...], show: bool, **f
         else:
             _run_and_report(scenario, parse_assignments(assignments, flags), flags)
     except ScenarioError as error:
-        click.echo(f"hashslot simulate: {error}", err=True)
+        echo(f"hashslot simulate: {error}", err=True)
         sys.exit(2)
 
 
@@ -133,8 +134,8 @@ def _list_scenarios() -> None:
     from hashslot.sweeps.scenario import READY, load_scenario
 
     for name in READY:
-        click.echo(f"{name:<12} {load_scenario(name).question}")
-    click.echo("\nRun one with `hashslot simulate NAME`. Add --help to list its parameters, or --show to print its source.")
+        echo(f"{name:<12} {load_scenario(name).question}")
+    echo("\nRun one with `hashslot simulate NAME`. Add --help to list its parameters, or --show to print its source.")
 
 
 def _read_scenario_source(name: str) -> str:
@@ -204,7 +205,7 @@ def check_output_files(files: Collection[Path], figure: str) -> None:
             raise ScenarioError(f"Cannot write {path}: the name must end in .svg, .csv or .jsonl.")
         check_writable(path)
     if figure and not any(path.suffix.lower() == ".svg" for path in files):
-        click.echo("Warning: --figure has no effect without a chart. To draw one, add -o FILE.svg.", err=True)
+        echo("Warning: --figure has no effect without a chart. To draw one, add -o FILE.svg.", err=True)
 
 
 def check_writable(path: Path) -> None:
@@ -224,7 +225,7 @@ def write_report(report: Report, files: Iterable[Path], figure: str) -> None:
     """
     for path in sorted(files, key=lambda path: path.suffix.lower() == ".svg"):
         save_report(report, path, figure)
-        click.echo(f"Wrote {path}")
+        echo(f"Wrote {path}")
 
 
 def save_report(report: Report, path: Path, figure: str) -> None:
@@ -235,7 +236,7 @@ def save_report(report: Report, path: Path, figure: str) -> None:
     suffix = path.suffix.lower()
     text = report.svg(figure) if suffix == ".svg" else report.csv() if suffix == ".csv" else report.json_lines()
     try:
-        write_output_file(path, [text.encode()])
+        write_output_file(path, [text.encode(errors="backslashreplace")])
     except OSError as error:
         raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
 
@@ -270,13 +271,13 @@ def _format_events(report: Report) -> list[str]:
 
 def _print_report(report: Report) -> None:
     """Print a simulation's `report`: its title, fixed parameters, results table, timeline and text results."""
-    click.echo(str(report))
+    echo(str(report))
     for line in _format_events(report):
-        click.echo(line)
+        echo(line)
     texts = [text for run in report.runs[:_MAX_RUNS_WITH_TEXT] for text in run.figures.values() if isinstance(text, str)]
     for text in dict.fromkeys(texts):
         for line in text.splitlines():
             excess = len(line) - _MAX_LINE_LENGTH
-            click.echo(
+            echo(
                 line if excess <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {excess:,} more characters (-o FILE.jsonl has all)"
             )

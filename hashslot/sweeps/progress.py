@@ -10,6 +10,8 @@ from types import TracebackType
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
+from hashslot.node.text.terminal import escape_text
+
 
 class RunProgressBar:
     """A progress bar that is called with the numbers of finished and total runs. For a single run it is indeterminate."""
@@ -48,6 +50,6 @@ def show_stages() -> Iterator[Callable[[int, int, str], None]]:
         name = stage.partition(": ")[0]
         if (done, name) not in announced:
             announced.add((done, name))
-            print(f"Run {done + 1} of {total}: {name} ...", file=sys.stderr, flush=True)
+            print(f"Run {done + 1} of {total}: {escape_text(name)} ...", file=sys.stderr, flush=True)
 
     yield announce

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
+from hashslot.node.text.terminal import format_command
 from hashslot.released.scenario_files import execute_user_file, with_old_names
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster, get_world
 from hashslot.simulation.timeline import Timeline
@@ -274,7 +275,8 @@ def _load_toml_scenario(path: Path) -> Scenario:
     faults = parse_steps(file.steps, "fault")
     for fault in faults:
         if fault.action in EXPERIMENT_KEYS:
-            raise ScenarioError(f"The simulator has no step {format_name(fault.action)}. Run `hashslot experiment {path}`.")
+            command = format_command("hashslot", "experiment", path)
+            raise ScenarioError(f"The simulator has no step {format_name(fault.action)}. Run `{command}`.")
     given = {_resolve_toml_key(key): value for key, value in file.parameters.items()}
     lasts_ms = parse_duration_ms(given.pop("lasts", max((fault.at_ms for fault in faults), default=0) + 10_000))
 

@@ -18,6 +18,7 @@ import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, with_connection_options
 from hashslot.formats.option_types import ADDRESS_FOR_WRITES, Duration
+from hashslot.formats.printing import echo
 from hashslot.local.launching.cluster_options import (
     CommandWithSettings,
     list_given_cluster_options,
@@ -71,11 +72,11 @@ def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flag
         with _display_progress(options.duration_s) as show_progress:
             report = asyncio.run(_run_until_signal(options, show_progress))
     except (VerifyError, NotStarted) as error:
-        click.echo(f"hashslot verify: {error}", err=True)
+        echo(f"hashslot verify: {error}", err=True)
         sys.exit(2)
     except KeyboardInterrupt:  # click would exit with 1, which means a violation.
         sys.exit(INTERRUPTED_STATUS)
-    click.echo(json.dumps(report.to_json(), indent=2) if as_json else report.to_text())
+    echo(json.dumps(report.to_json(), indent=2) if as_json else report.to_text())
     sys.exit(report.exit_status)
 
 
@@ -130,7 +131,7 @@ async def _run_until_signal(options: VerifyOptions, show_progress: ShowProgress)
 
     def stop_early() -> None:
         """End the run, and restore the default signal handling so that the next signal takes effect at once."""
-        click.echo("Finishing the current fault and checking the history. Press Ctrl-C again to abort.", err=True)
+        echo("Finishing the current fault and checking the history. Press Ctrl-C again to abort.", err=True)
         stop.set()
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.remove_signal_handler(number)
@@ -160,6 +161,6 @@ def _display_progress(duration_s: float) -> Iterator[ShowProgress]:
             bar.update(task, description=text, completed=elapsed_s)
             if not console.is_terminal and elapsed_s >= next_line_s:
                 next_line_s += _LOG_INTERVAL_S
-                click.echo(f"{elapsed_s:.0f} of {duration_s:.0f} s: {text}", err=True)
+                echo(f"{elapsed_s:.0f} of {duration_s:.0f} s: {text}", err=True)
 
         yield show

@@ -50,6 +50,7 @@ from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.scheduler import BUDGET_NS
 from hashslot.node.stats.meters import RequestMeters
+from hashslot.node.text.terminal import format_command
 
 _HEADER_BYTES = 4096
 _READ_BYTES = 256 * 1024
@@ -510,7 +511,7 @@ class AofLoader:
         elif isinstance(error, _ArityError):
             remedy = "make a copy, and correct or remove that request"
         else:
-            fix = f"hashslot aof check --fix {self._directory.manifest_path}"
+            fix = format_command("hashslot", "aof", "check", "--fix", self._directory.manifest_path)
             remedy = f"to keep the data before that offset, make a copy and run `{fix}`"
         return LoadError(
             f"The append-only file {path} cannot be loaded, at offset {offset}: {reason}. It was not changed; {remedy}"

@@ -6,13 +6,15 @@ from collections import Counter
 
 from msgspec import Struct, field
 
+from hashslot.node.text.terminal import format_key
+
 _EXAMPLES_MAX = 5
 _SIGNIFICANT_BITS = 8
 
 
 def quote_key(key: bytes) -> str:
     """Return the start of `key` in quotes, with control characters and invalid UTF-8 escaped."""
-    return repr(key[:100].decode("utf-8", "backslashreplace"))
+    return f"'{format_key(key, 100)}'"
 
 
 class KeyExamples(Struct):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from hashslot.local.launching.readiness import format_address
 from hashslot.local.supervisor import NodeProgram, SupervisedProcess
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.base.subprocesses import build_node_command
+from hashslot.node.text.terminal import format_command
 
 LOG_FILE = "node.log"
 SECRET_FILE = "launcher.secret"
@@ -51,7 +51,7 @@ class ChildNode(SupervisedProcess):
 
 def format_node_command(arguments: Sequence[str]) -> str:
     """Return the shell command that starts a node with `arguments`, with passwords masked."""
-    return shlex.join(["hashslot", "node", *mask_passwords(arguments)])
+    return format_command("hashslot", "node", *mask_passwords(arguments))
 
 
 def build_node_program(arguments: Sequence[str]) -> NodeProgram:

@@ -64,6 +64,7 @@ from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.settings.target import Target
+from hashslot.node.text.terminal import format_command
 
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
@@ -568,7 +569,8 @@ class ClusterSetup:
             raise LaunchError(
                 f"{self.directory} has directories of nodes, but no {cluster_dir.MANIFEST_FILE} with their options and "
                 "password. Restore that file, or choose another --dir. To read the keys of one node, run: "
-                f"hashslot node --dir {self.directory / node_dirs[0]} --appendonly yes --requirepass PASSWORD"
+                f"hashslot node --dir {format_command(self.directory / node_dirs[0])} --appendonly yes "
+                "--requirepass PASSWORD"
             )
         if unrelated_files:
             raise LaunchError(f"{self.directory} contains other files ({unrelated_files[0]}). Choose an empty directory.")

@@ -12,6 +12,7 @@ from hashslot.local.launching import tls_setup
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.node_options import format_arguments
 from hashslot.node.base.subprocesses import build_hashslot_command
+from hashslot.node.text.terminal import format_command
 
 
 def join_new_nodes(setup: ClusterSetup) -> None:
@@ -55,4 +56,4 @@ def _run_admin_command(setup: ClusterSetup, *args: str) -> None:
     command, environment = build_hashslot_command(["cluster", *args, "--yes", *access_args])
     environment["HASHSLOT_AUTH"] = password
     if subprocess.run(command, env=environment, check=False).returncode:
-        raise LaunchError(f"Cannot add the new nodes: `hashslot cluster {' '.join(args)}` failed.")
+        raise LaunchError(f"Cannot add the new nodes: `hashslot cluster {format_command(*args)}` failed.")

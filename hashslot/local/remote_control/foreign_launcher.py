@@ -7,7 +7,6 @@ is closed, so that they do not outlive a controlling program that is killed.
 from __future__ import annotations
 
 import json
-import shlex
 import signal
 import subprocess
 import sys
@@ -27,6 +26,7 @@ from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.ports import PortReservation
 from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted, encode_message
 from hashslot.node.base.subprocesses import build_hashslot_command
+from hashslot.node.text.terminal import format_command
 
 _START_TIMEOUT_S = 30.0
 _LOG_LINES = 3
@@ -166,7 +166,7 @@ class ForeignLauncher:
             restricts_default_user=False,
             has_elections=True,
             time_ms=time.time_ns() // 1_000_000,
-            command=shlex.join(subject.command),
+            command=format_command(*subject.command),
         )
 
     def close(self) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import os
 import re
-import shlex
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ from typing import TextIO
 from unittest import SkipTest
 
 from hashslot.node.net.clock import ticks_ns
+from hashslot.node.text.terminal import format_command
 from hashslot.testing.exploration.attribution.call_sites import find_error_location
 from hashslot.testing.exploration.containment.forks import exit_if_forked
 from hashslot.testing.exploration.containment.termination import interrupt_on_sigterm
@@ -236,7 +236,7 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
 
 def _format_replay(plan: RunPlan) -> str:
     """Return the shell assignment `HASHSLOT_REPLAY=...` that makes `explore_runs` inject only the faults of `plan`."""
-    return f"HASHSLOT_REPLAY={shlex.quote(str(plan))}"
+    return f"HASHSLOT_REPLAY={format_command(plan)}"
 
 
 def show_progress(output: TextIO, number: int | None) -> None:

@@ -20,6 +20,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.net.transport.cipher_suites import set_cipher_suites
 from hashslot.node.settings.config import Config
 from hashslot.node.text.encodings import normalize_text
+from hashslot.node.text.terminal import format_command
 
 _VERSIONS = {
     "tlsv1": ssl.TLSVersion.TLSv1,
@@ -246,7 +247,8 @@ def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *,
     if directory and not (
         Path(directory).is_dir() and any(_HASHED_NAME.fullmatch(item.name) for item in Path(directory).iterdir())
     ):
-        text = f"tls-ca-cert-dir {directory} has no certificates with hashed names: run `openssl rehash {directory}`"
+        command = format_command("openssl", "rehash", directory)
+        text = f"tls-ca-cert-dir {directory} has no certificates with hashed names: run `{command}`"
         if needed and not file:
             raise TlsError(text)
         log.warning("%s", text)

@@ -5,9 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from hashslot.simulation.slot_loads import read_slot_loads
 from hashslot.simulation.values import ScenarioError
+from hashslot.sweeps.cli import simulate
 from hashslot.sweeps.scenario import load_scenario
 
 TOML = 'question = "Größe?"\nnodes = 9\n\n[[faults]]\nat = "2s"\nkill = "p1"\n'
@@ -35,3 +37,13 @@ def test_invalid_slot_statistics_are_rejected_with_the_cause(old: str, new: str,
     (tmp_path / "a.json").write_text(LOADS.replace(old, new))
     with pytest.raises(ScenarioError, match=cause):
         read_slot_loads(tmp_path / "a.json")
+
+
+def test_question_and_file_name_are_escaped(tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_text('question = "\\u001b]0;T\\u0007"\nlasts = "1s"')
+    assert CliRunner().invoke(simulate, [str(tmp_path / "a.toml")]).output.startswith(r"\x1b]0;T\x07")
+    keys = tmp_path / "caf\udce9\x1b.csv"
+    keys.write_text("key\na\nb\n")
+    result = CliRunner().invoke(simulate, ["placement", f"keys={keys}", "--jobs", "1", "-o", str(tmp_path / "b.csv")])
+    assert result.exit_code == 0 and r"caf\udce9\x1b.csv" in result.output, result.output
+    assert r"caf\udce9" in (tmp_path / "b.csv").read_text()

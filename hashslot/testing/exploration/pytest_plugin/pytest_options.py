@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pkgutil
 import re
-import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -14,6 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from hashslot.formats.units import parse_duration
+from hashslot.node.text.terminal import format_command
 from hashslot.testing.exploration.faults import ExploreOptions, RunPlan, build_options, read_seconds
 from hashslot.testing.exploration.findings.acceptance import AcceptedFile
 
@@ -157,7 +157,7 @@ def format_replay(item: pytest.Item, plan: RunPlan) -> str:
     test = "".join((str(path), *item.nodeid.partition("::")[1:]))
     options = _list_repeated_options(list(map(str, invocation.args)), item.config.getoption("file_or_dir"))
     flags = [] if plan.block.isdecimal() else ["--hashslot-explore"]
-    return shlex.join(["pytest", test, *options, *flags, f"--hashslot-replay={plan}"])
+    return format_command("pytest", test, *options, *flags, f"--hashslot-replay={plan}")
 
 
 def _list_repeated_options(arguments: list[str], paths: Sequence[str]) -> list[str]:
