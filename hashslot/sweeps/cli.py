@@ -142,12 +142,12 @@ def _read_scenario_source(name: str) -> str:
     """Return the source text of the scenario `name`, which is a file path or the name of a built-in scenario."""
     from inspect import getsourcefile
 
-    from hashslot.node.text.encodings import normalize_text
     from hashslot.sweeps.scenario import load_scenario
+    from hashslot.sweeps.schedule_file import read_scenario_text
 
     path = name if Path(name).is_file() else getsourcefile(load_scenario(name).function)
     assert path is not None
-    return normalize_text(Path(path).read_bytes()).decode(errors="replace")
+    return read_scenario_text(Path(path))
 
 
 def tolerate_unprintable_text() -> None:
@@ -161,7 +161,7 @@ def parse_assignments(assignments: Iterable[str], flags: Mapping[str, Any]) -> d
 
     Raises: ScenarioError if an assignment is malformed.
     """
-    from hashslot.simulation.values import ScenarioError, split_values
+    from hashslot.simulation.values import ScenarioError, format_name, normalize_name, split_values
 
     sizes = [f"{name}={count}" for name in ("shards", "replicas", "nodes") for count in flags[name] or ()]
     parameters: dict[str, list[str]] = {}
@@ -171,7 +171,7 @@ def parse_assignments(assignments: Iterable[str], flags: Mapping[str, Any]) -> d
             raise ScenarioError(f"Invalid argument {mask_url(assignment)!r}. Use PARAMETER=VALUE.")
         if _THOUSANDS_SEPARATOR.search(mask_url(value)):
             raise ScenarioError(f"In {mask_url(assignment)}, each comma starts another value. Write numbers without commas.")
-        parameters.setdefault(parameter, []).extend(split_values(value))
+        parameters.setdefault(format_name(normalize_name(parameter)), []).extend(split_values(value))
     return parameters
 
 

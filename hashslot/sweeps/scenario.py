@@ -267,18 +267,24 @@ def _load_python_scenario(path: Path) -> Scenario:
 
 
 def _load_toml_scenario(path: Path) -> Scenario:
-    """Load a TOML scenario: cluster parameters at the top level, followed by `[[faults]]` tables.
+    """Load a TOML scenario: cluster parameters at the top level, followed by `[[steps]]` tables.
 
     Raises: ScenarioError if the file is invalid.
     """
     file = read_schedule_file(path, "simulate")
-    faults = parse_steps(file.steps, "fault")
+    faults = parse_steps(file.steps)
     for fault in faults:
         if fault.action in EXPERIMENT_KEYS:
             command = format_command("hashslot", "experiment", path)
             raise ScenarioError(f"The simulator has no step {format_name(fault.action)}. Run `{command}`.")
-    given = {_resolve_toml_key(key): value for key, value in file.parameters.items()}
+    given = {_resolve_toml_key(format_name(key)): value for key, value in file.parameters.items()}
     lasts_ms = parse_duration_ms(given.pop("lasts", max((fault.at_ms for fault in faults), default=0) + 10_000))
+    for fault in faults:
+        if fault.at_ms >= lasts_ms:
+            raise ScenarioError(
+                f"Step {fault.number} would not run: it is at {fault.at_ms} ms, and the scenario lasts {lasts_ms} ms. "
+                "Raise `lasts` at the top of the file, or leave that line out."
+            )
 
     def scenario(cluster: SimulatedCluster) -> None:
         """Schedule each fault of the TOML file on `cluster` at its start time, and run for the file's duration."""
@@ -307,4 +313,4 @@ def _inject_fault(fault: ScheduledStep, cluster: SimulatedCluster) -> None:
         getattr(cluster, fault.action)(*arguments, **fault.options)
     except TypeError:
         names = " with ".join(map(repr, fault.options))
-        raise ScenarioError(f"Fault {fault.number}: {fault.action} does not accept {names}.") from None
+        raise ScenarioError(f"Step {fault.number}: {fault.action} does not accept {names}.") from None

@@ -29,7 +29,7 @@ TOOLS = {
     "lab's buttons": (BUTTONS, {"move-slot"}, LAB_EXTRAS),  # A form moves slots.
     "verify": (FAULTS, {"lag", "slow", "restart", "heal"}, {"kill-all", "lagging-replica", "stale-restart"}),
     "experiment": (STEP_OPTIONS, set(), {"start", "add-shard", "remove-shard", "balance", "load", "command", "call"}),
-    "simulator": (FAULT_KEYS, {"move-slot"}, {"power-off", "lose"}),
+    "simulator": (FAULT_KEYS, {"move-slot"}, {"start", "power-off", "lose"}),
 }
 """Each tool's names, the shared faults that it lacks, and its other names. None of those is a synonym of a shared fault."""
 

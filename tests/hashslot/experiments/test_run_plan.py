@@ -186,7 +186,7 @@ def test_cache_has_the_load_of_the_labs_button():
     assert plan("cache", rate=CACHE_LOAD.rate)[0].load == CACHE_LOAD
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_one_schedule_serves_both_commands(tmp_path, encoding):
     path = tmp_path / "both.toml"
     path.write_text(SHARED_SCHEDULE, encoding=encoding, newline="\r\n")

@@ -168,12 +168,6 @@ def test_dict_without_weights_is_refused(keys):
         simulate.run("hot-key", keys=keys)
 
 
-def test_file_in_utf_16_is_shown(tmp_path):
-    path = tmp_path / "a.toml"
-    path.write_text('question = "Größe?"', encoding="utf-16")
-    assert CliRunner().invoke(cli.simulate, [str(path), "--show"]).output == 'question = "Größe?"'
-
-
 @pytest.mark.parametrize(
     ("text", "advice"),
     [(r'log = "C:\Users\a.log"', "single quotes"), ("lasts = 2s", "in quotes"), ("[[steps]]\nzones = 3", "at the top")],

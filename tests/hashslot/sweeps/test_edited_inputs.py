@@ -19,11 +19,25 @@ LOADS = '{"slots": {"a": [[0, 16383]]},\n"costs": {"cpu": {"5": 1200}}}\n'
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_files_load_in_every_encoding_and_line_ending(encoding: str, end: str, tmp_path: Path) -> None:
+    (tmp_path / "a.json").write_bytes(LOADS.replace("\n", end).encode(encoding))
+    assert read_slot_loads(tmp_path / "a.json").costs["cpu"][5] == 1200
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_scenario_in_utf_8_loads_with_every_line_ending(encoding: str, end: str, tmp_path: Path) -> None:
     (tmp_path / "a.toml").write_bytes(TOML.replace("\n", end).encode(encoding))
     scenario = load_scenario(str(tmp_path / "a.toml"))
     assert (scenario.question, scenario.defaults["nodes"]) == ("Größe?", 9)
-    (tmp_path / "a.json").write_bytes(LOADS.replace("\n", end).encode(encoding))
-    assert read_slot_loads(tmp_path / "a.json").costs["cpu"][5] == 1200
+    assert CliRunner().invoke(simulate, [str(tmp_path / "a.toml"), "--show"]).output == TOML
+
+
+@pytest.mark.parametrize(("text", "encoding"), [(TOML, "utf-16"), (TOML, "cp1252"), ("nodes = 9", "utf-16-le")])
+@pytest.mark.parametrize("options", [[], ["--show"]])
+def test_scenario_in_another_encoding_is_refused(text: str, encoding: str, options: list[str], tmp_path: Path) -> None:
+    (tmp_path / "a.toml").write_text(text, encoding)
+    result = CliRunner().invoke(simulate, [str(tmp_path / "a.toml"), *options])
+    assert result.exit_code == 2 and "Save it as UTF-8" in result.output
 
 
 def test_no_break_space_in_a_scenario_is_named(tmp_path: Path) -> None:

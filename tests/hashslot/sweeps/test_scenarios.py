@@ -325,20 +325,34 @@ def test_figure_warns_only_without_a_chart(tmp_path, name, warns):
     ("text", "expected"),
     [
         ("nodes = ?", "line 1"),
-        ("[[faults]]\nisolate = 'p1'", "Fault 1: Unknown key 'isolate'. Did you mean 'partition'?"),
-        ("[[faults]]\npartition = 'p1'\nclients = 'no'", "clients must be true or false"),
-        ("[[faults]]\nheal = 'p1'", 'Write heal = "all"'),
-        ("[[faults]]\nlag = 'p1'", "Only a running replica can lag"),
-        ("[[faults]]\nkill = 'zone-1'", "Set zones, such as zones=3"),
-        ("zones = 2\n[[faults]]\nkill = 'zone-3'", "Unknown host 'zone-3'"),
+        (
+            "[[steps]]\nisolate = 'p1'",
+            "Step 1: Unknown key 'isolate'. Choose from: kill, power-off",
+        ),
+        ("[[steps]]\npartition = 'p1'\nclients = 'no'", "clients must be true or false"),
+        ("[[steps]]\nheal = 'p1'", 'Write heal = "all"'),
+        ("[[steps]]\nlag = 'p1'", "Only a running replica can lag"),
+        ("[[steps]]\nkill = 'zone-1'", "Set zones, such as zones=3"),
+        ("zones = 2\n[[steps]]\nkill = 'zone-3'", "Unknown host 'zone-3'"),
         ("nodez = 3", "Did you mean 'nodes'?"),
-        ("[[faults]]\nat = 1", "Fault 1 has no actions"),
-        ("[[faults]]\nkill = 'p9'", "Unknown host 'p9'"),
-        ("[[faults]]\nkill = 'p1'\nby = 3", "does not accept 'by'"),
-        ("[[faults]]\nkill = 'p1'\nat = 'soon'", "such as 500ms"),
+        ("[[steps]]\nat = 1", "Step 1 has no actions"),
+        ("[[steps]]\nkill = 'p9'", "Unknown host 'p9'"),
+        ("[[steps]]\nkill = 'p1'\nby = 3", "does not accept 'by'"),
+        ("[[steps]]\nkill = 'p1'\nat = 'soon'", "such as 500ms"),
+        ("lasts = '3s'\n[[steps]]\nat = '10s'\nkill = 'p1'", "Step 1 would not run"),
+        ("[simulate]\nlasts = '3s'\n[[steps]]\nat = '3s'\nkill = 'p1'", "Raise `lasts`"),
+        ("[[steps]]\nkill = []", "is not a host name"),
+        ("[[steps]]\nkill = ' , '", "is not a host name"),
+        ("[[faults]]\nkill = 'p1'\n[[Faults]]\nkill = 'p2'", "'faults' and 'Faults' are the same name"),
+        ("node-timeout = 500\nnode_timeout = 900", "are the same name"),
+        ("[simulate]\nnodes = 6\nNodes = 9", "are the same name"),
+        ("[[steps]]\nkill = 'p1'\nKill = 'p2'", "Step 1: 'kill' and 'Kill' are the same name"),
+        ("[[steps]]\ncut = 'p1'\npartition = 'p2'", "are the same name"),
+        ("lasts = \u201c2s\u201d", "left double quotation mark (U+201C). Type plain spaces and straight quotes"),
+        ('lasts = "2s\u201d', "right double quotation mark"),
         ("nodes = []", "nodes has no value"),
-        ("[[faults]]\nkill = 1", "is not a host name"),
-        ("faults = ['kill']", "Write [[faults]]"),
+        ("[[steps]]\nkill = 1", "is not a host name"),
+        ("steps = ['kill']", "Write [[steps]]"),
         ("chart = { z = 'lost' }", "Invalid chart. Example"),
         ("chart = 'lost'", "Invalid chart. Example"),
     ],
@@ -354,7 +368,7 @@ def test_repeated_parameters_and_shorthand_toml_are_accepted(tmp_path: Path) -> 
     """Covers a repeated parameter, a single fault as a plain table, and hyphenated names in a chart."""
     path = tmp_path / "mine.toml"
     path.write_text("chart = { y = 'without-owner-ms', x = 'node-timeout' }\nlasts = '2s'\n[faults]\nkill = ['p1', 'p2']\n")
-    result = invoke_cli(path, "node-timeout=300ms", "node-timeout=400ms", "-o", tmp_path / "a.svg")
+    result = invoke_cli(path, "node-timeout=300ms", "node_timeout=400ms", "-o", tmp_path / "a.svg")
     assert result.exit_code == 0, result.output
     assert (
         "\n300 " in result.output
