@@ -1,4 +1,4 @@
-"""Collect the metadata that is needed to understand and repeat a run. Performs I/O: reads the mounts and the clock."""
+"""Collect the metadata that is needed to understand and repeat a run. Performs I/O: reads /proc and the clock."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
-
-import psutil
 
 from hashslot.cluster.settings import MIN_NODE_TIMEOUT_MS
 from hashslot.experiments.parameters import OWN_CLUSTER, find_setting
@@ -44,12 +42,16 @@ def _format_command(plan: ExperimentPlan, seed: int) -> str:
             arguments.append(f"--setting={setting}={value}")
         elif value != "" and not (plan.existing and name in OWN_CLUSTER):
             arguments.append(f"{format_name(name)}={value}")
-    return format_command(*arguments, "--seed", str(seed))
+    return format_command(*arguments, "--seed", seed)
 
 
 def find_file_system(directory: str) -> str:
-    """Return the type of the file system that has `directory`, or "" if it is unknown."""
-    types = {Path(mount.mountpoint): str(mount.fstype) for mount in psutil.disk_partitions(all=True)}
+    """Return the type of the file system that has `directory`, or "" on a system other than Linux."""
+    try:
+        lines = Path("/proc/self/mounts").read_text(encoding="utf-8", errors="replace").splitlines()
+    except OSError:
+        return ""
+    types = {Path(point.replace("\\040", " ")): kind for _, point, kind, *_ in map(str.split, lines)}
     path = Path(os.path.realpath(directory))
     return next((types[parent] for parent in (path, *path.parents) if parent in types), "")
 

@@ -9,9 +9,9 @@ ADDRESS_IN_USE = "Address already in use"
 
 _PACKAGES_BY_MODULE = {
     "Stemmer": "pystemmer",
+    "cryptography": "cryptography",
     "prompt_toolkit": "prompt-toolkit",
     **{name: name for name in ("click", "greenlet", "hiredis", "lupa", "msgspec", "orjson", "redis", "rich", "xxhash")},
-    **{name: name for name in ("cryptography", "filelock", "psutil")},
 }
 """The dependencies that have no fallback, by the name under which they are imported."""
 

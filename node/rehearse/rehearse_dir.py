@@ -16,11 +16,16 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
-from contextlib import AbstractContextManager, nullcontext, suppress
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from functools import cached_property
+from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 
 from hashslot.node.base.files import open_descriptor
 from hashslot.node.state.adjustable_clock import ClockState
@@ -29,8 +34,9 @@ DIRECTORY_NAME = "rehearse"
 """Its name in the cluster's directory."""
 CATALOG_RESTORED = b"catalog"
 """In the reply to RESET: the index definitions had changed, so another node may have passed them on since its own reset."""
-_IS_WINDOWS = sys.platform == "win32"
-_LOCK_TIMEOUT_S = 5.0
+_MSVCRT = import_module("msvcrt") if sys.platform == "win32" else None
+_LOCK_ATTEMPTS = 5000
+_LOCK_PAUSE_S = 0.001
 
 
 class RehearseDirectory:
@@ -159,21 +165,37 @@ def _append(path: Path, data: bytes, flags: int = 0) -> int:
 
     The C runtime of Windows appends by seeking and then writing, so two nodes could write at the same offset without a lock.
 
-    Raises: OSError if the file cannot be written, or another node holds the lock for several seconds.
+    Raises: OSError if the file cannot be written.
     """
     handle = open_descriptor(path, os.O_WRONLY | os.O_APPEND | flags, 0o600)
     try:
-        with _lock_on_windows(path):
+        with nullcontext() if _MSVCRT is None else _hold_lock(_MSVCRT, path.with_name("lock")):
             os.write(handle, data)
             return os.lseek(handle, 0, os.SEEK_CUR)
     finally:
         os.close(handle)
 
 
-def _lock_on_windows(path: Path) -> AbstractContextManager[object]:
-    """Return the lock for appending to `path`. It has a file of its own, because a lock on `path` would block readers."""
-    if not _IS_WINDOWS:
-        return nullcontext()
-    from filelock import FileLock
+@contextmanager
+def _hold_lock(msvcrt: ModuleType, path: Path) -> Iterator[None]:
+    """Hold a Windows lock on the file at `path` for the duration of the `with` block.
 
-    return FileLock(path.with_name("lock")).acquire(_LOCK_TIMEOUT_S, poll_interval=0.001)
+    That must be a separate lock file, because a lock on a data file would also block its readers.
+
+    Raises: OSError if it cannot be opened, or another process holds the lock for several seconds.
+    """
+    handle = open_descriptor(path, os.O_WRONLY | os.O_CREAT, 0o600)
+    try:
+        for _ in range(_LOCK_ATTEMPTS):
+            with suppress(PermissionError):
+                msvcrt.locking(handle, msvcrt.LK_NBLCK, 1)  # The blocking mode would sleep for a second at a time.
+                break
+            time.sleep(_LOCK_PAUSE_S)
+        else:
+            raise TimeoutError(errno.ETIMEDOUT, "Another node holds the lock", str(path))
+        try:
+            yield
+        finally:
+            msvcrt.locking(handle, msvcrt.LK_UNLCK, 1)
+    finally:
+        os.close(handle)

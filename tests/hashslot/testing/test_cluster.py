@@ -311,7 +311,7 @@ def test_async_context_manager() -> None:
 
 
 ELSEWHERE = """
-import asyncio, os, psutil, selectors, signal, socket, subprocess, sys, tempfile
+import asyncio, os, selectors, signal, socket, subprocess, sys, tempfile
 
 def missing(*_):
     raise NotImplementedError

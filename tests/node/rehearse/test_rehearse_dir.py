@@ -1,5 +1,6 @@
 """Nodes can append to their shared files at the same time, also where appending is not atomic, as on Windows."""
 
+import errno
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -23,8 +24,15 @@ def directory(tmp_path, monkeypatch):
         time.sleep(0.0002)  # Lets another thread seek to the same offset.
         return os.write(handle, data)
 
+    def locking(handle, mode, size):
+        try:
+            fcntl.flock(handle, mode)
+        except BlockingIOError:
+            raise OSError(errno.EACCES, "Permission denied") from None
+
+    msvcrt = SimpleNamespace(locking=locking, LK_NBLCK=fcntl.LOCK_EX | fcntl.LOCK_NB, LK_UNLCK=fcntl.LOCK_UN)
     monkeypatch.setattr(rehearse_dir, "os", SimpleNamespace(**{**vars(os), "write": write}))
-    monkeypatch.setattr(rehearse_dir, "_IS_WINDOWS", True)
+    monkeypatch.setattr(rehearse_dir, "_MSVCRT", msvcrt)
     return RehearseDirectory(tmp_path)
 
 
@@ -41,9 +49,9 @@ def test_concurrent_appends_lose_no_line_and_repeat_no_number(directory):
 
 
 def test_lock_that_is_never_released_is_an_error_and_not_a_hang(directory, tmp_path, monkeypatch):
-    monkeypatch.setattr(rehearse_dir, "_LOCK_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(rehearse_dir, "_LOCK_ATTEMPTS", 2)
     with (tmp_path / "lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        with pytest.raises(OSError, match="could not be acquired"):
+        with pytest.raises(OSError, match="Another node holds the lock"):
             directory.add_match(b"fault")
     assert directory.add_match(b"fault") == 1

@@ -40,7 +40,7 @@ from tests.support.processes.up import COMMAND, READY, is_alive
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="is about other systems than this one")
 
 MACOS = """
-import asyncio, os, psutil, subprocess, sys, sysconfig
+import asyncio, os, subprocess, sys, sysconfig
 
 def fork():
     raise AssertionError("fork without exec")

@@ -112,12 +112,6 @@ def test_certificates_come_from_cryptography():
         assert secure.port  # The launcher has verified the node's certificate.
 
 
-def test_file_system_comes_from_psutil(tmp_path):
-    from hashslot.experiments.provenance import find_file_system
-
-    assert find_file_system(str(tmp_path))
-
-
 def test_fixtures_work_with_pytest_and_redis_py(tmp_path):
     (tmp_path / "test_it.py").write_text("def test_it(redis_node):\n    assert redis_node.incr('a') == 1\n")
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "test_it.py"]
