@@ -38,6 +38,7 @@ from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import has_launcher, read_own_record, update_record
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
+from hashslot.node.text.terminal import format_command
 
 _PORT_ATTEMPTS = 100
 
@@ -55,7 +56,8 @@ def open_live_cluster(directory: Path) -> Iterator[LiveCluster]:
             "earlier. Such a version must be stopped once, and the cluster started with this version's `hashslot up`."
         )
     if not record:
-        raise LaunchError(f"The `hashslot up` that started {directory} has exited. Run `hashslot up --dir {directory}`.")
+        command = format_command("hashslot", "up", "--dir", directory)
+        raise LaunchError(f"The `hashslot up` that started {directory} has exited. Run `{command}`.")
     if record["control"]:
         raise LaunchError("This cluster was started with --rehearse, and its control port manages its nodes. Use that port.")
     if directory.stat().st_uid != os.geteuid():

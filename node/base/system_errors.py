@@ -9,6 +9,7 @@ ADDRESS_IN_USE = "Address already in use"
 
 _PACKAGES_BY_MODULE = {
     "Stemmer": "pystemmer",
+    "cryptography": "cryptography",
     "prompt_toolkit": "prompt-toolkit",
     **{name: name for name in ("click", "greenlet", "hiredis", "lupa", "msgspec", "orjson", "redis", "rich", "xxhash")},
 }

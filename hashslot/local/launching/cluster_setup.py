@@ -24,7 +24,6 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, PortUnavailable
 from hashslot.local.launching import changed_logins, cluster_dir, relocation, replication_mode, tls_setup
-from hashslot.local.launching.certificates import CertificateError
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
 from hashslot.local.launching.launch_options import LaunchOptions
@@ -65,6 +64,7 @@ from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.settings.target import Target
+from hashslot.node.text.terminal import format_command
 
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
@@ -525,10 +525,7 @@ class ClusterSetup:
         Raises: LaunchError if the certificates cannot be created or loaded.
         """
         if self.manifest.tls:
-            try:
-                tls_setup.ensure_cluster_certificates(self.directory, self.manifest.bind, self.settings)
-            except CertificateError as error:
-                raise LaunchError(str(error)) from error
+            tls_setup.ensure_cluster_certificates(self.directory, self.manifest.bind, self.settings)
         self._create_tls_context()
 
     def _create_tls_context(self) -> None:
@@ -538,8 +535,6 @@ class ClusterSetup:
         """
         try:
             self.tls_context = tls_setup.create_client_context(self.settings)
-        except CertificateError as error:
-            raise LaunchError(str(error)) from error
         except OSError as error:
             remedy = "Check their paths and contents, or use generated ones (--tls, or tls=True in tests)"
             raise LaunchError(f"Cannot load the TLS files ({error}). {remedy}.") from error
@@ -574,7 +569,8 @@ class ClusterSetup:
             raise LaunchError(
                 f"{self.directory} has directories of nodes, but no {cluster_dir.MANIFEST_FILE} with their options and "
                 "password. Restore that file, or choose another --dir. To read the keys of one node, run: "
-                f"hashslot node --dir {self.directory / node_dirs[0]} --appendonly yes --requirepass PASSWORD"
+                f"hashslot node --dir {format_command(self.directory / node_dirs[0])} --appendonly yes "
+                "--requirepass PASSWORD"
             )
         if unrelated_files:
             raise LaunchError(f"{self.directory} contains other files ({unrelated_files[0]}). Choose an empty directory.")
