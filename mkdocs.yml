@@ -21,15 +21,6 @@ markdown_extensions:
       permalink: true
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}  # The anchors that GitHub gives.
 
-# Earlier releases name these pages, which only point to their new places.
-not_in_nav: |
-  /access.md
-  /admin.md
-  /explanation/durability.md
-  /simulation-scenarios.md
-  /tutorials/find-a-bug.md
-  /tutorials/log-to-cluster.md
-
 nav:
   - Home:
       - Contents: README.md

@@ -13,25 +13,3 @@ Imports only `gossip`. Start with `machine.py`. Terms used throughout:
 Times named `*_ms` are milliseconds on a monotonic clock that the caller supplies, unless they are described as
 wall-clock times.
 """
-
-import os
-from typing import TYPE_CHECKING
-
-__path__.append(os.path.join(os.path.dirname(__path__[0]), "released", "in_cluster"))  # For `hashslot.cluster.admin`.
-
-# `from hashslot.cluster import Cluster` is a released way to import the test cluster. This lazy alias is the only
-# import from this layer to a higher one.
-if TYPE_CHECKING:
-    from hashslot import Cluster as Cluster
-else:
-
-    def __getattr__(name: str) -> object:
-        """Import and return the test helper `hashslot.Cluster` on first use of that name.
-
-        Raises: AttributeError for any other `name`.
-        """
-        if name != "Cluster":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from hashslot import Cluster
-
-        return Cluster

@@ -14,9 +14,7 @@ Importing this package is cheap, because pytest does so in every project that ha
 
 TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` would add memory to the supervisor.
 
-__path__.append(f"{__path__[0]}/released")  # The modules that only hold aliases, such as `hashslot.servers`.
-
-__all__ = ["Cluster", "ExplorationError", "Node", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
+__all__ = ["Cluster", "ExplorationError", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
 
 _MODULES = {
     "Cluster": "testing.cluster",
@@ -36,8 +34,6 @@ if TYPE_CHECKING:
     from hashslot.testing.parts.request_faults import RequestFault
     from hashslot.testing.sentinel import SentinelGroup
     from hashslot.testing.standalone import Server
-
-    Node = NodeHandle
 else:
 
     def __dir__() -> list[str]:
@@ -53,5 +49,4 @@ else:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from importlib import import_module
 
-        name = "NodeHandle" if name == "Node" else name  # `Node` is a compatibility alias.
         return getattr(import_module(f"hashslot.{_MODULES[name]}"), name)

@@ -78,14 +78,6 @@ OPTIONS = {
 """Help text of each option, by fixture. `nodes` becomes `--hashslot-cluster-nodes 9` and `hashslot_cluster_nodes = 9`."""
 SWITCHES = ("tls", "sync", "follow_time", "no_isolation", "flush")
 """The options that are on or off."""
-RELEASED_OPTIONS = {
-    "redis_cluster": ("nodes", "replicas", "port", "load", "settings"),
-    "redis_cluster_noproc": ("host", "port", "password", "load"),
-    "redis_node": ("port", "load", "settings"),
-}
-"""The options that earlier versions had, as `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
-OWN_RELEASED_OPTIONS: WeakKeyDictionary[pytest.Config, set[tuple[str, str]]] = WeakKeyDictionary()
-"""For each pytest session, those of them that the plugin has registered. The others belong to the project."""
 SESSIONS: WeakKeyDictionary[pytest.Config, SessionServers] = WeakKeyDictionary()
 """The servers of each pytest session that has used one of these fixtures."""
 ENVIRONMENTS: WeakKeyDictionary[pytest.Config, ServerEnvironment] = WeakKeyDictionary()
@@ -108,28 +100,22 @@ def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dic
     Raises: pytest.UsageError if a value is invalid.
     """
     for name, given in options.items():
-        source, value = _look_up_option(config, fixture, name, given)
+        ini_name = get_option_name(fixture, name)
+        value = _look_up_option(config, ini_name, given)
         try:
             options[name] = _parse_option(name, value)
         except ValueError as error:
-            raise pytest.UsageError(f"{source}: {error}") from None
+            raise pytest.UsageError(f"{ini_name}: {error}") from None
     return {name: value for name, value in options.items() if value not in (None, "")}
 
 
-def _look_up_option(config: pytest.Config, fixture: str, name: str, given: Any) -> tuple[str, Any]:
-    """Return the ini name and the value of the option `name`: `given`, or else the first flag or ini setting that is set."""
-    source = get_option_name(fixture, name)
+def _look_up_option(config: pytest.Config, ini_name: str, given: Any) -> Any:
+    """Return the value of the option `ini_name`: `given`, or else its flag, or else its ini setting."""
     unset: list[Any] = [None, [], ""] if given is None else [None, []]  # A factory's own "" is a value, such as no password.
     if given not in unset:
-        return source, given
-    own = OWN_RELEASED_OPTIONS.get(config, set())
-    released = f"{fixture}_{name}"
-    for kind, read in (("flag", config.getoption), ("ini", config.getini)):
-        candidates = (source, released) if (kind, released) in own else (source,)
-        for candidate in candidates:
-            if (value := read(candidate)) not in unset:
-                return candidate, value
-    return source, value
+        return given
+    flag = config.getoption(ini_name)
+    return config.getini(ini_name) if flag in unset else flag
 
 
 def _parse_option(name: str, value: Any) -> Any:
@@ -548,13 +534,3 @@ def _get_clean_servers(request: pytest.FixtureRequest, process: str) -> Any:
     servers = request.getfixturevalue(process)
     _get_session(request.config).prepare_for_client(servers)
     return servers
-
-
-def reset_disturbed_servers() -> None:
-    """Reset every running cluster or server in which a test has injected a failure."""
-    for session in SESSIONS.values():
-        session.reset_disturbed()
-
-
-put_right = reset_disturbed_servers
-"""Compatibility alias."""

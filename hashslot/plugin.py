@@ -7,9 +7,8 @@ option that a project may define, and do nothing until a fixture starts a server
 from __future__ import annotations
 
 import argparse
-import os
 from collections import Counter
-from collections.abc import Container, Generator, Iterator
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -31,7 +30,6 @@ redis_sentinel_proc = factories.redis_sentinel_proc()
 redis_sentinel = factories.redis_sentinel()
 redis_sentinel_async = factories.redis_sentinel_async()
 
-_GROUP = ("hashslot", "Redis servers and clusters for tests (hashslot)")
 _PLAN_FLAGS = {
     "hashslot_plan": "List the requests to standalone fixtures that a cluster would reject, and propose hash tags.",
     "hashslot_plan_check": "Like --hashslot-plan, and fail if there is such a request.",
@@ -79,12 +77,14 @@ _CALLED: set[pytest.Item] = set()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Register each fixture option as a `--hashslot-*` flag and as a `hashslot_*` ini setting."""
+    group = parser.getgroup("hashslot", "Redis servers and clusters for tests (hashslot)")
     for fixture, options in factories.OPTIONS.items():
         for name, help_text in options.items():
             dest = factories.get_option_name(fixture, name)
-            _add_flag(parser, dest, name, help_text)
-            _add_ini(parser, dest, name, help_text)
-    group = parser.getgroup(*_GROUP)
+            action = "append" if name == "settings" else "store_true" if name in factories.SWITCHES else "store"
+            group.addoption(_format_flag(dest), dest=dest, action=action, default=None, help=help_text)
+            kind: Any = "linelist" if name == "settings" else "string"
+            parser.addini(dest, help_text, type=kind)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
     help_text = (
         f"Audit the whole suite: explore it with retry, strict, and a budget of {_GATE_BUDGET} unless another is set."
@@ -94,7 +94,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     for name, help_text in _EXPLORE_OPTIONS.items():
         action = "append" if name == "ignore" else "store_true" if name in _EXPLORE_SWITCHES else "store"
         group.addoption(_format_flag(f"hashslot_explore_{name}"), action=action, default=None, help=help_text)
-        kind: Any = "bool" if name in _EXPLORE_SWITCHES else "string"
+        kind = "bool" if name in _EXPLORE_SWITCHES else "string"
         parser.addini(f"hashslot_explore_{name}", help_text, type=kind)
     for dest, (metavar, help_text) in _SUITE_OPTIONS.items():
         group.addoption(_format_flag(dest), metavar=metavar, help=help_text)
@@ -208,81 +208,17 @@ def _check_run_id(text: str) -> str:
     return text
 
 
-def add_released_options(parser: pytest.Parser, given_flags: Container[str] | None) -> set[tuple[str, str]]:
-    """Register the `--redis-*` flags and `redis_*` ini settings of earlier versions that the project has not defined.
-
-    Only the flags in `given_flags` are registered, unless it is None. A conftest.py that pytest loads later can
-    therefore still define any other. Returns ("flag", name) or ("ini", name) for each that was registered.
-    """
-    # pytest has no public way to list the registered options.
-    defined = {flag for group in (*parser._groups, parser._anonymous) for option in group.options for flag in option.names()}
-    own = set()
-    for dest, name in _list_released_options():
-        help_text = f"Alias of {dest.replace('redis', 'hashslot')}."
-        flag = _format_flag(dest)
-        if flag not in defined and (given_flags is None or flag in given_flags):
-            _add_flag(parser, dest, name, help_text)
-            own.add(("flag", dest))
-        if dest not in parser._inidict:
-            _add_ini(parser, dest, name, help_text)
-            own.add(("ini", dest))
-    return own
-
-
-def _list_released_options() -> Iterator[tuple[str, str]]:
-    """Yield (ini setting name, fixture factory argument) for each pytest option kept from earlier hashslot versions."""
-    for fixture, names in factories.RELEASED_OPTIONS.items():
-        yield from ((f"{fixture}_{name}", name) for name in names)
-
-
 def _format_flag(dest: str) -> str:
     """Return the command-line flag for the ini setting `dest`, with hyphens, and with "settings" as "setting"."""
     return "--" + dest.replace("_settings", "_setting").replace("_", "-")
 
 
-def _add_flag(parser: pytest.Parser, dest: str, name: str, help_text: str) -> None:
-    """Register the pytest command-line flag for `dest`, which supplies the argument `name` of the fixture factories."""
-    action = "append" if name == "settings" else "store_true" if name in factories.SWITCHES else "store"
-    parser.getgroup(*_GROUP).addoption(_format_flag(dest), dest=dest, action=action, default=None, help=help_text)
-
-
-def _add_ini(parser: pytest.Parser, dest: str, name: str, help_text: str) -> None:
-    """Register the pytest ini setting `dest`, which supplies the argument `name` of the fixture factories."""
-    if name == "settings":
-        parser.addini(dest, help_text, type="linelist")
-    else:
-        parser.addini(dest, help_text)
-
-
 @pytest.hookimpl(hookwrapper=True)
-def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser, args: list[str]) -> Iterator[None]:
-    """Set the environment variables of `--hashslot-env` before pytest loads the conftest.py files.
-
-    After they have loaded, register the `--redis-*` options of earlier hashslot versions.
-    """
-    # So far, pytest has taken the value of an unknown flag for a path, which would hide the conftest.py of `testpaths`.
-    released = {_format_flag(dest) for dest, _ in _list_released_options()}
-    paths = early_config.known_args_namespace.file_or_dir
-    for flag, value in zip(args, args[1:], strict=False):  # noqa: RUF007
-        if flag in released and value in paths and not os.path.exists(value.partition("::")[0]):
-            paths.remove(value)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Iterator[None]:
+    """Set the environment variables of `--hashslot-env` before pytest loads the conftest.py files."""
     with suppress(pytest.UsageError):  # `pytest_configure` raises it again, where pytest reports it without a warning.
         _set_environment(early_config, early_config.known_args_namespace)
     yield
-    given_flags = {argument.partition("=")[0] for argument in args}
-    factories.OWN_RELEASED_OPTIONS[early_config] = add_released_options(parser, given_flags)
-
-
-def pytest_plugin_registered(plugin: object, manager: pytest.PytestPluginManager) -> None:
-    """Register the `--redis-*` options of earlier hashslot versions if a conftest.py has loaded this plugin.
-
-    In that case it is too late for `pytest_load_initial_conftests`, which normally registers them.
-    """
-    if getattr(plugin, "__name__", "") == __name__ and any(
-        name.endswith("conftest.py") for name, _ in manager.list_name_plugin()
-    ):
-        config: Any = manager.get_plugin("pytestconfig")
-        factories.OWN_RELEASED_OPTIONS[config] = add_released_options(config._parser, None)
 
 
 # Isolation and reports ------------------------------------------------------------------------------------------------

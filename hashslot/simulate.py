@@ -21,7 +21,7 @@ from typing import Any
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.bus_traffic import measure_bus_traffic
-from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.cluster import SimulatedCluster as Cluster
 from hashslot.simulation.key_lists import wrap_key_lists
 from hashslot.simulation.keys import KeySource, load_key_weights, wrap_key_source
 from hashslot.simulation.placement import place_keys
@@ -30,8 +30,6 @@ from hashslot.simulation.values import ScenarioError, resolve_name
 from hashslot.sweeps.report import Report
 from hashslot.sweeps.scenario import READY, load_scenario
 from hashslot.sweeps.sweep import run_sweep
-
-Cluster = SimulatedCluster
 
 
 def run(
@@ -65,7 +63,6 @@ __all__ = [
     "Cluster",
     "Report",
     "ScenarioError",
-    "SimulatedCluster",
     "run",
     "SLOT_COUNT",
     "KeySource",

@@ -148,7 +148,7 @@ def _describe_servers() -> Iterator[str]:
         yield from _describe(2, kind.__name__, kind)
         yield "It has the [shared members](#shared-members), and also the following ones."
         yield from _describe_members(3, f"{kind.__name__}.", kind, names)
-    yield from ("## Shared members", _SHARED_NOTE, "`cut_off` is another name for `partition`.")
+    yield from ("## Shared members", _SHARED_NOTE)
     for heading, names in _SHARED_MEMBERS.items():
         yield f"### {heading}"
         yield from _describe_members(4, "", Cluster, names)
@@ -179,11 +179,8 @@ def _describe_tools() -> Iterator[str]:
     yield from _describe_members(3, "experiment.", experiment, "run")
     yield from _describe(3, "experiment.Report", experiment.Report, is_called=False)
     yield from _describe_members(4, "experiment.Report.", experiment.Report, "phases intervals notes table svg")
-    yield from (
-        "## `simulate`",
-        "This module runs [the simulator](simulation.md). `simulate.READY` names the built-in scenarios.",
-        "`simulate.SimulatedCluster` is another name for `simulate.Cluster`.",
-    )
+    yield "## `simulate`"
+    yield "This module runs [the simulator](simulation.md). `simulate.READY` names the built-in scenarios."
     yield from _describe_members(3, "simulate.", simulate, "run")
     yield from _describe(3, "simulate.Report", simulate.Report, is_called=False)
     yield from _describe_members(

@@ -108,7 +108,7 @@ class SchedulePlanner:
 
     def _plan_step(self, step: ScheduledStep) -> PlannedStep:
         """Check `step`, and return it with its hosts and arguments."""
-        action = "partition" if step.action == "cut" else step.action
+        action = step.action
         self._check_action(action, list(step.options))
         planned = PlannedStep(step.at_ms, action, _describe_step(step))
         if "lasts" in step.options:

@@ -43,7 +43,6 @@ _ZONE_ACTIONS: dict[str, Callable[..., Awaitable[str]]] = {
 """The actions whose argument `node` may also name an availability zone, or several nodes with commas."""
 _OWNED_ONLY_ACTIONS = (*_ZONE_ACTIONS, "heal", "sync", "full-coverage", "add", "add-shard")
 ACTIONS = (*_OWNED_ONLY_ACTIONS, "remove", "rebalance", "move-slot", "failover", "load", "balance")
-_RELEASED_NAMES = {"cut": "partition", "move": "move-slot"}
 _VERBS = {"add": "add node", "balance": "balancing"}
 """The timeline's words for the actions whose names do not explain them."""
 
@@ -117,7 +116,6 @@ class LabActions:
 
         Raises: ActionError if the action is unknown, not allowed, given invalid arguments, or fails.
         """
-        action = _RELEASED_NAMES.get(action, action)
         if action not in self._actions:
             reason = "the lab was started without --allow-changes" if action in ACTIONS else "unknown action"
             if action in _OWNED_ONLY_ACTIONS:

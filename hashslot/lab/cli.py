@@ -59,7 +59,7 @@ def _parse_cluster_or_log(text: str) -> object:
 @TAG_OPTION
 @click.option("--page", default="127.0.0.1:0", metavar="HOST:PORT", help="Address of the web page.  [default: a free port]")
 @click.option("--no-open", is_flag=True, help="Do not open a browser.")
-@click.option("--terminal", "--watch", "watch", is_flag=True, help="Display in this terminal instead of a web page.")
+@click.option("--terminal", "in_terminal", is_flag=True, help="Display in this terminal instead of a web page.")
 @click.option("--json", "as_json", is_flag=True, help="Print the metrics as JSON Lines instead of serving a page.")
 @click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Also record the session to this file.")
 @click.option(
@@ -102,7 +102,7 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
         raise click.UsageError("--zones applies only to a cluster that the lab starts. Any other shows its own zones.")
     for flag in list_given_cluster_options() if entry or recording else ():
         click.echo(f"hashslot lab: {flag} is ignored. It applies only to a cluster that the lab starts.", err=True)
-    page = _parse_page_address(flags["page"], flags["watch"] or flags["as_json"])
+    page = _parse_page_address(flags["page"], flags["in_terminal"] or flags["as_json"])
     open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 
     def echo(text: str) -> None:
@@ -111,7 +111,7 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
 
     try:
         with ExitStack() as exit_stack:
-            on_frame = _make_frame_listener(flags["watch"], flags["as_json"], exit_stack)
+            on_frame = _make_frame_listener(flags["in_terminal"], flags["as_json"], exit_stack)
             if recording is not None:
                 signal.signal(signal.SIGTERM, signal.default_int_handler)
                 replay(read_frames(recording), page, open_browser, echo, on_frame, flags["speed"])
@@ -194,13 +194,13 @@ def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
     return host or "127.0.0.1", port
 
 
-def _make_frame_listener(watch: bool, as_json: bool, exit_stack: ExitStack) -> Callable[[Frame], None] | None:
+def _make_frame_listener(in_terminal: bool, as_json: bool, exit_stack: ExitStack) -> Callable[[Frame], None] | None:
     """Return the callback that shows each snapshot of the cluster in the terminal, or None if there is no such output.
 
-    With `watch`, the callback redraws a live view, which `exit_stack` closes. With `as_json`, it prints a line of JSON.
-    With neither, the result is None.
+    With `in_terminal`, the callback redraws a live view, which `exit_stack` closes. With `as_json`, it prints a line
+    of JSON. With neither, the result is None.
     """
-    if watch:
+    if in_terminal:
         from hashslot.lab.terminal import TerminalView
 
         return exit_stack.enter_context(TerminalView()).show

@@ -12,10 +12,8 @@ from typing import Any
 
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.released.scenario_files import accepts_who, with_members_of_world, with_old_names
 from hashslot.simulation.client_world import ClientWorld, parse_loss_rate
 from hashslot.simulation.hosts import SimulatedHost
-from hashslot.simulation.network import SimClock, SimNetwork
 from hashslot.simulation.values import Duration, ScenarioError, count_nodes, parse_duration_ms
 
 UNTIL_SERVED_TIMEOUTS = 20
@@ -36,13 +34,7 @@ DEFAULTS: dict[str, Any] = {
 }
 """The parameters of every simulated cluster, with their defaults. `SimulatedCluster` explains them."""
 
-# Not applied as decorators, because the fault simulation compiles network.py with mypyc.
-with_old_names(SimClock)
-with_old_names(SimNetwork)
 
-
-@with_old_names
-@with_members_of_world(ClientWorld)
 class SimulatedCluster:
     """A converged cluster on a simulated clock and network, with clients that write continuously.
 
@@ -155,7 +147,6 @@ class SimulatedCluster:
 
     # Fault injection ----------------------------------------------------------------------------------------------
 
-    @accepts_who
     def kill(self, which: str | Iterable[str], lasts: Duration | None = None) -> None:
         """Kill the nodes named in `which` (such as "p1"), as `kill -9` does, and restart them after the duration `lasts`.
 
@@ -164,7 +155,6 @@ class SimulatedCluster:
         hosts = [host for host in self._world.find_hosts(which) if host.running]
         self._inject_fault("is killed", hosts, SimulatedHost.kill, _parse_lasts(lasts), "is started", _start_if_down)
 
-    @accepts_who
     def power_off(self, which: str | Iterable[str], lasts: Duration | None = None) -> None:
         """Cut the power of the hosts named in `which` (such as "p1"), and restart them after the duration `lasts`.
 
@@ -173,20 +163,17 @@ class SimulatedCluster:
         hosts = [host for host in self._world.find_hosts(which) if host.running]
         self._inject_fault("loses power", hosts, SimulatedHost.power_off, _parse_lasts(lasts), "is started", _start_if_down)
 
-    @accepts_who
     def restart(self, which: str | Iterable[str]) -> None:
         """Restart the nodes named in `which` from their nodes.conf, without data. Those that run are killed first."""
         self.kill(which)
         self.start(which)
 
-    @accepts_who
     def start(self, which: str | Iterable[str]) -> None:
         """Restart those of the nodes named in `which` that are stopped, and leave the others alone."""
         self._inject_fault(
             "is started", [host for host in self._world.find_hosts(which) if not host.running], _start_if_down
         )
 
-    @accepts_who
     def pause(self, which: str | Iterable[str], lasts: Duration | None = None) -> None:
         """Freeze the nodes named in `which` (such as "p1") like SIGSTOP, for the duration `lasts` or until `heal`.
 
@@ -195,7 +182,6 @@ class SimulatedCluster:
         hosts = [host for host in self._world.find_hosts(which) if host.running and host.paused_events is None]
         self._inject_fault("is paused", hosts, SimulatedHost.pause, _parse_lasts(lasts), "is resumed", _resume_if_paused)
 
-    @accepts_who
     def partition(self, which: str | Iterable[str], lasts: Duration | None = None, *, clients: bool = False) -> None:
         """Partition the hosts named in `which` from all others, for the duration `lasts` or until `heal`.
 
@@ -222,7 +208,6 @@ class SimulatedCluster:
         description = "is partitioned from nodes and clients" if clients else "is partitioned"
         self._inject_fault(description, hosts, None, lasts_ms, "is reconnected", heal_partition)
 
-    @accepts_who
     def lag(self, which: str | Iterable[str], lasts: Duration | None = None) -> None:
         """Make the replicas named in `which` apply nothing from their primaries, for the duration `lasts` or until `heal`.
 
@@ -237,7 +222,6 @@ class SimulatedCluster:
             "is lagging", hosts, SimulatedHost.begin_lag, _parse_lasts(lasts), "is catching up", SimulatedHost.end_lag
         )
 
-    @accepts_who
     def slow(self, which: str | Iterable[str], by: Duration = SLOW_MS, lasts: Duration | None = None) -> None:
         """Delay all messages to and from the hosts named in `which` by the additional duration `by`.
 
@@ -274,7 +258,6 @@ class SimulatedCluster:
         if lasts is not None:
             self._world.clock.call_later(parse_duration_ms(lasts), lambda: self.lose(self._world.baseline_faults.loss))
 
-    @accepts_who
     def failover(self, which: str) -> None:
         """Run CLUSTER FAILOVER on the replica `which`, which then replaces its primary without losing writes.
 

@@ -13,7 +13,6 @@ from hashslot.cluster import events
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.network import ConnectionEnd, SimConnection, round_randomly
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.serving import ServingNode
@@ -109,7 +108,6 @@ class SimReplicationLink:
             replica.send_sync_ack()
 
 
-@with_old_names
 class SimulatedHost(ServingNode):
     """One host of a `SimulatedCluster`.
 

@@ -17,7 +17,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 from hashslot.plan.options import DEFAULT_MONITOR_S, PlanError, format_monitor_warning
-from hashslot.released.scenario_files import execute_user_file
+from hashslot.simulation.user_files import execute_user_file
 from hashslot.simulation.values import ScenarioError
 
 if TYPE_CHECKING:

@@ -19,7 +19,6 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.plan.live import is_cluster_node, parse_server_address
 from hashslot.plan.sources import get_default_connect_options
 from hashslot.plan.workload import SLOT_METRICS
-from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.keys import KeySource, convert_plan_errors, read_workload
 from hashslot.simulation.values import ScenarioError
 
@@ -27,7 +26,6 @@ STANDALONE = NodeId("standalone")
 """The owner of all slots if the loads are not those of a cluster."""
 
 
-@with_old_names
 @dataclass(slots=True)
 class SlotLoads:
     """The slots and load of a cluster.

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
 from hashslot.gossip.events import Level
-from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
@@ -39,7 +38,6 @@ class TimelineEvent:
     """Whether it is the start or end of an injected fault, or a won election."""
 
 
-@with_old_names
 @dataclass(slots=True)
 class Timeline:
     """The recorded history of a run, independent of its cluster.

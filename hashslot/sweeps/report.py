@@ -13,7 +13,6 @@ from typing import Any
 
 from hashslot.formats.charts import ChartLine, ValueSpread, draw_bar_chart, draw_line_chart
 from hashslot.formats.tables import format_table
-from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.timeline_chart import draw_timeline_chart
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name
 from hashslot.sweeps.scenario import Scenario, ScenarioRun
@@ -24,7 +23,6 @@ _MIN_RATE_FOR_THOUSANDS = 50_000
 _THROUGHPUT_LABEL = "served per second"
 
 
-@with_old_names
 @dataclass(frozen=True)
 class Report:
     """The results of all `runs` of a `scenario`, in order.

@@ -16,9 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from hashslot.released.scenario_files import execute_user_file, with_old_names
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster, get_world
 from hashslot.simulation.timeline import Timeline
+from hashslot.simulation.user_files import execute_user_file
 from hashslot.simulation.values import (
     ScenarioError,
     coerce_parameter,
@@ -51,7 +51,6 @@ class ChartSpec:
     by: str = ""
 
 
-@with_old_names
 @dataclass(frozen=True, slots=True)
 class ScenarioRun:
     """The parameters, seed and metrics (`figures`) of one run, and its cluster's `timeline` if one was recorded."""

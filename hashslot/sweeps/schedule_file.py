@@ -131,7 +131,8 @@ def _parse_step(table: Any, number: int, kind: str) -> ScheduledStep:
     options = {name: fields[name] for name in _OPTIONS if name in fields}
     if not isinstance(options.get("clients", False), bool):
         raise ScenarioError(f"{label}: clients must be true or false, without quotes.")
-    return ScheduledStep(number, parse_duration_ms(fields.get("at", 0)), action, fields[action], options)
+    standard_action = "partition" if action == "cut" else action
+    return ScheduledStep(number, parse_duration_ms(fields.get("at", 0)), standard_action, fields[action], options)
 
 
 def _resolve_keys(table: Mapping[str, Any], label: str) -> dict[str, Any]:

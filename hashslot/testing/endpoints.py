@@ -42,13 +42,11 @@ def format_url(host: str, port: int, password: str, tls_options: Mapping[str, An
     return f"rediss://{format_login(password)}{host}:{port}?{query}"
 
 
-class ClientEndpoint(ABC):
-    """A server or cluster that clients can connect to. Subclasses supply the address."""
+class ClusterEndpoint(ABC):
+    """A cluster that clients can connect to. Subclasses supply the address."""
 
     password = ""
     """The nodes' `requirepass`, or "" if there is none."""
-    tls_options: Mapping[str, Any] = {}
-    """The redis-py arguments for connecting with TLS, such as `ssl_ca_certs`. Empty without TLS."""
 
     @abstractmethod
     def _get_entry_address(self) -> tuple[str, int]:
@@ -66,13 +64,11 @@ class ClientEndpoint(ABC):
 
     @property
     def url(self) -> str:
-        """The URL of the first reachable node, with any password and TLS files: `redis://127.0.0.1:7000`."""
-        return format_url(self.host, self.port, self.password, self.tls_options)
+        """The URL of the first reachable node, with any password: `redis://127.0.0.1:7000`."""
+        return format_url(self.host, self.port, self.password, {})
 
     def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
         """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
-
-        With TLS, it is also given `tls_options`.
 
         Args:
             client: The client class or factory function.
@@ -81,11 +77,7 @@ class ClientEndpoint(ABC):
         Example:
             client = cluster.connect(valkey.ValkeyCluster, decode_responses=True)
         """
-        return client(host=self.host, port=self.port, **(build_access_options(self.password, self.tls_options) | options))
-
-
-class ClusterEndpoint(ClientEndpoint):
-    """A `ClientEndpoint` whose redis-py clients are cluster clients."""
+        return client(host=self.host, port=self.port, **(build_access_options(self.password, {}) | options))
 
     def get_client(self, **options: Any) -> redis.RedisCluster:
         """Return a new `redis.RedisCluster`, passing `options` to its constructor. The caller closes it."""

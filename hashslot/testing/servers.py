@@ -28,14 +28,12 @@ from hashslot.testing.parts.network import GroupNetwork
 from hashslot.testing.parts.request_faults import InjectedFault, RequestFault
 from hashslot.testing.parts.topology import GroupTopology, NodeName, NodeNames
 from hashslot.testing.parts.writes import WriteGuard
-from hashslot.testing.released_members import add_released_members
 from hashslot.testing.seeds import SeedLayer
 
 if TYPE_CHECKING:
     from hashslot.testing.exploration.runs import AllowedErrors, Run
 
 
-@add_released_members
 class ManagedServers(ABC):
     """The base class of `Cluster`, `Server` and `SentinelGroup`. Usable with `with` or `async with`.
 
@@ -356,8 +354,6 @@ class ManagedServers(ABC):
         if more:
             which = [*self._parts.topology.select_nodes(which), *more]
         self._parts.node_faults.partition(which, failover=failover, clients=clients, vanish=vanish)
-
-    cut_off = partition
 
     def lag(self, which: NodeName | None = None, *, delay: Duration | None = None) -> None:
         """Keep all later writes from a replica, or delay them, until `heal` is called, so that its reads are stale.

@@ -24,7 +24,7 @@ from hashslot.local.launching.cluster_options import (
     resolve_cluster_options,
     with_cluster_options,
 )
-from hashslot.verify.fault_names import FAULTS, RELEASED_NAMES
+from hashslot.verify.fault_names import FAULTS
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -108,8 +108,6 @@ def _parse_faults(text: str | None) -> list[str]:
     Raises: click.UsageError if a name is unknown.
     """
     names = [name.strip() for name in ("all" if text is None else text).lower().replace("_", "-").split(",")]
-    current_names = {old: new for new, old in RELEASED_NAMES.items()}
-    names = [current_names.get(name, name) for name in names]
     if names == ["all"]:
         return [name for name in FAULTS if name != "pause" or os.name == "posix"]
     if names == ["none"]:

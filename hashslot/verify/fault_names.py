@@ -11,6 +11,3 @@ FAULTS = {
     "stale-restart": "kill the replicas, later the primary; restart the replicas first",
 }
 """Each fault's name for `--faults`, and what it does."""
-
-RELEASED_NAMES = {"move-slot": "migrate"}
-"""The former name of each renamed fault. `--faults` accepts it, and the JSON output still has it as "fault"."""

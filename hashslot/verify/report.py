@@ -10,7 +10,6 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.verify.checker import Anomaly, Violation
-from hashslot.verify.fault_names import RELEASED_NAMES
 from hashslot.verify.faults import FaultEvent
 from hashslot.verify.history import Action, Operation, Outcome
 
@@ -145,12 +144,8 @@ def _format_operation(operation: Operation) -> str:
 
 
 def _event_to_json(event: FaultEvent) -> dict[str, Any]:
-    """Return the timeline `event` as JSON data.
-
-    The field "name" has the fault's name, and "fault" its name in earlier releases, for compatibility.
-    """
-    released_name = RELEASED_NAMES.get(event.fault, event.fault)
-    return {"at_s": round(event.at_s, 3), "name": event.fault, "fault": released_name, "text": event.text}
+    """Return the timeline `event` as JSON data."""
+    return {"at_s": round(event.at_s, 3), "name": event.fault, "text": event.text}
 
 
 def _violation_to_json(violation: Violation) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import MOVED_PAGES, PAGES, RUN_ELSEWHERE, USER_PAGES, blocks, read_page, shell_blocks, shell_lines
+from tests.support.manual import PAGES, RUN_ELSEWHERE, USER_PAGES, blocks, read_page, shell_blocks, shell_lines
 from tests.support.tools import ROOT
 
 for_every_page = pytest.mark.parametrize("page", PAGES)
@@ -83,4 +83,4 @@ def is_linked_from_its_index(page: str) -> bool:
 
 def test_every_page_is_linked_from_its_index() -> None:
     missing = [page for page in PAGES if page.startswith("docs/") and not is_linked_from_its_index(page)]
-    assert sorted(missing) == MOVED_PAGES
+    assert missing == []

@@ -14,8 +14,6 @@ from tests.support.sources import LAYERS, says_io, sources, sources_in, walk
 
 MAY_IMPORT = {"gossip": ("gossip",), "cluster": ("gossip", "cluster"), "node": LAYERS}
 OUR_PACKAGES = {*LAYERS, "tests", "deploy", "hashslot"}
-RELEASED_ALIAS = ("hashslot.cluster", "hashslot")
-"""The one upward import, which keeps `from hashslot.cluster import Cluster` working."""
 
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "sleep"}
 RANDOM_FUNCTIONS = {
@@ -88,9 +86,7 @@ def test_imports_point_down(name: str) -> None:
         f"{source.path}:{line} imports {module}"
         for source in sources_in(name)
         for line, module in find_imports(source.tree)
-        if module.partition(".")[0] in {"", *OUR_PACKAGES}
-        and not f"{module}.".startswith(allowed)
-        and (source.name, module) != RELEASED_ALIAS
+        if module.partition(".")[0] in {"", *OUR_PACKAGES} and not f"{module}.".startswith(allowed)
     ]
     assert not wrong, "\n".join(wrong)
 

@@ -3,7 +3,6 @@
 import ast
 import importlib
 import inspect
-import json
 import re
 import sys
 
@@ -14,17 +13,11 @@ from tests.support import public_classes
 from tests.support.public_classes import SECTIONS, list_documented_members, list_public_members, load_class
 from tests.support.tools import ROOT
 
-_ADDITIONS = json.loads((ROOT / "tests/system/released/interface.json").read_text(encoding="utf-8"))
-_VERSIONS = list(_ADDITIONS)
-FROZEN = {name for version in _VERSIONS[: _VERSIONS.index("0.5.0") + 1] for name in _ADDITIONS[version]["python"]}
-"""The names up to the last release that froze undocumented members."""
-
 
 @pytest.mark.parametrize("name", SECTIONS)
-def test_member_without_an_underscore_is_documented_or_was_frozen_by_0_5_0(name):
+def test_member_without_an_underscore_is_documented(name):
     undocumented = list_public_members(load_class(name)) - list_documented_members(name)
-    owners = [each for each in SECTIONS if issubclass(load_class(name), load_class(each))]  # Frozen members are inherited.
-    assert sorted(member for member in undocumented if FROZEN.isdisjoint(f"{each}.{member}" for each in owners)) == []
+    assert sorted(undocumented) == []
 
 
 @pytest.mark.parametrize("module_name", ["hashslot", "hashslot.experiment", "hashslot.plan", "hashslot.simulate"])

@@ -10,7 +10,7 @@ import pytest
 from tests.support.sources import LAYERS, sources_in, walk
 
 TOOL_ORDER = (
-    "__main__ plugin released simulation.ready",  # The built-in scenarios are written like a user's.
+    "__main__ plugin simulation.ready",  # The built-in scenarios are written like a user's.
     "cli containers experiment factories simulate __init__",  # the command line and the public modules
     "experiments",
     "lab sweeps",
@@ -19,7 +19,7 @@ TOOL_ORDER = (
     "admin local",
     "placement",
     "health",
-    "client released.scenario_files",
+    "client",
     "formats",
     " ".join(LAYERS),
 )

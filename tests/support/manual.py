@@ -22,16 +22,7 @@ _MARKED_BLOCK = re.compile(r"^(?:<!-- (commands?|file): (\S+) -->\n)?( *)```(\w*
 
 USER_PAGES = sorted(page for page in PAGES if re.fullmatch(r"README\.md|docs/(?!internals/).+", page))
 SIMULATION_PAGES = ["docs/simulation.md", "docs/reference/simulation.md"]
-MOVED_PAGES = [
-    "docs/access.md",
-    "docs/admin.md",
-    "docs/explanation/durability.md",
-    "docs/simulation-scenarios.md",
-    "docs/tutorials/find-a-bug.md",
-    "docs/tutorials/log-to-cluster.md",
-]
-"""Pages that an earlier release names, and that only point to their new places."""
-TUTORIALS = [page for page in USER_PAGES if page.startswith("docs/tutorials/") and page not in MOVED_PAGES]
+TUTORIALS = [page for page in USER_PAGES if page.startswith("docs/tutorials/")]
 
 RUN_ELSEWHERE = {
     "README.md": {

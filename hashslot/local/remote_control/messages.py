@@ -42,7 +42,7 @@ class LauncherCommand(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class NodeHandle:
-    """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
+    """An immutable description of one node of a `Cluster` or `Server`.
 
     Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
     PID and port.

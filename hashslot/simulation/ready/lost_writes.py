@@ -32,9 +32,9 @@ def scenario(
         cluster.power_off("p1")
     elif fault == "pause":
         cluster.pause("p1", lasts=3 * timeout_ms)
-    elif fault in ("partition", "cut"):  # "cut" is the name in earlier versions.
+    elif fault == "partition":
         cluster.partition(["p1"], lasts=3 * timeout_ms, clients=False)
-    elif fault in ("partition with replica", "cut with replica"):
+    elif fault == "partition with replica":
         cluster.partition(["p1", "r1"], lasts=3 * timeout_ms, clients=False)
     elif fault == "all killed":
         cluster.kill("p1, r1")

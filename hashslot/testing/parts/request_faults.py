@@ -49,9 +49,6 @@ class RequestFault:
         self._final_count = self.fired
         self._counts.remove_matches(self._name)
 
-    finish = _finish
-    """Compatibility alias."""
-
     def __repr__(self) -> str:
         """Return the fault and its count, as pytest shows them in a failed assertion."""
         limit = "" if self.times == UNTIL_HEALED else f" of {self.times}"

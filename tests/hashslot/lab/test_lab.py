@@ -86,7 +86,7 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
         until(lambda frame: frame["moving"] == [[0, 99, a, b]])
         assert do("start", node=b).startswith("kill -CONT ")
         until(lambda frame: not frame["moving"] and not frame["figures"]["slots_without_owner"])
-        assert do("cut", node=c).count("REHEARSE CUT BUS") == 3
+        assert do("partition", node=c).count("REHEARSE CUT BUS") == 3
         cut = until(lambda frame: states(frame) == {a: "up", b: "up", c: "failed"})
         assert cut["nodes"][2]["answers"]
         do("heal")

@@ -40,11 +40,13 @@ kill = "r2"
 """
 PYTHON = '''"""How long is the gap when a primary dies after a pause?"""
 
+from hashslot.simulation.cluster import get_world
+
 def scenario(cluster, pause=0, nodes=9, node_timeout=500):
     cluster.run(1000 + pause)
     cluster.kill("p1")
     cluster.run_until_served()
-    return {"epoch": max(host.cluster.current_epoch for host in cluster.hosts)}
+    return {"epoch": max(host.cluster.current_epoch for host in get_world(cluster).hosts)}
 '''
 
 

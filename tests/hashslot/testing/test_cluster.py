@@ -87,7 +87,7 @@ def test_kill_without_failover_leaves_slots_unavailable_until_failover_is_called
     assert client.get("a") == b"1"
 
 
-@pytest.mark.parametrize("how", ["pause", "cut_off"])
+@pytest.mark.parametrize("how", ["pause", "partition"])
 def test_unresponsive_primary_is_replaced_and_learns_it_before_serving_again(
     cluster: Cluster, client: Any, how: str
 ) -> None:
@@ -109,7 +109,7 @@ def test_both_sides_of_a_partition_stay_connected_internally(cluster: Cluster, c
     primary = cluster.node("a")
     (replica,) = cluster.replicas_of(primary)
     client.set("a", 1)
-    cluster.cut_off(primary, replica)
+    cluster.partition(primary, replica)
     with pytest.raises(redis.RedisError):
         client.get("a")
     cluster.heal()
@@ -127,7 +127,7 @@ def test_small_cluster_serves_immediately_after_a_failure(nodes: int) -> None:
     """With one or two primaries the survivors are not a majority, and would normally wait for the others."""
     with Cluster(nodes=nodes, replicas=1) as cluster:
         cluster.get_client().set("a", 1)
-        for how in (cluster.kill, cluster.cut_off):
+        for how in (cluster.kill, cluster.partition):
             how("a")
             replies = cluster._parts.group.execute(cluster._parts.group.reachable_nodes, ["CLUSTER", "INFO"])
             assert all(b"cluster_state:ok" in info for (info,) in replies)
@@ -145,7 +145,7 @@ def test_consecutive_failures_in_one_shard(cluster: Cluster, client: Any) -> Non
     cluster.pause(other)
     cluster.kill(other)
     cluster.pause(other)
-    cluster.cut_off(other)
+    cluster.partition(other)
     cluster.heal()
     assert len(cluster._parts.group.reachable_nodes) == 6 and client.set("a", 1)
     for node in cluster.nodes:
@@ -183,12 +183,12 @@ def test_a_slot_moves_with_its_keys(cluster: Cluster, client: Any) -> None:
 def test_reset_after_a_failover_restarts_one_shard_if_a_moved_slot_has_returned(cluster: Cluster) -> None:
     """The restarted primary has forgotten the slot's handover number, and learns it from the other nodes."""
     cluster.reset()
-    owner, starts = cluster.node("a"), cluster.starts
+    owner, starts = cluster.node("a"), cluster._parts.group.starts
     cluster.move_slot("a", to=next(node for node in cluster.nodes[:3] if node != owner))
     cluster.move_slot("a", to=owner)
     cluster.failover("a")
     cluster.reset()
-    assert cluster.starts == starts and cluster.node("a").number == owner.number
+    assert cluster._parts.group.starts == starts and cluster.node("a").number == owner.number
     with cluster.get_client() as client:
         assert client.set("a", 1)
         cluster.move_slot("a", to=next(node for node in cluster.nodes[:3] if node.number != owner.number))

@@ -55,7 +55,7 @@ def test_standalone_server_goes_down_and_comes_back(server):
         for fault, error in (
             (server.kill, redis.ConnectionError),
             (server.pause, redis.TimeoutError),
-            (server.cut_off, redis.TimeoutError),
+            (server.partition, redis.TimeoutError),
         ):
             fault()
             with pytest.raises(error):

@@ -72,12 +72,6 @@ def test_class_has_one_base_and_no_part_holds_it(kind):
     assert len(seen) > 10
 
 
-def test_released_aliases_work_but_are_not_suggested():
-    cluster = Cluster()
-    assert cluster.history == [] and not cluster.is_disturbed
-    assert "kill" in dir(cluster) and not {"history", "is_disturbed", "attach"} & set(dir(cluster))
-
-
 @pytest.mark.real
 def test_shards_give_the_size():
     with Cluster(shards=2, replicas=1) as cluster:
@@ -132,7 +126,7 @@ def test_slow_tells_a_duration_from_a_key(server):
 @pytest.mark.real
 def test_faults_take_a_list_of_nodes_and_an_address_stays_one_node(cluster):
     def list_states():
-        return [cluster.describe_state(node) for node in cluster.nodes[3:]]
+        return [cluster._parts.group.describe_state(node) for node in cluster.nodes[3:]]
 
     cluster.partition(which=[3, cluster.nodes[4].address], clients=False)
     cluster.slow(cluster.nodes[5].address, "2ms")

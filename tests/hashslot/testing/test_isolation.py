@@ -54,7 +54,7 @@ def test_nothing_leaks_into_the_next_test(run, kind):
         async def test_one_reset_for_all_fixtures(seeded, redis_{kind}_async, redis_{kind}, proc):
             assert await redis_{kind}_async.get("seed") == b"1"
             assert redis_{kind} is not LEFT["client"] and redis_{kind}.hget("a", "b") is None
-            assert proc.starts == 1, "no reset had to restart the nodes"
+            assert proc._parts.group.starts == 1, "no reset had to restart the nodes"
         """
     )
     run.runpytest_inprocess(*QUIET, "--hashslot-cluster-nodes=2", "--hashslot-cluster-replicas=1").assert_outcomes(passed=3)
@@ -193,7 +193,7 @@ def test_isolation_can_be_turned_off(run):
 
 
 @pytest.mark.parametrize("directory", [".", "checks/deep"])
-def test_project_may_define_the_released_option_names(run, directory):
+def test_project_may_define_options_that_start_with_redis(run, directory):
     """pytest loads the second conftest.py only while it collects."""
     path = run.path / directory
     path.mkdir(parents=True, exist_ok=True)
@@ -211,12 +211,12 @@ def test_project_may_define_the_released_option_names(run, directory):
     run.runpytest_inprocess(*QUIET, *flags).assert_outcomes(passed=1)
 
 
-def test_released_flag_works_if_a_conftest_loads_the_plugin(run, monkeypatch):
+def test_flag_works_if_a_conftest_loads_the_plugin(run, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     run.makeini("[pytest]")
     run.makeconftest("pytest_plugins = ['hashslot.plugin']")
     run.makepyfile("def test_it(redis_node): assert redis_node.config_get('hz') == {'hz': '20'}")
-    run.runpytest_inprocess(*QUIET, "--redis-node-setting=hz 20").assert_outcomes(passed=1)
+    run.runpytest_inprocess(*QUIET, "--hashslot-node-setting=hz 20").assert_outcomes(passed=1)
 
 
 def test_report_of_a_failed_test_has_faults_and_logs(run):

@@ -45,7 +45,7 @@ def test_lagging_replica_serves_stale_reads_until_heal(replicated):
     ask(primary, "SET", "a", 2)
     assert ask(replica, "GET", "a") == b"1"
     assert ask(replica, "INFO", "replication")["master_link_status"] == "up"
-    assert replicated.describe_state(replica) == "lagging"
+    assert replicated._parts.group.describe_state(replica) == "lagging"
     replicated.heal()
     assert ask(replica, "GET", "a") == b"2"
 
@@ -121,9 +121,9 @@ def test_slow_node_delays_every_request_until_heal(servers):
 
 def test_slow_checks_its_arguments(server):
     server.slow(0.01)
-    assert server.describe_state(server.node()) == "slow"
+    assert server._parts.group.describe_state(server.node()) == "slow"
     server.slow(seconds=0)
-    assert server.describe_state(server.node()) == "up"
+    assert server._parts.group.describe_state(server.node()) == "up"
     for error, arguments in ((TypeError, ("a",)), (ValueError, ("a", -1)), (ValueError, ("a", float("nan")))):
         with pytest.raises(error):
             server.slow(*arguments)
@@ -162,7 +162,7 @@ def test_cluster_survives_the_loss_of_each_zone():
                 method("zone-2")
         for count, (fault, zone) in enumerate([("kill", "zone-1"), ("partition", "zone-2"), ("pause", "zone-3")], 1):
             getattr(cluster, fault)(zone)
-            assert [cluster.describe_state(node) != "up" for node in cluster.nodes] == [
+            assert [cluster._parts.group.describe_state(node) != "up" for node in cluster.nodes] == [
                 n.zone == zone for n in cluster.nodes
             ]
             assert [ask(cluster.node(key), "INCR", key) for key in keys] == [count] * 3

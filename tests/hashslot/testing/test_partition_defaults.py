@@ -23,4 +23,4 @@ def test_partitioned_primary_of_the_simulator_acknowledges_writes_that_are_then_
     cluster.run(500)
     cluster.partition("p1", lasts="2s")
     cluster.run("3s")
-    assert cluster.count_lost_writes() > 1  # Without clients, only a write on its way to the replica could be lost.
+    assert cluster.figures()["lost"] > 1  # Without clients, only a write on its way to the replica could be lost.

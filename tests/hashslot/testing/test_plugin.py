@@ -58,7 +58,7 @@ def test_each_test_starts_with_a_reset_cluster(run: pytest.Pytester) -> None:
 
         def test_what_is_broken_is_mended_without_being_asked(redis_cluster_proc):
             assert redis_cluster_proc.get_client().cluster_info()["cluster_state"] == "ok"
-            assert not redis_cluster_proc.is_disturbed
+            assert not redis_cluster_proc._parts.history.is_disturbed
 
         @pytest.mark.asyncio
         async def test_asyncio(redis_cluster_async):
@@ -83,12 +83,12 @@ def test_factory_arguments_override_flags_which_override_the_ini_file(run: pytes
     run.makeini(
         INI
         + """
-    redis_cluster_nodes = 5
-    redis_cluster_replicas = 1
-    redis_cluster_settings =
+    hashslot_cluster_nodes = 5
+    hashslot_cluster_replicas = 1
+    hashslot_cluster_settings =
         maxclients 77
         cluster-node-timeout 7000
-    redis_cluster_load = filling:fill
+    hashslot_cluster_load = filling:fill
     """
     )
     run.makepyfile(filling="def fill(client): client.set('a', 1)")
@@ -109,7 +109,7 @@ def test_factory_arguments_override_flags_which_override_the_ini_file(run: pytes
             assert big.config_get("hz", target_nodes="random") == {"hz": "20"}
         """
     )
-    flags = ("--redis-cluster-nodes", "3", "--redis-cluster-replicas", "0")
+    flags = ("--hashslot-cluster-nodes", "3", "--hashslot-cluster-replicas", "0")
     run.syspathinsert()
     run.runpytest_inprocess("-p", "no:cacheprovider", *flags).assert_outcomes(passed=2)
 
@@ -126,14 +126,14 @@ def test_settings_are_parsed_in_redis_conf_and_ini_syntax() -> None:
 @pytest.mark.parametrize(
     ("option", "value", "told"),
     [
-        ("nodes", "six", "redis_cluster_nodes: 'six' is not a number"),
-        ("load", "filling", "redis_cluster_load: 'filling' is not package.module:function"),
-        ("setting", "maxclients", "redis_cluster_settings: 'maxclients' has no value"),
+        ("nodes", "six", "hashslot_cluster_nodes: 'six' is not a number"),
+        ("load", "filling", "hashslot_cluster_load: 'filling' is not package.module:function"),
+        ("setting", "maxclients", "hashslot_cluster_settings: 'maxclients' has no value"),
     ],
 )
 def test_invalid_option_is_named_in_the_error(run: pytest.Pytester, option: str, value: str, told: str) -> None:
     run.makepyfile("def test_it(redis_cluster): pass")
-    done = run.runpytest_inprocess("-p", "no:cacheprovider", f"--redis-cluster-{option}", value)
+    done = run.runpytest_inprocess("-p", "no:cacheprovider", f"--hashslot-cluster-{option}", value)
     done.assert_outcomes(errors=1)
     done.stdout.fnmatch_lines([f"*{told}*"])
 
@@ -161,7 +161,7 @@ def test_it(redis_cluster_proc, number):
     time.sleep(600)
 """
     )
-    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--redis-cluster-nodes", "1", *options]
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--hashslot-cluster-nodes", "1", *options]
 
     def restore_sigint() -> None:  # What a shell has started in the background does not.
         """A shell starts background jobs with SIGINT ignored."""
@@ -197,7 +197,7 @@ def test_noproc_fixture_uses_an_existing_cluster(run: pytest.Pytester, running: 
             assert there.incr("a") == 1
         """
     )
-    flags = ("--redis-cluster-noproc-port", str(running.port), "--redis-cluster-noproc-password", "secret")
+    flags = ("--hashslot-cluster-noproc-port", str(running.port), "--hashslot-cluster-noproc-password", "secret")
     running.reset()
     for _ in range(2):  # A session leaves no keys that would stop the next one.
         run.runpytest_inprocess("-p", "no:cacheprovider", *flags).assert_outcomes(passed=2)

@@ -124,7 +124,7 @@ def test_invalid_requests_are_refused_with_a_remedy(cluster):
     refuse("from 0 to 16384", cluster.add_shard, slots=16_385)
     refuse("from 0 to 16", cluster.add_shard, replicas=-1)
     refuse("not a reachable primary", cluster.move_slot, "a", cluster.replicas_of("b")[0])
-    assert not cluster.is_disturbed
+    assert not cluster._parts.history.is_disturbed
     refuse("load function cannot move", cluster.load, lambda _: cluster.start_move("a", to="b"))
     refuse("already moving", cluster.start_move, "a", to="c")
     refuse("half migrated", cluster.move_slot, "a", "c")

@@ -38,7 +38,7 @@ def test_explored(redis_node, redis_node_proc):
         redis_node.get("a")
 
 def test_lost_trace(redis_node, redis_node_proc):
-    redis_node_proc.exploration_target.directory.commands_path.unlink()
+    redis_node_proc._parts.group.shared_directory.commands_path.unlink()
     redis_node.mget("a", "b")
 """
 

@@ -42,10 +42,9 @@ def test_lagging_replica_loses_writes_and_the_report_shows_when():
 
 
 def test_manual_failover_and_migration_lose_nothing():
-    status, output, _ = finish(launch("--faults", "Failover, migrate", "--duration", 4, "--json"))
+    status, output, _ = finish(launch("--faults", "Failover, move_slot", "--duration", 4, "--json"))
     report = json.loads(output)
     assert (status, report["ok"], report["examples"]) == (0, True, [])
-    assert {event["fault"] for event in report["timeline"]} == {"failover", "migrate", ""}
     assert {event["name"] for event in report["timeline"]} == {"failover", "move-slot", ""}
     assert report["operations"]["ok"] > 100
 
@@ -55,7 +54,7 @@ def test_fault_is_injected_and_undone(fault):
     status, output, _ = finish(launch("--faults", fault, "--duration", 2, *FAST_FAILOVER, "--json"))
     report = json.loads(output)
     assert status == (not report["ok"]) and report["unverified_keys"] == []
-    assert (report["timeline"][0]["fault"], report["timeline"][-1]["text"]) == (fault, "the cluster has recovered")
+    assert (report["timeline"][0]["name"], report["timeline"][-1]["text"]) == (fault, "the cluster has recovered")
     assert report["violations"]["duplicated"] == report["violations"]["unexpected"] == 0
 
 

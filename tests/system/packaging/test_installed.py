@@ -71,10 +71,9 @@ def test_installed_package_runs(kind: str, tmp_path: Path) -> None:
 TYPED_PROGRAM = """
 from hashslot import Cluster, simulate
 from hashslot import Clustre
-from hashslot.cluster import Cluster as Released
 
 reveal_type(Cluster().nodes)
-reveal_type(Released().ports)
+reveal_type(Cluster().ports)
 reveal_type(simulate.run("failover"))
 """
 

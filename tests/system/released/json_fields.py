@@ -1,12 +1,19 @@
-"""List the fields of each command's JSON output, as paths such as `nodes[].keys`."""
+"""List the fields of each command's JSON output, as paths such as `nodes[].keys`.
+
+`python -m tests.system.released.json_fields` writes them to `json_fields.json`, for a release.
+"""
 
 import json
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
+from tests.support.processes.ports import find_free_port_range
+
 COMMAND = [sys.executable, "-m", "hashslot"]
+RELEASED_FIELDS = Path(__file__).with_suffix(".json")
 RDB_WITH_EVERY_TYPE = Path(__file__).with_name("of_0_1_0") / "dump.rdb"
 MONITOR_LOG = """\
 1700000000.000001 [0 127.0.0.1:50000] "SET" "user:1:name" "a"
@@ -58,3 +65,9 @@ def collect_fields(directory, port):
     finally:
         subprocess.run([*COMMAND, "down", "--port", str(port)], capture_output=True, timeout=60)
     return {name: sorted(set(list_paths(output))) for name, output in outputs.items()}
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as scratch:
+        fields = collect_fields(Path(scratch), find_free_port_range(4))
+    RELEASED_FIELDS.write_text(json.dumps(fields, indent=0) + "\n", encoding="utf-8")

@@ -19,9 +19,3 @@ COMMITS = {
 def get_directory(version: str) -> Path:
     """Return the directory with the files that `version` wrote."""
     return Path(__file__).with_name(f"of_{version.replace('.', '_')}")
-
-
-def list_versions_since(first: str) -> list[str]:
-    """Return the version `first` and all later ones."""
-    versions = list(COMMITS)
-    return versions[versions.index(first) :]

@@ -1,4 +1,4 @@
-"""The launcher's channel, through its asyncio wrapper and its released names."""
+"""The launcher's channel, directly and through its asyncio wrapper."""
 
 import asyncio
 import os
@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from hashslot.directed import NotStarted, Process
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.remote_control.launcher_process import LauncherProcess
 from hashslot.local.remote_control.local_cluster import LocalCluster
+from hashslot.local.remote_control.messages import LauncherCommand, NotStarted
 
 pytestmark = pytest.mark.real
 
@@ -36,13 +36,14 @@ def test_cancelled_command_does_not_leave_its_reply_for_the_next():
     asyncio.run(run())
 
 
-def test_released_client_returns_dicts_even_with_a_password_that_is_not_utf_8():
-    with closing(Process(nodes=1, options=["--requirepass", "\udcff"])) as launcher:
-        (node,) = launcher.nodes()
-        assert node.keys() == {"id", "host", "port", "pid", "zone"} and launcher.details["password"] == "\udcff"
+def test_launcher_takes_a_password_that_is_not_utf_8_and_survives_an_unknown_command():
+    with closing(LauncherProcess(LaunchOptions(nodes=1, options=["--requirepass", "\udcff"]))) as launcher:
+        started = launcher.start()
+        assert started.password == "\udcff"
         with pytest.raises(NotStarted, match="Unknown control command"):
-            launcher.order("explode")
-        assert launcher.order("kill") == [node | {"pid": 0}]
+            launcher.execute(LauncherCommand("explode", 0))
+        (killed,) = launcher.execute(LauncherCommand("kill", 0)).nodes
+        assert (killed.id, killed.port, killed.pid) == (started.nodes[0].id, started.nodes[0].port, 0)
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs a signal mask")

@@ -198,10 +198,10 @@ def test_random_keys_in_a_pipeline_over_several_nodes(cluster, explore):
             pipeline.set(f"job:{secrets.token_urlsafe()}:state", secrets.token_hex())
         pipeline.execute()
 
-    starts = cluster.starts
+    starts = cluster._parts.group.starts
     report = explore(cluster, fill, lambda c: c.dbsize(target_nodes="primaries") == 20, faults="lost-reply,slot-move")
     assert report == "6 runs with faults at 3 requests passed.\nLoops were sampled, which left out 17 of 20 requests."
-    assert cluster.starts == starts
+    assert cluster._parts.group.starts == starts
 
 
 def test_key_that_changes_only_in_later_runs_is_found_again(server, explore):

@@ -399,7 +399,7 @@ def test_variables_of_the_ini_file_stay_beside_a_flag_and_conflicts_are_reported
     result.assert_outcomes(passed=1, warnings=1)
     result.stdout.fnmatch_lines(["*has overwritten BROKER, so*"])
     port = free_port()
-    result = run.runpytest_inprocess(*options, f"--redis-node-port={port}")
+    result = run.runpytest_inprocess(*options, f"--hashslot-node-port={port}")
     result.stdout.fnmatch_lines([f"E *Pass --hashslot-node-port {port}."])
 
 

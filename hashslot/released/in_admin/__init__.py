@@ -1,1 +1,0 @@
-"""Former subpackages of `hashslot.admin`. This directory is on the path of that package."""

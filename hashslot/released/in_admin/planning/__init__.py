@@ -1,1 +1,0 @@
-"""The modules of `hashslot.placement` that copies of the what-if scenario import from `hashslot.admin.planning`."""

@@ -1,1 +1,0 @@
-"""Former subpackages of `hashslot.cluster`. This directory is on the path of that package."""

@@ -1,1 +1,0 @@
-"""Former modules of `hashslot.simulation` that pickled reports name. This directory is on the path of that package."""
