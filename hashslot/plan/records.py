@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from hashslot.node.persistence.records import FunctionRecord
+from hashslot.node.text import terminal
 from hashslot.plan.options import PlanError as PlanError
 
 SCRIPT_CLIENT = b"lua"
@@ -71,6 +72,4 @@ SourceRecord = LoggedRequest | KeyCount | StoredKey | SlotStatistics | FunctionR
 
 def format_key(key: bytes, max_bytes: int = _MAX_SHOWN_BYTES) -> str:
     """Return the first `max_bytes` of `key` as printable text, in which other bytes and characters are escaped."""
-    text = key[:max_bytes].decode("utf-8", "backslashreplace")
-    shown = "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
-    return f"{shown}..." if len(key) > max_bytes else shown or EMPTY_KEY
+    return terminal.format_key(key, max_bytes) or EMPTY_KEY
