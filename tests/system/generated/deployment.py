@@ -42,6 +42,8 @@ class Deployment:
         self._without_copy: set[Host] = set()
         self.old_copies: dict[Host, dict[Path, bytes]] = {}
         """The snapshots of directories that the cluster can tell from the current ones."""
+        self._restored: list[Host] = []
+        platform.log_listeners.append(self._on_log)
         self._partitions = ExitStack()
         self._founders = [world.create_host() for _ in range(world.features.shards * (1 + world.features.replicas))]
         addresses = platform.network.names
@@ -54,6 +56,7 @@ class Deployment:
         self.promises = promises
         self.damaged.clear()
         self.old_copies.clear()
+        self._restored.clear()
         self._platform.load_delays_s.clear()
 
     def list_stopped(self) -> list[Host]:
@@ -203,7 +206,17 @@ class Deployment:
             with self._platform.edit_files(host):
                 shutil.rmtree(host.directory)
                 write_files(host.directory, self.old_copies.pop(host))
+        self._restored += hosts
         return bool(hosts)
+
+    def _on_log(self, name: str, line: str) -> None:
+        """Allow a restored primary to lose the values that only stopped hosts have, once it has ended its wait for them.
+
+        It cannot tell its files from those of an ordinary restart, after which it must serve without a failed replica.
+        """
+        if "Serving this node's data without" in line and any(host.name == name for host in self._restored):
+            stopped = set().union(*map(self._read_values, self.list_stopped()))
+            self.promises.on_last_copy_destroyed(stopped.difference(*map(self._read_values, self._world.list_members())))
 
     def damage_and_repair_aof(self, host: Host, random: Random) -> bool:
         """Kill the node of `host`, damage a request in its AOF, and run `aof check --fix`. Return False if it has none."""
