@@ -193,18 +193,18 @@ def truncate_with_backup(path: Path, size: int) -> Path:
     return backup
 
 
-def acquire_lock(path: Path, *, is_shared: bool = False) -> IO[str]:
+def acquire_lock(path: Path) -> IO[str]:
     """Lock the file at `path`, and return the open file. The lock lasts until that is closed or the process ends.
 
     The file is never deleted, because two processes could then lock different files of the same name. On a file system
-    without locks, this succeeds and excludes no one. A lock that `is_shared` excludes only those that are not.
+    without locks, this succeeds and excludes no one.
 
     Raises: LockHeldError if another process holds the lock.
     """
     file = open(path, "a+", encoding="utf-8")  # noqa: SIM115  # the lock lives as long as the file is open
     if fcntl is not None:
         try:
-            fcntl.flock(file, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             file.close()
             raise LockHeldError(str(path)) from error
