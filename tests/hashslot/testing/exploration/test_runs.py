@@ -293,7 +293,7 @@ def test_crash_behind_sentinel():
             with run, group.get_client().master_for("mymaster") as client, group.explore(allow=redis.ConnectionError):
                 client.incr("n")
             break  # The run without faults that follows would reset the group.
-        assert group.primary.port != before.port and group.describe_state(before) == "up"
+        assert group.primary.port != before.port and group._parts.group.describe_state(before) == "up"
 
 
 @pytest.fixture

@@ -399,7 +399,12 @@ def test_variables_of_the_ini_file_stay_beside_a_flag_and_conflicts_are_reported
     result.assert_outcomes(passed=1, warnings=1)
     result.stdout.fnmatch_lines(["*has overwritten BROKER, so*"])
     port = free_port()
-    result = run.runpytest_inprocess(*options, f"--hashslot-node-port={port}")
+    run.makepyfile(f"""
+        from hashslot import factories
+        redis_node_proc = factories.redis_node_proc(port={port})
+        def test_port(redis_node_proc): pass
+    """)
+    result = run.runpytest_inprocess(*options)
     result.stdout.fnmatch_lines([f"E *Pass --hashslot-node-port {port}."])
 
 
