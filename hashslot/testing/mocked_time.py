@@ -18,6 +18,7 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from hashslot.testing.client_timers import use_real_client_timers
+from hashslot.testing.private_interfaces import require_attributes
 
 _listeners: list[Callable[[], None]] = []
 _patches = ExitStack()
@@ -49,6 +50,7 @@ def read_mocked_time() -> MockedTime | None:
         return MockedTime(time_ms, Motion.TICKING if is_ticking else Motion.FROZEN)
     if travellers := _get_travellers():
         traveller = copy.copy(travellers[-1])
+        require_attributes(traveller, "_tick", "_requested", library="time-machine", feature="follow_time")
         motion = Motion.FROZEN if not traveller._tick else Motion.TICKING if traveller._requested else Motion.WAITING
         traveller._tick = motion is Motion.TICKING  # Otherwise this would be a first reading.
         return MockedTime(traveller.time_ns() // 1_000_000, motion)
@@ -83,6 +85,7 @@ def listen_to_mocked_time(listener: Callable[[], None]) -> Iterator[None]:
             listener()
 
     if not _listeners:
+        _check_libraries()
         _install_patches()
     _listeners.append(listen)
     try:
@@ -105,6 +108,15 @@ def _is_installed(package: str) -> bool:
         return bool(import_module(package))
     except ImportError:
         return False
+
+
+def _check_libraries() -> None:
+    """Check that the installed libraries have the internals that this module uses. Raises: RuntimeError if not."""
+    if freezegun := _import_optional("freezegun.api"):
+        require_attributes(freezegun, "_freeze_time", "freeze_factories", library="freezegun", feature="follow_time")
+    time_machine = _import_optional("time_machine")
+    if time_machine and not hasattr(time_machine, "coordinates_stack"):
+        require_attributes(time_machine, "traveller_stack", library="time-machine", feature="follow_time")
 
 
 def _install_patches() -> None:

@@ -21,7 +21,7 @@ from hashslot.node.rehearse.trace import Breakpoint
 from hashslot.testing.exploration.attribution.call_sites import CallLog, is_called_by_application
 from hashslot.testing.exploration.attribution.handlers import locate_handler, locate_missed_handler
 from hashslot.testing.exploration.clients.client_errors import ClientError, ClientErrorLog
-from hashslot.testing.exploration.clients.client_retries import force_retries, limit_retries
+from hashslot.testing.exploration.clients.client_retries import check_retry_policies, force_retries, limit_retries
 from hashslot.testing.exploration.clients.client_waits import (
     EarlyTimeout,
     skip_backoff,
@@ -125,6 +125,7 @@ class TracedBlock:
         """Start recording the requests of an `explore()` block, and set the breakpoint for its first planned fault.
 
         Raises: ValueError if the servers are already being traced, or a planned fault is impossible on them.
+            RuntimeError if the option `retry` does not work with an installed client library.
         """
         path = self._target.directory.trace_path
         calls = CallLog(self._failed_request.on_call)
@@ -134,6 +135,8 @@ class TracedBlock:
         for injection in self._injections:
             if reason := self.recording.impossible.get(injection.fault):
                 raise ValueError(f"Cannot inject {injection.fault.value}: {reason}.")
+        if self.recording.options.retry:
+            check_retry_policies()
         self._earlier_faults = self._count_faults()
         with ExitStack() as cleanup:
             cleanup.callback(path.unlink, missing_ok=True)

@@ -57,8 +57,10 @@ class NativeClients:
 
     def _embed_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         """If `loop` is a uvloop, let the native engine poll for that loop's events itself while clients are active."""
-        if type(loop).__module__ == "uvloop":
-            module = import_module("uvloop.loop")
+        if type(loop).__module__ != "uvloop":
+            return
+        module = import_module("uvloop.loop")
+        if hasattr(module, "libuv_get_loop_t_ptr"):  # uvloop does not document it. Without it, the loop waits for itself.
             self._poller.embed_loop(os.fsencode(module.__file__ or ""), module.libuv_get_loop_t_ptr(loop))
 
     def close(self) -> None:

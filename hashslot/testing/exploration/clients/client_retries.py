@@ -18,12 +18,22 @@ from typing import Any
 from hashslot.testing.client_timers import PatchedView
 from hashslot.testing.exploration.clients.client_patches import Method, list_classes, wrap_methods
 from hashslot.testing.exploration.clients.client_settings import get_cluster
+from hashslot.testing.private_interfaces import require_attributes
 
 _ERROR_HANDLERS = ("_disconnect_raise", "_disconnect_raise_connect", "_disconnect_raise_reset", "_disconnect_reset_raise")
 """In valkey-py, and in redis-py before 6.0, these end the retries unless the connection's `retry_on_error` has the error."""
 _PIPELINE_STATE = ("command_stack", "scripts", "explicit_transaction")
 """The attributes that a pipeline of redis-py 3 replaces after an error."""
 _CLUSTER_ATTEMPTS = "cluster_error_retry_attempts"
+
+
+def check_retry_policies() -> None:
+    """Check that `force_retries` can change the installed libraries' policies. Raises: RuntimeError if it cannot."""
+    for owner in list_classes("retry", "asyncio.retry"):
+        if owner.__name__ == "Retry":
+            library = owner.__module__.partition(".")[0]
+            policy = owner(import_module(f"{library}.backoff").NoBackoff(), 0)
+            require_attributes(policy, "_retries", "_supported_errors", library=library, feature="The option `retry`")
 
 
 @contextmanager
@@ -50,7 +60,7 @@ def limit_retries(is_futile: Callable[[], bool]) -> Iterator[None]:
 
     def limit(owner: type, policy: Any) -> Any:
         """Return `policy`, or a copy with fewer retries."""
-        if is_futile():
+        if is_futile() and hasattr(policy, "_retries"):  # Without the limit, the run only takes longer.
             policy = copy.copy(policy)
             policy._retries = min(policy._retries, 1)
         return policy

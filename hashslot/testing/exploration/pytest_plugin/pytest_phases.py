@@ -32,10 +32,24 @@ from hashslot.testing.exploration.pytest_plugin.pytest_options import format_rep
 from hashslot.testing.exploration.recording import RunError
 from hashslot.testing.exploration.runs import ExplorationError, Run, describe_error, inject_in_background
 from hashslot.testing.isolation import SessionServers
+from hashslot.testing.private_interfaces import require_attributes
 from hashslot.testing.unittest_cases import surround_test_method
 
 INTERRUPTS = (pytest.exit.Exception, KeyboardInterrupt, bdb.BdbQuit)
 _Phase = Literal["setup", "call", "teardown"]
+
+
+def check_pytest_internals(item: pytest.Item) -> None:
+    """Check that pytest has the internals that are needed to run `item` again. Raises: pytest.UsageError if not."""
+    require = partial(require_attributes, library="pytest", feature="Fault exploration")
+    try:
+        require(item.session, "_setupstate")
+        require(item.session._setupstate, "teardown_exact")
+        require(item, "_report_sections", "_repr_failure_py")
+        if isinstance(item, pytest.Function):
+            require(item, "_initrequest")
+    except RuntimeError as error:
+        raise pytest.UsageError(str(error)) from None
 
 
 def tear_down_fixtures(session: pytest.Session, next_item: pytest.Item | None) -> str:
@@ -63,6 +77,7 @@ class RepeatedTest:
 
         `timeout` has the settings of pytest-timeout, or is None.
         """
+        check_pytest_internals(item)
         self.item, self._options, self._timeout = item, read_options(item.config, item), timeout
         self.run = self.first_run = Run(plan)
         self.pid = os.getpid()

@@ -24,7 +24,7 @@ from hashslot.testing.exploration.findings.acceptance import AcceptedFile, parse
 from hashslot.testing.exploration.findings.identities import FindingId, SourceIndex
 from hashslot.testing.exploration.pytest_plugin.pytest_budget import BudgetedSuite, BudgetResult
 from hashslot.testing.exploration.pytest_plugin.pytest_options import read_options, read_suite_options
-from hashslot.testing.exploration.pytest_plugin.pytest_phases import INTERRUPTS, tear_down_fixtures
+from hashslot.testing.exploration.pytest_plugin.pytest_phases import INTERRUPTS, check_pytest_internals, tear_down_fixtures
 from hashslot.testing.exploration.pytest_plugin.pytest_progress import UpdateProgress
 from hashslot.testing.exploration.pytest_plugin.pytest_shortfall import RunTally, describe_shortfall
 from hashslot.testing.exploration.pytest_plugin.pytest_summary import ExplorationOutcome
@@ -99,6 +99,11 @@ class ExploredSuite:
     def pytest_testnodedown(self, node: Any) -> None:
         """Collect the exploration errors that the finished pytest-xdist worker `node` has reported."""
         self._errors += getattr(node, "workeroutput", {}).pop(__name__, [])
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        """Refuse to explore the suite, before any test has run, if this version of pytest cannot rerun tests."""
+        if session.items and self._config.getoption("hashslot_explore"):
+            check_pytest_internals(session.items[0])
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Store the results of a test's runs with injected faults, if `report` has any, for the session's summary."""

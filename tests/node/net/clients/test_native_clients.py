@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,11 +14,13 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+import redis
 
 from hashslot.node.net.clients.connection import Connection
 from hashslot.node.net.transport.sockets import bind_socket, format_address, set_client_options
 from tests.support.engines.connections import ServedNode, core
 from tests.support.processes.polling import until
+from tests.support.processes.ports import find_free_port_range
 from tests.support.processes.servers import start
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="the engine owns sockets only on Linux")]
@@ -97,6 +100,25 @@ def test_event_loop_keeps_working_while_the_engine_waits_for_it(tmp_path: Path) 
         until(is_active, "the engine waits again")
         server.process.terminate()
         assert server.process.wait(10) == 0
+
+
+def test_node_serves_if_uvloop_does_not_offer_its_libuv_loop(tmp_path: Path) -> None:
+    pytest.importorskip("uvloop")
+    program = "import uvloop.loop; del uvloop.loop.libuv_get_loop_t_ptr; from hashslot.__main__ import main; main()"
+    port = find_free_port_range(1)
+    with subprocess.Popen([sys.executable, "-c", program, "node", "--port", str(port), "--dir", tmp_path]) as node:
+
+        def is_listening() -> bool:
+            assert node.poll() is None
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) == 0
+
+        try:
+            until(is_listening, "the node listens")
+            with redis.Redis("127.0.0.1", port) as client:
+                assert all(client.ping() for _ in range(100))
+        finally:
+            node.terminate()
 
 
 def test_event_loop_has_the_current_time_after_the_engine_has_waited_for_it() -> None:
