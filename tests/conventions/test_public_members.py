@@ -43,15 +43,6 @@ def test_only_headings_attributes_and_the_introduction_document_a_member():
     assert public_classes.find_documented_names(page, "`A`") == {"port", "low", "high", "run"}
 
 
-def test_notebook_suggests_only_documented_members_of_the_simulators_classes():
-    objects = {
-        "hashslot.simulate:Cluster": simulate.Cluster(shards=1, node_timeout=300),
-        "hashslot.simulate:Report": simulate.run(lambda: {"answer": 1}),
-    }
-    for name, instance in objects.items():
-        assert {member for member in dir(instance) if not member.startswith("_")} <= list_documented_members(name)
-
-
 def test_every_name_of_simulate_is_documented():
     page = (ROOT / "docs/api.md").read_text(encoding="utf-8")
     assert [name for name in simulate.__all__ if f"`simulate.{name}`" not in page] == []

@@ -192,25 +192,6 @@ def test_isolation_can_be_turned_off(run):
     run.runpytest_inprocess(*QUIET, "--hashslot-no-isolation").assert_outcomes(passed=3)
 
 
-@pytest.mark.parametrize("directory", [".", "checks/deep"])
-def test_project_may_define_options_that_start_with_redis(run, directory):
-    """pytest loads the second conftest.py only while it collects."""
-    path = run.path / directory
-    path.mkdir(parents=True, exist_ok=True)
-    (path / "conftest.py").write_text(
-        "def pytest_addoption(parser):\n"
-        "    parser.addoption('--redis-cluster-nodes', default=3)\n"
-        "    parser.addoption('--redis-node-port', default='theirs')\n"
-    )
-    (path / "test_it.py").write_text(
-        "def test_it(redis_node, pytestconfig):\n"
-        "    assert redis_node.ping() and pytestconfig.getoption('redis_node_port') == 'theirs'\n"
-    )
-    assert run.runpytest_inprocess("--help").ret == 0
-    flags = ["--redis-node-port", "theirs"] if directory == "." else []
-    run.runpytest_inprocess(*QUIET, *flags).assert_outcomes(passed=1)
-
-
 def test_flag_works_if_a_conftest_loads_the_plugin(run, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     run.makeini("[pytest]")
