@@ -94,7 +94,11 @@ class Gossip(GossipCore):
         if link.probed_member is not None:
             verification.on_probe_closed(self, link)
         member = link.member
-        if member is not None and not link.is_inbound and not member.ping_sent_ms:
+        if member is None or link.is_inbound:
+            return
+        if link.opened and member.copy is not None and member.copy.is_loading:
+            member.interrupted_loads += 1
+        if not member.ping_sent_ms:
             # Treat a lost or failed link as a ping sent at this moment. Otherwise an unreachable member would never
             # time out.
             member.ping_sent_ms = now_ms

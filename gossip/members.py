@@ -174,6 +174,8 @@ class Member(Struct, eq=False):
     """The last handover status in its verified pings, without the records. None if it has sent none."""
     loading_seen_ms: int = 0
     """When it last reported that it was loading its data."""
+    interrupted_loads: int = 0
+    """How often it has closed this node's link while it was loading, as a crash does."""
     copy: CopyStatus | None = None
     """The copy status in its last verified ping. None if it has not answered, or is a Redis or Valkey node."""
     lacks_numbers: bool = False

@@ -12,8 +12,8 @@ invariants let the best copy win:
 4. **There is one clock, the primary's.** It starts again whenever no election could succeed. A successor has one turn of
    `max_wait_ms`. `_should_wait_for_absent` says for how long a silent node is awaited, and `is_retrying_absent` ends that
    wait with a new connection attempt.
-5. **Unknown is not empty.** A node that is loading has no final copy yet, and is waited for. So is a replica that a majority
-   knows and this primary's nodes.conf lacks.
+5. **Unknown is not empty.** A node that is loading has no final copy yet, and is waited for, unless it keeps
+   restarting. So is a replica that a majority knows and this primary's nodes.conf lacks.
 
 `challenges.py` protects the replicas of primaries that make no such decision, and `succession.py` has the winner's wait.
 """
@@ -40,6 +40,7 @@ _MIN_WAIT_MS = 1000
 _RETRY_TICKS = 3
 """A last connection attempt takes one tick to begin, and two for the answer. Unlike time, ticks do not pass in a stall."""
 _RETRY_VALID_TICKS = 10
+_MAX_LOADS = 2
 
 
 def max_wait_ms(timeout_ms: int) -> int:
@@ -103,7 +104,13 @@ def _list_candidates(core: ClusterCore) -> list[Member]:
     nodes = [node for node in nodes if core.get_shard_name(node) == core.shard_name]
     if not core.recovery.lacks_data:
         nodes = [node for node in nodes if not node.flags & NOFAILOVER]
-    return [node for node in nodes if _may_be_in_sync(core, node)]
+    return [node for node in nodes if _may_be_in_sync(core, node) and not _fails_to_load(core, node)]
+
+
+def _fails_to_load(core: ClusterCore, node: Member) -> bool:
+    """Return whether `node` keeps restarting before it has loaded its files, so that a wait for it would never end."""
+    has_loaded = _is_present(node) and not is_loading(node)
+    return node.interrupted_loads >= _MAX_LOADS and not has_loaded and not core.recovery.lacks_data
 
 
 def _may_be_in_sync(core: ClusterCore, node: Member) -> bool:
@@ -226,6 +233,8 @@ def _advance_clock(core: ClusterCore, now_ms: int) -> None:
         recovery.since_ms = now_ms
         recovery.turn_since_ms = now_ms
         recovery.passed_over.clear()
+        for replica in core.myself.replicas:
+            replica.interrupted_loads = 0
     elif recovery.successor is not None and now_ms - recovery.turn_since_ms > max_wait_ms(timeout_ms):
         recovery.passed_over.add(recovery.successor)
 
@@ -318,7 +327,8 @@ def decide_to_serve(core: ClusterCore, now_ms: int) -> None:
     recovery = core.recovery
     if not recovery.is_pending:
         return
-    if names := ", ".join(node.display_name for node in list_awaited_nodes(core)):
+    failing = [node for node in core.myself.replicas if _fails_to_load(core, node)]
+    if names := ", ".join(node.display_name for node in list_awaited_nodes(core) + failing):
         core.outbox.log(Level.WARNING, f"Serving this node's data without {names}, which may have more")
     elif recovery.lacks_data:
         core.outbox.log(Level.WARNING, "No other node of this shard has more data; serving what this node has loaded")
@@ -334,12 +344,20 @@ def is_confirmed(core: ClusterCore) -> bool:
     """Return False if this is a primary that may lack data which another node has, or abstains.
 
     `core.is_confirmed` holds the result. A write, even the DEL of an expired key, could make its copy seem better. Without
-    its slots it would stop waiting, and with a new epoch it would outbid its successor. A primary that knows of no other
-    copy obeys an operator while it is undecided, because it may be the cluster's last node. It still lets no key expire.
+    its slots it would stop waiting, and with a new epoch it would outbid its successor.
     """
     if core.sync.stage is SyncStage.FENCED or _cannot_vouch(core) or (core.is_abstaining and core.myself.is_primary):
         return False
-    return not is_undecided(core) or not _list_candidates(core)
+    return not is_undecided(core) or _seems_to_have_only_copy(core)
+
+
+def _seems_to_have_only_copy(core: ClusterCore) -> bool:
+    """Return whether this undecided primary knows of no other copy, and the majority has answered or has failed.
+
+    It then obeys an operator, because it may be the cluster's last node. It still deletes no key by itself.
+    """
+    has_asked_majority = _has_answers_of_majority(core) or not core.reaches_majority()
+    return has_asked_majority and not _list_candidates(core) and not _has_unknown_replica(core)
 
 
 def _cannot_vouch(core: ClusterCore) -> bool:

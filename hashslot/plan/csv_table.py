@@ -24,7 +24,7 @@ DELIMITERS = "\t,;| "
 _NO_DELIMITER = "\uffff"  # It is not in Latin-1, so the whole line is one cell.
 _COLUMN_NAMES = {
     "key": ("keys?|keyname", "anonymizedkey|cachekey|object|objectid|objid"),
-    "count": ("counts?|requests|hits|calls|accesses|frequency|freq|weight|n", "opcount"),
+    "count": ("counts?|requests|requestcount|hits|calls|accesses|frequency|freq|weight|n", "opcount"),
     "size": ("size|bytes|memory|size(in)?bytes", "valuesize|valuebytes|objectsize|objsize"),
     "op": ("op|operation|command|cmd|method",),
     "time": ("(op|request|clock)?(time|timestamp|ts|datetime)([mun]?s)?",),
@@ -68,7 +68,7 @@ TWITTER_HEADER = TableHeader(
 
 
 def parse_header(line: bytes) -> TableHeader | None:
-    """Return the header in `line`, or None unless it names a column of keys, alone or with a count, size, op or time."""
+    """Return the header in `line`, or None unless it names a column of keys."""
     for delimiter in _NO_DELIMITER + DELIMITERS:
         names = next(csv.reader([line.decode("latin-1").lstrip("# ")], delimiter=delimiter, skipinitialspace=True), [])
         plain_names = [re.sub(r"[\s_()-]", "", name.lower()) for name in names]
@@ -80,7 +80,8 @@ def parse_header(line: bytes) -> TableHeader | None:
         if "count" in columns and "op" not in columns:  # The rows are totals, so this time is not that of a request.
             columns.pop("time", None)
         is_one_column = re.fullmatch(_COLUMN_NAMES["key"][0], " ".join(plain_names).strip())
-        if "key" in columns and (is_one_column or columns.keys() - {"key", "database"}):
+        has_other_columns = len(names) > 1 and (delimiter != " " or len(columns) > 1)  # "my key" is a key.
+        if "key" in columns and (is_one_column or has_other_columns):
             return TableHeader(delimiter, names, columns)
     return None
 
@@ -125,7 +126,8 @@ def _parse_rows(header: TableHeader, lines: Iterable[bytes], start: int) -> Iter
                     yield from records
             number = start + rows.line_num
     except csv.Error as error:
-        raise PlanError(f"line {number:,} is not valid CSV ({error}). Check its double quotes.") from None
+        reason = str(error).replace(f"'{_NO_DELIMITER}'", "the end of the line")
+        raise PlanError(f"line {number:,} is not valid CSV ({reason}). Check its double quotes.") from None
     except ValueError as error:
         excerpt = format_key(header.delimiter.join(row).encode("latin-1"))
         raise PlanError(f"line {number:,} does not fit a {header.description}", excerpt, str(error)) from None

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import chain, dropwhile, islice
 
 from hashslot.plan.csv_table import DELIMITERS, TWITTER_HEADER, parse_header, parse_table
@@ -23,6 +24,8 @@ _MAX_TITLE_LINES = 10
 _PASSWORD_WARNING = b"Warning: Using a password"
 _PREAMBLE = re.compile(rb'("?sep=[\t,;| ]"?|%b.*)?[\s,;]*' % _PASSWORD_WARNING, re.IGNORECASE)
 _QUOTED = re.compile(rb' *(?:\d+\) )?("[^"\\]*(?:\\.[^"\\]*)*")\s*')
+_ONLY_FROM_CLI = re.compile(rb' *\d+\) "|".*\\x[0-9a-f]{2}')
+"""The start of a quoted line that is no CSV, because it has a number or an escaped byte."""
 _TWITTER_ROW = re.compile(rb"\d+,.+,\d+,\d+,\d+,[a-z]+,\d+\s*")
 _BORDER = re.compile(rb"[ |+:]*---[-|+:\s]*")
 _CONTROL_BYTES = bytes(set(range(32)) - set(b"\t"))
@@ -46,7 +49,8 @@ def read_key_list(blocks: Iterable[bytes], notes: list[str]) -> tuple[str, Itera
         if (other := parse_header(line)) and (header is None or len(other.columns) > len(header.columns)):
             raise PlanError(f"line {number:,} looks like a table's header. Remove the lines above it.", remedy=_USE_HEADER)
     if header is not None:
-        return header.description, parse_table(header, rest, start + 1, notes)
+        rows = map(_convert_to_csv, rest) if len(header.names) == 1 else rest
+        return header.description, parse_table(header, rows, start + 1, notes)
     if _TWITTER_ROW.fullmatch(first):
         return TWITTER_HEADER.description, parse_table(TWITTER_HEADER, chain([first], rest), start, notes)
     sample = [line.rstrip(b"\r\n") for _, line in head if line.strip()]
@@ -86,7 +90,7 @@ def _refuse_other_content(sample: Sequence[bytes], start: int) -> None:
         if 2 * sum(delimiter.encode() in line.rstrip(b" ") for line in sample) > len(sample):
             examples = "`key,count` or `count,key` or `time,key,size`".replace(",", delimiter)
             raise PlanError(
-                f"line {start:,} seems to start a table, but does not name a column key and one of count, size, op or time",
+                f"line {start:,} seems to start a table, but does not name a column key",
                 format_key(sample[0]),
                 f"Make its first line name each column, as in {examples}.\n{_USE_HEADER}",
             )
@@ -113,3 +117,11 @@ def _unquote_key(line: bytes) -> bytes:
         return split_quoted(match[1])[1][0]
     except ValueError:
         raise ValueError("It has an invalid escape. If the file is CSV, add a first line that says: key") from None
+
+
+def _convert_to_csv(line: bytes) -> bytes:
+    """Return `line` as a CSV cell if redis-cli has quoted it, and otherwise unchanged."""
+    if _ONLY_FROM_CLI.match(line):
+        with suppress(ValueError):
+            return b'"%b"\n' % _unquote_key(line).replace(b'"', b'""')
+    return line

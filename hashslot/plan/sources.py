@@ -173,7 +173,7 @@ def _check_encoding(block: bytes) -> bytes:
     try:
         refuse_wide_text(block)
     except OSError as error:
-        raise PlanError(f"{error.strerror}.") from None
+        raise PlanError(f"{error.strerror}. List binary keys with `hashslot cli --no-raw --scan`.") from None
     return block
 
 

@@ -95,7 +95,9 @@ def _read_toml(path: Path) -> dict[str, Any]:
         number = re.search(r"at line (\d+)", str(error))
         line = text.split("\n")[int(number[1]) - 1 if number else -1]
         advice = 'Put durations and names in quotes, as in at = "2s", and a path with backslashes in single quotes.'
-        if symbol := re.search(r"[^\w\t -~]", line):
+        if "overwrite" in str(error):
+            advice = "Give each name only once."
+        elif symbol := re.search(r"[^\w\t -~]", line):
             name = unicodedata.name(symbol[0], "control character").lower()
             advice = f"The line has a {name} (U+{ord(symbol[0]):04X}). Type plain spaces and straight quotes."
         raise ScenarioError(f"{path}: {error}. {advice}") from None

@@ -100,6 +100,7 @@ from hashslot.node.stats.slot_stats import SlotStats
 
 _MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
 _OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
+_UNDECIDED = int(SlowPathFlags.UNDECIDED)
 
 COMMANDS = CommandTable(GROUPS)
 """The table of all commands. Its counters are process-wide, which works because a process runs one node."""
@@ -484,7 +485,8 @@ class Node:
         may_lack_data = restarts.may_lack_data(cluster) and (cluster.myself.owns_slots or cluster.is_inquiring)
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
-        self.expiry.is_undecided = restarts.is_undecided(cluster)
+        if restarts.is_undecided(cluster) != bool(self.flags.mask & _UNDECIDED):
+            self.flags.set(SlowPathFlags.UNDECIDED, restarts.is_undecided(cluster))
         self.migrations.pauses.pause_pending_slots()
         if cluster.is_confirmed == bool(self.flags.mask & _OFFSET_FROZEN):
             self._set_offset_frozen(not cluster.is_confirmed)

@@ -25,7 +25,7 @@ from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.protocol.registry import Args
 from hashslot.node.search.state import SearchState
-from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.client import DELETIONS_BARRED, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
@@ -35,7 +35,6 @@ _NO_HEAP_LIMIT = 1 << 61
 """More than any heap, but less than the native engine counts once an allocation has failed (`HEAP_EXHAUSTED`)."""
 _OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
 _REPLICA = int(SlowPathFlags.REPLICA)
-_EVICTION_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING | SlowPathFlags.OFFSET_FROZEN)
 _DATA = attrgetter("data")
 _USED_MIN = 4096
 """Even an empty node exceeds `maxmemory 1`, which tests use to provoke OOM errors."""
@@ -478,7 +477,7 @@ class MemoryLimiter:
         replicas, or a migration is handing over slots that have keys.
         """
         core = self._core
-        return not core.flags.mask & _EVICTION_BARRED and not core.databases[0].has_keys_in(self._paused_slots)
+        return not core.flags.mask & DELETIONS_BARRED and not core.databases[0].has_keys_in(self._paused_slots)
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
         """Evict the one key that `policy` ranks first among all databases. Return False if none was found."""

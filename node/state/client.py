@@ -59,6 +59,7 @@ class SlowPathFlags(IntFlag):
     OFFSET_FROZEN = 134217728
     SELECT_REFUSED = 268435456
     TARGETED = 536870912
+    UNDECIDED = 1073741824
 
     __rand__ = int.__rand__  # type: ignore[assignment]  # `mask & flag` would otherwise take three calls in Python.
 
@@ -67,6 +68,11 @@ NATIVE_SAFE_FLAGS = int(
     SlowPathFlags.READONLY | SlowPathFlags.ASKING | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED
 )
 """The states of a client that the native engine handles by itself."""
+
+DELETIONS_BARRED = int(
+    SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY | SlowPathFlags.OFFSET_FROZEN | SlowPathFlags.UNDECIDED
+)
+"""The states in which a node lets no key expire, and evicts none."""
 
 _REPLY_OFF = int(SlowPathFlags.REPLY_OFF)
 

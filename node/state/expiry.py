@@ -9,7 +9,7 @@ from hashslot.node.native.shared_fields import ExpiryFields
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import DebugSwitches
 from hashslot.node.state.adjustable_clock import AdjustableClock
-from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.client import DELETIONS_BARRED, SlowPathFlags
 from hashslot.node.state.context import Context
 from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.text.numbers import LLONG_MAX
@@ -18,7 +18,6 @@ from hashslot.node.types.hash import Hash
 MAX_FIELD_EXPIRIES_PER_ITERATION = 10_000
 """The maximum number of hash fields expired per event-loop iteration, which takes about ten milliseconds."""
 
-_WRITES_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY | SlowPathFlags.OFFSET_FROZEN)
 _AOF_FAILED = int(SlowPathFlags.AOF_FAILED)
 
 
@@ -43,8 +42,6 @@ class ActiveExpiry(ExpiryFields):
         self._clock, self._databases, self._paused_slots = clock, databases, paused_slots
         self.next_field_expiry_ms = LLONG_MAX
         """The earliest Unix time in ms at which a hash field may expire. Fields are not checked before then."""
-        self.is_undecided = False
-        """This primary has restarted, and has yet to compare its copy. Deletions would make that seem the longer one."""
         self._delete_natively: Callable[[Database, list[bytes]], list[bytes]] | None = None
 
     def attach_native(self, delete: Callable[[Database, list[bytes]], list[bytes]]) -> None:
@@ -66,7 +63,7 @@ class ActiveExpiry(ExpiryFields):
             return False
         paused = self._paused_slots
         is_slot_paused = paused and (self._databases[0].has_keys_in(paused) if slot is None else slot in paused)
-        return not (self.is_external or self.is_undecided or self._flags.mask & _WRITES_BARRED or is_slot_paused)
+        return not (self.is_external or self._flags.mask & DELETIONS_BARRED or is_slot_paused)
 
     @property
     def is_external(self) -> bool:

@@ -101,7 +101,7 @@ def test_hidden_keys_are_in_no_report(tmp_path: Path) -> None:
     [
         b'1.0 [0 127.0.0.1:5] "GET" "a"\n"GET" "zz"\n',
         b"key,count\na,1\nzz,x\n",
-        b"key,zz\n",
+        b"name,zz\n",
         b"zz is no key\n",
         b"zz,1.234\n",
     ],
@@ -187,4 +187,5 @@ def test_keys_stay_text_and_no_value_or_password_is_shown(tmp_path: Path) -> Non
 
 def test_importing_the_command_loads_no_reader() -> None:
     code = "import sys, hashslot.plan.cli; print([name for name in sys.modules if name.startswith('hashslot.node')])"
-    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "[]\n"
+    escaping = ["hashslot.node", "hashslot.node.text", "hashslot.node.text.terminal"]
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == f"{escaping}\n"

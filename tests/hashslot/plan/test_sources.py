@@ -117,6 +117,9 @@ def test_header_declares_sizes_or_keys_that_look_like_counts(read: Read) -> None
     assert read("database,key,size_in_bytes\n0,a,70\n") == [StoredKey(0, b"a", 70)]
     assert read("db,key,count\ndb3,a,2\n") == [KeyCount(b"a", 2), StoredKey(3, b"a", 0)]
     assert read("key\nredis_version:7\n") == [KeyCount(b"redis_version:7", 1)]
+    assert read('key\n1) "a"\n"caf\\xc3\\xa9"\n') == [KeyCount(b"a", 1), KeyCount("café".encode(), 1)]
+    assert read("id,key,ttl\n1,a,60\n") == [KeyCount(b"a", 1)]
+    assert read("Key Name,Request Count\na,7\n") == [KeyCount(b"a", 7)]
     assert read("key\nroom 1\nroom 2\n") == [KeyCount(b"room 1", 1), KeyCount(b"room 2", 1)]
     assert read("key,n\na,5\ntotal,2\n") == [KeyCount(b"a", 5), KeyCount(b"total", 2)]
     assert read("key\nGET /a\ntotal\nGET /b\n") == [KeyCount(b"GET /a", 1), KeyCount(b"total", 1), KeyCount(b"GET /b", 1)]
@@ -217,7 +220,7 @@ def test_size_counts_once_in_all_traces_even_if_the_table_forgets_keys(tmp_path:
         ("a\t1\nb\t2\n", "key\tcount"),
         ('"a","1"\n"b","2"\n', "key,count"),
         ("user:1,\nuser:2,\n", "key,count"),
-        ("key,type\na,hash\n", "key,count"),
+        ("name,type\na,hash\n", "key,count"),
         ("      2 a\n      1 b\n", "count key"),
     ],
 )

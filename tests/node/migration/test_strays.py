@@ -6,7 +6,6 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.slots import key_slot
@@ -211,12 +210,11 @@ def test_old_keys_leave_a_replica_before_it_gets_the_importing_mark(sync: str, m
     assert world.pipeline(D, "MGET {b}1 {b}2") == [[None, None]]
 
 
-def test_successor_of_a_version_without_claims_keeps_a_slot_whose_move_it_has_missed(monkeypatch) -> None:
+def test_successor_of_a_server_without_claims_keeps_a_slot_whose_move_it_has_missed(monkeypatch) -> None:
     world = start_shards()
     silence_bus(world, D)
     monkeypatch.setattr(StreamClaims, "_propagate", lambda *_: None)
-    former = world.nodes[D].node.cluster.members[ME]
-    former.verified_header = replace(former.verified_header, timeout_ms=0)
+    world.nodes[D].node.cluster.members[ME].lacks_numbers = True
     hand_over_unopened(world, FOREIGN_SLOT, C, ME)
     until_owner(world, ME, FOREIGN_SLOT, ME)
     assert world.pipeline(ME, "SET a 1", "WAIT 1 0") == [b"OK", 1]

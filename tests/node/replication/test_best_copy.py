@@ -105,8 +105,16 @@ def test_restored_primary_waits_for_a_replica_that_only_the_other_nodes_know(mod
     write(shards, ME, "new")
     shards.kill(*shards.nodes)
     shards.nodes[ME].settings["dir"] = old_directory
-    shards.advance(60_000)  # Deleting the expired keys would make the restored copy seem the longer one.
-    shards.start_again(ME, B, C, E)
+    shards.advance(60_000)  # Expiry, eviction or a write would make the restored copy seem the longer one.
+    shards.start_again(ME)
+    shards.advance(1000)
+    (refusal,) = shards.pipeline(ME, "FUNCTION FLUSH")
+    assert "CLUSTERDOWN" in str(refusal)
+    shards.advance(10_000)  # The other primaries are flagged, so that this one may be the last.
+    shards.pipeline(ME, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1")
+    shards.advance(1000)
+    shards.pipeline(ME, "CONFIG SET maxmemory 0")
+    shards.start_again(B, C, E)
     shards.advance(3000)
     shards.start_again(D)
     assert_shard_keeps(shards, [ME, D], "old", "new")

@@ -210,13 +210,18 @@ class Deployment:
         return bool(hosts)
 
     def _on_log(self, name: str, line: str) -> None:
-        """Allow a restored primary to lose the values that only stopped hosts have, once it has ended its wait for them.
+        """Allow a restored primary to lose the values that only the stopped hosts have for which it has ended its wait.
 
         It cannot tell its files from those of an ordinary restart, after which it must serve without a failed replica.
         """
-        if "Serving this node's data without" in line and any(host.name == name for host in self._restored):
-            stopped = set().union(*map(self._read_values, self.list_stopped()))
-            self.promises.on_last_copy_destroyed(stopped.difference(*map(self._read_values, self._world.list_members())))
+        restored = next((host for host in self._restored if host.name == name), None)
+        if restored is not None and "Serving this node's data without" in line:
+            self._restored.remove(restored)
+            absent = [host for host in self.list_stopped() if host.node_id in line]
+            values = set().union(*map(self._read_values, absent))
+            self.promises.on_last_copy_destroyed(values.difference(*map(self._read_values, self._world.list_members())))
+        elif restored is not None and "Cluster state changed: ok" in line:
+            self._restored.remove(restored)
 
     def damage_and_repair_aof(self, host: Host, random: Random) -> bool:
         """Kill the node of `host`, damage a request in its AOF, and run `aof check --fix`. Return False if it has none."""

@@ -189,6 +189,24 @@ def test_replica_that_crashes_after_a_long_load_is_still_awaited():
     shard.assert_keeps([1, 2, 3], primary, replica)
 
 
+@pytest.mark.parametrize("kept_writes", [2, 3])
+def test_primary_serves_without_a_replica_that_keeps_crashing_while_it_loads(kept_writes):
+    shard = Restarts()
+    primary, (replica,) = shard.primary, shard.replicas
+    primary.kill()
+    replica.kill()
+    del primary.writes[kept_writes:]
+    replica.load_ms = LIMIT_MS
+    shard.world.revive_nodes([primary])
+    for _ in range(3):
+        assert not primary.cluster.served_slots[0]
+        replica.kill()
+        shard.world.revive_nodes([replica])
+        shard.world.run(T)
+    assert primary.cluster.served_slots[0]
+    assert sum(f"without {replica.id}" in line for line in primary.logs) == 1
+
+
 def test_history_number_grows_although_the_clock_is_set_back():
     shard = Restarts()
     primary = shard.primary

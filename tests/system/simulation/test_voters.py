@@ -432,17 +432,19 @@ def test_survivors_recover_after_they_have_shared_the_slots_of_lost_shards(comma
 
 
 def test_owners_vote_while_a_node_knows_no_list(shard: Shard) -> None:
-    build_status, old = voter_list.build_status, shard.replica.cluster
+    def restart_replica(*, behaves_like_redis):
+        shard.replica.kill()
+        shard.replica.behaves_like_redis = behaves_like_redis
+        shard.world.revive_nodes([shard.replica])
 
-    def build_unless_old(core, **options):
-        return None if core is old else build_status(core, **options)
-
-    with patch.object(voter_list, "build_status", build_unless_old):
-        shard.world.run(2 * TIMEOUT_MS)
-        number = shard.primary.cluster.voters.current.number
-        shard.world.run(2 * TIMEOUT_MS)
-        assert not any(map(get_listed, shard.world.hosts)) and shard.write(shard.primary)
-        assert shard.primary.cluster.voters.current.number == number
+    others = [host for host in shard.world.hosts if host is not shard.replica]
+    restart_replica(behaves_like_redis=True)
+    shard.world.run(2 * TIMEOUT_MS)
+    number = shard.primary.cluster.voters.current.number
+    shard.world.run(2 * TIMEOUT_MS)
+    assert not any(map(get_listed, others)) and shard.write(shard.primary)
+    assert shard.primary.cluster.voters.current.number == number
+    restart_replica(behaves_like_redis=False)
     shard.world.run_until(shard.world.has_listed_the_owners, 2 * TIMEOUT_MS)
 
 
