@@ -19,6 +19,7 @@ from msgspec import Struct
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.gossip.copy_status import CopyStatus, abbreviate_id
+from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member
 
 _TIME_BITS = 48
@@ -84,5 +85,7 @@ def is_own_shard(core: ClusterCore, shard: str) -> bool:
     """Return whether a data file that was saved in `shard` is from this node's shard.
 
     A file names the shard after its primary if the replica synced before it had received the shard ID (`get_shard_name`).
+    That node may have been replaced since.
     """
-    return shard in (core.shard_name, core.shard_primary(core.myself).id)
+    namesake = core.members.get(NodeId(shard))
+    return shard == core.shard_name or (namesake is not None and core.get_shard_name(namesake) == core.shard_name)
