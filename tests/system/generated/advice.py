@@ -46,7 +46,7 @@ class AdviceFollower:
         report = self.check(entry)
         for _ in range(_MAX_STEPS):
             if not report["remedies"]:
-                return report
+                return self.follow_advice(random) if self._retire_if_unknown(entry, report) else report
             taken = next((remedy for remedy in report["remedies"] if self._take(remedy, report, entry, random)), None)
             if taken is None:
                 raise Finding("no advice that helps", describe_report(self.check(entry)))
@@ -67,6 +67,15 @@ class AdviceFollower:
         if not entry.is_running:
             deployment.start(entry)
         return entry if entry.is_member else self._choose_entry(random)  # A wiped node starts with a new ID.
+
+    def _retire_if_unknown(self, entry: Host, report: Json) -> bool:
+        """Give up `entry`, as its `report` advises, if the nodes that knew it have lost their files. Return whether so."""
+        unknown = [each["nodes"] for each in report["problems"] if each["text"].startswith("no other node knows")]
+        if [entry.node_id] not in unknown or not self._deployment.damaged:
+            return False
+        self._deployment.on_forgotten(entry)
+        self._deployment.retire(entry)
+        return True
 
     def _take(self, remedy: Json, report: Json, entry: Host, random: Random) -> bool:
         """Take one `remedy` of the `report`. Return False if that is impossible, or if waiting has changed nothing."""
