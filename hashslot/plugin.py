@@ -83,7 +83,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             dest = factories.get_option_name(fixture, name)
             action = "append" if name == "settings" else "store_true" if name in factories.SWITCHES else "store"
             group.addoption(_format_flag(dest), dest=dest, action=action, default=None, help=help_text)
-            kind: Any = "linelist" if name == "settings" else "string"
+            kind: Any = "linelist" if name == "settings" else None  # For an unset "string", pytest 7 returns [].
             parser.addini(dest, help_text, type=kind)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
     help_text = (
