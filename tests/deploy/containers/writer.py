@@ -19,7 +19,7 @@ def write_until_stopped(client, prefix):
         try:
             client.set(f"{prefix}:{written}", written)
         except Exception as error:
-            print(json.dumps({"error": repr(error)}), flush=True)
+            print(json.dumps({"error": f"{type(error).__name__}: {error}"}), flush=True)
         else:
             written += 1
             if written % 50 == 0:
