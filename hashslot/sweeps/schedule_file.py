@@ -154,8 +154,7 @@ def _parse_step(table: Any, number: int) -> ScheduledStep:
     options = {name: fields[name] for name in _OPTIONS if name in fields}
     if not isinstance(options.get("clients", False), bool):
         raise ScenarioError(f"{label}: clients must be true or false, without quotes.")
-    standard_action = "partition" if action == "cut" else action
-    return ScheduledStep(number, parse_duration_ms(fields.get("at", 0)), standard_action, fields[action], options)
+    return ScheduledStep(number, parse_duration_ms(fields.get("at", 0)), action, fields[action], options)
 
 
 def _check_value(action: str, value: Any, label: str) -> None:
