@@ -29,9 +29,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from fnmatch import fnmatch
 from importlib import metadata
+from itertools import accumulate
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, cast
 
 try:
     from hatchling.builders.hooks.plugin.interface import BuildHookInterface
@@ -61,7 +62,7 @@ for sys.argv[1:] in json.loads(sys.argv[1]):
 garbage collection."""
 DIRECTIVES = {
     ".pyx": "auto_pickle=False,binding=False,boundscheck=False,wraparound=False,cdivision=True,initializedcheck=False",
-    ".py": "auto_pickle=False,binding=False,annotation_typing=False",  # The annotation `bytes` would exclude subclasses.
+    ".py": "auto_pickle=False,binding=False",
 }
 """Cython's directives for each kind of source."""
 
@@ -73,10 +74,11 @@ WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
 TRANSLATED_FLAGS = ("-w", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))')
 """Options for Cython's output. The macro marks the functions that run once, on import."""
 OPTIMIZATION_LEVELS = (
-    ("-O2", ("native/service", "native/sockets")),  # Runs on every wake-up. This level moves error handling out of the way.
-    ("-O1", ("native/blocking", "native/dispatcher", "native/shared_fields", "native/transactions")),  # On the fast path.
+    # These run on every wake-up or request. This level moves error handling out of the way.
+    ("-O2", ("native/units_service", "native/units_sockets", "native/state_context", "native/kernels_*")),
+    ("-O1", ("native/units_dispatcher", "native/units_shared_fields", "native/units_store", "native/types_*")),
+    ("-O1", ("native/clients_blocking", "native/clients_transactions")),
     ("-Og", ("native/*",)),  # Cython's other output, which mostly calls Python or our C code.
-    ("-O2", ("commands/*_value", "commands/bitmaps", "commands/doubles", "commands/handler", "commands/strings")),
     ("-O1", ("commands/*", "lua/*")),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
     ("-O2", ("*",)),
 )
@@ -185,8 +187,9 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         level_options = {level: pool.submit(precompile, level) for level in dict(OPTIMIZATION_LEVELS)}
         own_files = sorted(SOURCES.glob("*/*.c"))
         futures = [pool.submit(compile_file, path, f"{path.parent.name}/{path.stem}", WARNINGS) for path in own_files]
-        for path in translations.result():
-            futures.append(pool.submit(compile_file, path, f"native/{path.stem}", TRANSLATED_FLAGS))
+        for source, path in zip(list_cython_modules(), translations.result(), strict=True):
+            flags = (*TRANSLATED_FLAGS, f"-DPyInit_{source.stem}=PyInit_{path.stem}")
+            futures.append(pool.submit(compile_file, path, f"native/{path.stem}", flags))
         results = [future.result() for future in futures]
     finally:
         pool.shutdown(cancel_futures=True)  # After an error or Ctrl-C, do not compile the remaining files.
@@ -292,6 +295,11 @@ def _name_module(path: Path) -> str:
     return ".".join(["hashslot", *path.relative_to(ROOT).with_suffix("").parts])
 
 
+def name_translation(source: Path) -> str:
+    """Return the name of the C file for `source`. Its stem also names the init function, which must be unique."""
+    return "core.c" if source == SOURCES / "core.pyx" else f"{source.parent.name}_{source.stem}.c"
+
+
 def list_compiled_modules() -> list[Path]:
     """Return the Python sources that are also compiled (see node/native/compiled_modules.py)."""
     return [path.with_suffix(".py") for path in _list_declarations() if SOURCES not in path.parents]
@@ -304,7 +312,8 @@ def _list_declarations() -> list[Path]:
 
 def list_cython_modules() -> list[Path]:
     """Return the sources that Cython translates, with the largest first."""
-    sources = [*SOURCES.rglob("*.pyx"), *list_compiled_modules()]
+    sources = [*SOURCES.rglob("*.pyx")]
+    sources += [kernel if (kernel := path.with_suffix(".pyx")).exists() else path for path in list_compiled_modules()]
     return sorted(sources, key=lambda each: -sum(path.stat().st_size for path in list_cython_inputs(each) if path.exists()))
 
 
@@ -321,6 +330,8 @@ def list_cython_inputs(source: Path) -> set[Path]:
             pending += [SOURCES / name for name in re.findall(r'(?m)^ *include "(.+?)"', text)]
             for dot, name in re.findall(r"(?m)^from (\.?)(?!cython |cpython )(\w+) cimport", text):
                 pending.append(SOURCES / ("units" if dot else "bridge") / f"{name}.pxd")
+            for name in re.findall(r"(?m)^(?:from (?=\S+ cimport)|cimport )hashslot\.([\w.]+)", text):
+                pending.append(ROOT / f"{name.replace('.', '/')}.pxd")
     return found
 
 
@@ -348,8 +359,8 @@ def cythonize(objects: Path) -> list[Path]:
     """
     sources = list_cython_modules()
     if (SOURCES / "core.c").exists():
-        return [SOURCES / f"{source.stem}.c" for source in sources]
-    results = {source: objects / f"{source.stem}.c" for source in sources}
+        return [SOURCES / name_translation(source) for source in sources]
+    results = {source: objects / name_translation(source) for source in sources}
     changed = [source for source in sources if needs_rebuild(results[source], [*list_cython_inputs(source), Path(__file__)])]
     if changed:
         objects.mkdir(parents=True, exist_ok=True)
@@ -367,15 +378,63 @@ def _translate(sources: Sequence[Path], directory: Path) -> None:
         package = directory / "hashslot" / path.parent.relative_to(ROOT)
         package.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, package)
-    common = ["-3", "-I", str(directory), "-I", "node/native", "-I", "node/native/bridge"]
-    command_lines = [
-        [
-            *(*common, "-X", DIRECTIVES[source.suffix], "--module-name", _name_module(source)),
-            *("-o", str(directory / f"{source.stem}.c"), str(source.relative_to(ROOT))),
-        ]
-        for source in sources
-    ]
-    _run([sys.executable, "-c", RUN_CYTHON, json.dumps(command_lines)])
+    common = ["-3", "-I", str(directory), "-I", str(SOURCES), "-I", str(SOURCES / "bridge")]
+    command_lines = []
+    for source in sources:
+        options = ["-X", DIRECTIVES[source.suffix], "--module-name", _name_module(source), "--no-docstrings"]
+        options += ["-o", str(directory / name_translation(source))]
+        (directory / "hashslot" / source.relative_to(ROOT)).parent.mkdir(parents=True, exist_ok=True)
+        (directory / "hashslot" / source.relative_to(ROOT)).write_bytes(_prepare_source(source))
+        command_lines.append([*common, *options, str(Path("hashslot", source.relative_to(ROOT)))])
+    _run([sys.executable, "-c", RUN_CYTHON, json.dumps(command_lines)], directory)
+
+
+def _prepare_source(source: Path) -> bytes:
+    """Return the text of `source` as Cython must see it: a Python module has only the annotations that give a C type.
+
+    node/native/compiled_modules.py states the rule. All lines keep their numbers.
+    """
+    text = source.read_bytes()
+    if source.suffix != ".py":
+        return text
+    declarations = source.with_suffix(".pxd").read_text(encoding="utf-8")
+    types = {"Args": "list", "Int64": "int64_t"}
+    for names in re.findall(r"(?m)(?:^cdef class | cimport )([\w, ]+)", declarations):
+        types |= {name: name for name in re.findall(r"\b[A-Z]\w+", names)}
+    line_starts = [0, *accumulate(map(len, text.splitlines(keepends=True)))]
+    edits = []
+    for annotation, replacement in _choose_annotations(ast.parse(text), declarations, types):
+        start = line_starts[annotation.lineno - 1] + annotation.col_offset
+        end = line_starts[cast(int, annotation.end_lineno) - 1] + cast(int, annotation.end_col_offset)
+        if not replacement:
+            start = text.rindex(b":", 0, start)
+        edits.append((start, end, replacement.encode() + b"\\\n" * text.count(b"\n", start, end)))
+    for start, end, new in sorted(edits, reverse=True):
+        text = text[:start] + new + text[end:]
+    return text
+
+
+def _choose_annotations(tree: ast.Module, declarations: str, types: dict[str, str]) -> Iterator[tuple[ast.expr, str]]:
+    """Yield each annotation of a module's functions, and the type to put in its place, or "" to remove it.
+
+    `declarations` is the text of the module's `.pxd` file, and `types` has the annotations that are types for Cython.
+    """
+    local_types = types | {"bytes": "bytes", "bytes | None": "bytes", "bool": "bint", "float": "float"}
+    local_types |= {f"{name} | None": name for name, replacement in types.items() if name == replacement}
+    blocks = dict(re.findall(r"(?m)^cdef class (\w+).*\n((?:(?: .*)?\n)*)", declarations))
+    blocks[""] = "\n".join(re.findall(r"(?m)^cp?def .*", declarations))
+    for statement in tree.body:
+        owner, members = (statement.name, statement.body) if isinstance(statement, ast.ClassDef) else ("", [statement])
+        for function in (member for member in members if isinstance(member, ast.FunctionDef)):
+            is_declared = re.search(rf"def .*\b{function.name}\(", blocks.get(owner, ""))
+            for node in ast.walk(function):
+                match node:
+                    case ast.arg(annotation=ast.expr() as annotation):
+                        yield annotation, "" if is_declared else types.get(ast.unparse(annotation), "")
+                    case ast.FunctionDef(returns=ast.expr() as annotation):
+                        yield annotation, "object"
+                    case ast.AnnAssign(ast.Name(), annotation):
+                        yield annotation, local_types.get(ast.unparse(annotation), "object")
 
 
 def reuse_translation(source: Path, objects: Path) -> None:
@@ -383,7 +442,7 @@ def reuse_translation(source: Path, objects: Path) -> None:
 
     The copy keeps its modification time, so `cythonize` still replaces it if `source` has changed.
     """
-    translation = OBJECTS / f"{source.stem}.c"
+    translation = OBJECTS / name_translation(source)
     if needs_rebuild(translation, [Path(__file__)]):
         return
     with translation.open(encoding="utf-8") as text, suppress(metadata.PackageNotFoundError):
@@ -403,16 +462,16 @@ def needs_rebuild(result: Path, sources: Iterable[Path]) -> bool:
 def is_outdated() -> bool:
     """Return whether the checkout has a compiled engine that is older than its sources."""
     sources = [path for path in SOURCES.rglob("*") if path.suffix in (".c", ".h", ".pyx", ".pxi", ".pxd")]
-    sources += [path.with_suffix(suffix) for path in list_compiled_modules() for suffix in (".py", ".pxd")]
+    sources += [path for source in list_cython_modules() for path in list_cython_inputs(source)]
     return (SOURCES / MODULE).exists() and needs_rebuild(SOURCES / MODULE, sources)
 
 
-def _run(command: Sequence[str]) -> None:
-    """Run a build command and copy its output to stderr.
+def _run(command: Sequence[str], directory: Path = ROOT) -> None:
+    """Run a build command in `directory` and copy its output to stderr.
 
     Raises: NativeBuildError with the first error line if the command fails.
     """
-    process = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    process = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
     print(process.stdout + process.stderr, end="", file=sys.stderr)
     if process.returncode:
         lines = (process.stdout + process.stderr).strip().splitlines() or [f"exit status {process.returncode}"]

@@ -46,19 +46,14 @@ from hashslot.node.state.context import STILL_BLOCKED, Context
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.timeout_clock import TimeoutClock
 from hashslot.node.text.numbers import LLONG_MAX
-from hashslot.node.types.list import List
 from hashslot.node.types.streams.groups import ConsumerGroup
 from hashslot.node.types.streams.stream import Stream
-from hashslot.node.types.zset import ZSet
 
 if TYPE_CHECKING:
     from hashslot.node.engine.executor import Executor
 
 UNBLOCKED_BY_DELETED_STREAM = "UNBLOCKED the stream key no longer exists"
 """Redis 7.0's error for a consumer whose stream disappeared because its database was flushed or swapped."""
-
-AWAITED_TYPES = (List, ZSet, Stream, None)
-"""The `kind` of a blocked request for each `WaitKind` of the native engine."""
 
 BlockingKey = tuple[int, bytes]
 """(database number, key)"""

@@ -3,6 +3,9 @@
 Each subpackage holds one command group of Redis's command reference. The modules at this level are shared helpers.
 """
 
+from hashslot.node.native import choice  # noqa: F401  # It decides whether the modules of this package are compiled.
+
+# isort: split
 from hashslot.node.commands.arrays import commands as array_commands
 from hashslot.node.commands.arrays import ranges as array_ranges
 from hashslot.node.commands.bitmaps import bitfields
@@ -60,7 +63,6 @@ from hashslot.node.commands.streams import info as stream_info
 from hashslot.node.commands.streams import reading as stream_reading
 from hashslot.node.commands.strings import commands as string_commands
 from hashslot.node.commands.strings import conditional, counters, increx, substrings
-from hashslot.node.commands.terminated_tokens import accept_terminated_tokens
 from hashslot.node.commands.time_series import commands as time_series_commands
 from hashslot.node.commands.time_series import queries as time_series_queries
 from hashslot.node.commands.transactions import commands as transaction_commands
@@ -145,7 +147,6 @@ GROUPS = [
     search_internal.group,
 ]
 add_repeat_checks(GROUPS)
-accept_terminated_tokens(GROUPS)
 add_reply_changes(GROUPS)
 
 TEST_ONLY_GROUPS = [rehearse.group, sentinel.group]

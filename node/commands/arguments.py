@@ -9,8 +9,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
+from hashslot.node.kernels.scalars import parse_double, parse_int, to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
-from hashslot.node.text.glob import Matcher, compile_glob
 from hashslot.node.text.numbers import (
     INT_MAX,
     INT_MIN,
@@ -19,15 +20,12 @@ from hashslot.node.text.numbers import (
     LONG_MAX,
     ULLONG_MAX,
     LongDouble,
-    parse_double,
     parse_float,
-    parse_int,
 )
 
-_MS_PER_UNIT = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
 SPACES = b" \t\n\v\f\r"
 
-EXPIRY_UNITS = frozenset(_MS_PER_UNIT)
+EXPIRY_UNITS = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 """The options that set an expiry: EX and PX take a TTL, EXAT and PXAT a Unix time, in seconds or milliseconds."""
 
 
@@ -36,8 +34,11 @@ def parse_integer(text: bytes, error: str = NOT_AN_INTEGER, low: int = LLONG_MIN
 
     Raises: CommandError with the text `error` if `text` is not one.
     """
-    number = parse_int(text)
-    if number is None or not low <= number <= high:
+    parsed = parse_int(text)
+    if parsed is None:
+        raise CommandError(error)
+    number: Int64 = parsed
+    if not low <= number <= high:
         raise CommandError(error)
     return number
 
@@ -66,7 +67,7 @@ def parse_non_negative_integer(text: bytes) -> int:
 
     Raises: CommandError if `text` is not one.
     """
-    return parse_integer(text, "ERR value is out of range, must be positive", low=0)
+    return parse_integer(text, "ERR value is out of range, must be positive", 0)
 
 
 def parse_long_double(text: bytes) -> LongDouble:
@@ -88,9 +89,9 @@ def parse_expiry_ms(unit: bytes, amount: bytes, now_ms: int, command: str) -> in
     Raises: CommandError if `amount` is not a positive integer, or the result does not fit 64 bits.
     """
     number = parse_integer(amount)
-    scale = _MS_PER_UNIT[unit]
+    scale = 1000 if unit in (b"EX", b"EXAT") else 1
     base_ms = now_ms if len(unit) == 2 else 0
-    if number <= 0 or number * scale > LLONG_MAX - base_ms:
+    if number <= 0 or number > (LLONG_MAX - base_ms) // scale:
         raise CommandError(f"ERR invalid expire time in '{command}' command")
     return number * scale + base_ms
 
@@ -101,7 +102,7 @@ def parse_timeout_ms(text: bytes, now_ms: int) -> int:
     Raises: CommandError if `text` is not a number, is negative, or overflows when added to `now_ms`.
     """
     seconds = parse_double(text)
-    if seconds is None or math.isnan(seconds):
+    if seconds is None:
         raise CommandError("ERR timeout is not a float or out of range")
     if seconds < 0:
         raise CommandError("ERR timeout is negative")
@@ -151,7 +152,7 @@ class OptionReader:
         if index >= len(self._args):
             raise StopIteration
         self._index = index + 1
-        return self._args[index].upper()
+        return to_upper(self._args[index])
 
     def next_value(self) -> bytes:
         """Consume and return the argument that follows the current option.
@@ -213,11 +214,3 @@ def parse_scan_count(text: bytes) -> int:
     if not 1 <= count <= LONG_MAX:
         raise CommandError(SYNTAX)
     return count
-
-
-def parse_scan_pattern(text: bytes) -> Matcher | None:
-    """Compile the glob `text` of a scan command's MATCH option into a function that tests a name.
-
-    Returns None for `*`, meaning that nothing is filtered out, not even an empty name.
-    """
-    return None if text == b"*" else compile_glob(text)

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from hashslot.node.commands.arguments import OptionReader, parse_scan_count, parse_scan_cursor, parse_scan_pattern
+from hashslot.node.commands.arguments import OptionReader, parse_scan_count, parse_scan_cursor
+from hashslot.node.kernels.scalars import filter_by_glob
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.state.context import Context, T
@@ -45,13 +46,13 @@ def scan_page(ctx: Context, args: Args, cursor: int, source: AnyFieldTable | lis
 
     Raises: CommandError for an invalid option.
     """
-    matches, count, names_only = None, _DEFAULT_COUNT, False
+    pattern, count, names_only = b"*", _DEFAULT_COUNT, False
     options = OptionReader(args, 3)
     for option in options:
         if option == b"COUNT":
             count = parse_scan_count(options.next_value())
         elif option == b"MATCH":
-            matches = parse_scan_pattern(options.next_value())
+            pattern = options.next_value()
         elif option in _NAMES_ONLY_OPTIONS:
             if args[0].upper() != _NAMES_ONLY_OPTIONS[option].encode():
                 raise CommandError(f"ERR {option.decode()} option can only be used in {_NAMES_ONLY_OPTIONS[option]}")
@@ -62,6 +63,6 @@ def scan_page(ctx: Context, args: Args, cursor: int, source: AnyFieldTable | lis
         cursor, names = 0, source
     else:
         cursor, names = ctx.database.scan_value(args[1], source, cursor, count)
-    if matches is not None:
-        names = [name for name in names if matches(name)]
+    if pattern != b"*":  # This one also includes the empty name.
+        names = filter_by_glob(names, pattern)
     return ScanPage(b"%d" % cursor, names, names_only)

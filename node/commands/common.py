@@ -52,9 +52,9 @@ def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -
     if expiry_ms is not None:
         ctx.set_expiry(key, expiry_ms)
     if type(value) is Hash and value.expiries is not None:
-        ctx.node.expiry.schedule_fields(ctx.database, key, value)
+        ctx.schedule_field_expiry(key, value)
 
 
 def get_expiry_delete_command(ctx: Context) -> bytes:
     """Return the command that propagates the deletion of an expired key: UNLINK or DEL, per `lazyfree-lazy-expire`."""
-    return b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL"
+    return b"UNLINK" if ctx.config.lazyfree_lazy_expire else b"DEL"

@@ -1,4 +1,4 @@
-"""The Python handlers that the native dispatcher may call itself (`native/net/direct_call.h`). No I/O.
+"""The Python handlers that the native dispatcher may call itself (`native/net/adapter.pxi`). No I/O.
 
 A direct call skips the connection and the executor, which cost many times as much as a short handler. The dispatcher has
 admitted the request by its own checks, and only synchronizes the state that the handler's kind can read or change.
@@ -15,7 +15,9 @@ class DirectCall(Enum):
     """The state that the dispatcher must synchronize around a handler."""
 
     NEVER = "never"
-    """It may block, close or take over a connection, or change the node's state, so the executor runs it."""
+    """It may close or take over a connection, or change the node's state, so the executor runs it."""
+    DATA = "data"
+    """It works on keys, and may block on them. It is also called for tracked clients and on replicas."""
     PLAIN = "plain"
     """It reads no statistics, and changes nothing that the native engine must reload. It may return a `Deferred`."""
     REPORTING = "reporting"
@@ -27,12 +29,12 @@ class DirectCall(Enum):
 
 
 _NOT_DATA_GROUPS = frozenset(("cluster", "connection", "pubsub", "scripting", "server", "transactions"))
-_EXCLUDING_FLAGS = int(Flag.ADMIN | Flag.ASKING | Flag.BLOCKING)
 _NAMES = {
     DirectCall.NEVER: """
         migrate ft.create ft.alter ft.dropindex ft.drop ft.aliasadd ft.aliasupdate ft.aliasdel ft.synupdate
         ft._createifnx ft._alterifnx ft._dropindexifx ft._dropifx ft._aliasaddifnx ft._aliasdelifx
     """,
+    DirectCall.DATA: "restore-asking",
     DirectCall.PLAIN: """
         acl|whoami client|getname client|id client|no-evict client|setinfo client|setname config|get dbsize lastsave
         latency|latest memory|usage module|list role script|exists script|load slowlog|get slowlog|len wait waitaof
@@ -47,11 +49,15 @@ _NAMES = {
 }
 LISTED_COMMANDS = {name: kind for kind, names in _NAMES.items() for name in names.split()}
 
+STORED_ARGUMENTS = {"getset": 2, "psetex": 3, "set": 2, "setex": 3, "setnx": 2}
+"""The position of the string that each of these commands stores. If it is very long, the handler gets the `bytearray` that
+it was received in, and so stores it without a copy."""
+
 
 def choose_direct_call(command: Command) -> DirectCall:
     """Return whether and how the native engine may call the Python handler of `command`, bypassing the executor.
 
     By default it may for ordinary data commands, and for no others. `LISTED_COMMANDS` has the exceptions.
     """
-    is_data = command.group not in _NOT_DATA_GROUPS and not int(command.flags) & _EXCLUDING_FLAGS and not command.subcommands
-    return LISTED_COMMANDS.get(command.name, DirectCall.PLAIN if is_data else DirectCall.NEVER)
+    is_data = command.group not in _NOT_DATA_GROUPS and Flag.ADMIN not in command.flags and not command.subcommands
+    return LISTED_COMMANDS.get(command.name, DirectCall.DATA if is_data else DirectCall.NEVER)

@@ -41,7 +41,7 @@ _MAJOR_AND_MINOR = re.compile(rb"(\d{1,4})\.(\d{1,4})")
 
 def get_client_version(ctx: Context) -> Version | None:
     """Return the version that is emulated for the running request, or None if there is none or its client is exempt."""
-    version = ctx.node.commands.version
+    version = ctx.version
     return None if version is None or ctx.client.is_internal else version
 
 
@@ -85,7 +85,7 @@ def _add_reply_conversion(handler: Handler, changes: list[NewReply]) -> Handler:
 
     @wraps(handler)
     def handle_and_convert(ctx: Context, args: Args) -> Reply:
-        if ctx.node.commands.version is None and b"go-redis" not in ctx.client.lib_name:
+        if ctx.version is None and b"go-redis" not in ctx.client.lib_name:
             return handler(ctx, args)
         reply, version = handler(ctx, args), _choose_reply_version(ctx)
         for change in changes:

@@ -19,6 +19,7 @@ from hashslot.node.base.logs import log
 from hashslot.node.engine.admission import SCRIPT_COMMANDS, Admission
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
 from hashslot.node.engine.failed_writes import repair_copies
+from hashslot.node.engine.handler_call import call_handler
 from hashslot.node.engine.metering import RequestMetering
 from hashslot.node.engine.refusal_log import log_if_refused
 from hashslot.node.engine.reply_budget import ReplyBudget
@@ -144,11 +145,9 @@ class Executor:
                 key = args[command.key_index]
                 slot = (key_slot(key) if _BRACE in key else crc_hqx(key, 0)) & mask
                 if served[slot]:
-                    database = context.database = client.database
-                    context.client, context.expires = client, database.expires
-                    context.slot, context.keys = slot, database.slots[slot]
+                    context.client, context.database, context.slot = client, client.database, slot
                     try:
-                        reply = command.handler(context, args)
+                        reply = call_handler(context, command, args)
                         if context.effects is not None or (context.dirty and (replication.is_feeding or ready)):
                             self.finish_write(args)
                         if reply.__class__ is Deferred:  # A long read continues in slices.
@@ -379,9 +378,7 @@ class Executor:
         Raises: CommandError if this node does not serve the slot, or the keys are in different slots.
         """
         context = self._context
-        context.client = client
-        database = context.database = client.database
-        context.expires = database.expires
+        context.client, context.database = client, client.database
         if self._clustered:
             key_index = command.key_index
             if key_index > 0:
@@ -395,10 +392,8 @@ class Executor:
                 if not self._served[slot] and (redirect := self._route(client, command, args, slot, slow_path_flags)):
                     raise CommandError(redirect)
                 context.slot = slot
-                context.keys = database.slots[slot]
         else:
             context.slot = 0
-            context.keys = database.slots[0]
 
     def report_refused_call(self, client: Client, args: Args) -> None:
         """Add a script's call `args` to the command trace, if any, although the imitated service has refused the call."""
@@ -506,7 +501,7 @@ class Executor:
             self._node.monitors.feed(client, args)  # A script comes before its commands; any other command after it ran.
         began_ns = ticks_ns()
         try:
-            reply = command.handler(context, args)
+            reply = call_handler(context, command, args)
         except CommandError:
             self.record_failure(command)
             self.record_call(client, command, args, ticks_ns() - began_ns)
@@ -637,7 +632,7 @@ class Executor:
         """
         context = self._context
         node = self._node
-        effects, context.effects = context.effects, None
+        effects = context.take_effects()
         self._flush_changes()
         if node.propagator.is_active:
             self._propagate(args, effects)
@@ -645,7 +640,7 @@ class Executor:
             node.blocking.serve_ready_keys()
 
     def propagate_direct_call(self, args: Args) -> int:
-        """Propagate the write command `args`, whose Python handler the native engine has called directly.
+        """Propagate the write command `args`, whose handler the native engine has called, but has left the fast path.
 
         Returns the number of bytes that this has added to the replication stream.
         """
@@ -678,7 +673,7 @@ class Executor:
         context = self._context
         if not context.dirty and context.effects is None:
             return
-        effects, context.effects = context.effects, None
+        effects = context.take_effects()
         dirty, context.dirty = context.dirty, 0
         self._count_changes(dirty)
         if dirty and effects:

@@ -19,8 +19,9 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.keyspace.dict_keyspace import DictKeyspace
 from hashslot.node.keyspace.field_expiry_schedule import FieldExpirySchedule
 from hashslot.node.keyspace.scan import DictScanner
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.native.choice import prefer_native
+from hashslot.node.native.shared_fields import DatabaseFields
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.types import EncodingSettings
 from hashslot.node.types.hash import Hash
@@ -78,8 +79,7 @@ class Walker(Protocol):
         """
 
 
-@shared_slots("DATABASE", "slots expires")
-class Database:
+class Database(DatabaseFields):
     """One numbered database.
 
     Attributes:
@@ -95,12 +95,10 @@ class Database:
         "_listings",
         "_ttl_estimate",
         "clustered",
-        "data",
         "expires",
         "hidden",
         "index",
         "slots",
-        "walkers",
     )  # fmt: skip
 
     def __init__(

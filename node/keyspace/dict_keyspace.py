@@ -16,6 +16,9 @@ from hashslot.node.keyspace.scan import DictScanner
 from hashslot.node.keyspace.size_ledger import KEY_OVERHEAD_BYTES, SizeLedger
 from hashslot.node.text.numbers import LLONG_MAX
 
+NO_EXPIRY = -1
+MISSING_KEY = KEEP_EXPIRY = -2
+
 _SLOT_BITS = 14
 _LINEAR_LOOKUP_MAX = 1024
 
@@ -76,6 +79,48 @@ class DictKeyspace:
             self.expiry_times.pop(key, None)
         else:
             self.expiry_times[key] = deadline_ms
+
+    def seek(self, slot: int, key: bytes, is_access: bool) -> int:
+        """Look up `key` in `slot`, and return its expiry time in Unix ms, `NO_EXPIRY` or `MISSING_KEY`.
+
+        One of the methods with "found" in their name may follow, before anything else uses the keyspace. All but
+        `replace_found` need a key that exists. The native keyspace records the time of a lookup that `is_access`.
+        """
+        return self.expiry_times.get(key, NO_EXPIRY) if key in self.by_slot[slot] else MISSING_KEY
+
+    def get_found(self, slot: int, key: bytes) -> Any:
+        """Return the value of `key`, for modification in place."""
+        return self.by_slot[slot][key]
+
+    read_found = get_found
+    """The same for a caller that only reads. The native keyspace returns a copy of a value that is packed in its entry."""
+
+    def get_found_class(self, slot: int, key: bytes) -> type:
+        """Return the class of the value of `key`."""
+        return type(self.by_slot[slot][key])
+
+    def remove_found(self, slot: int, key: bytes) -> Any:
+        """Delete `key`, and return what `get_object` would have returned for it."""
+        self.expiry_times.pop(key, None)
+        return self.by_slot[slot].pop(key)
+
+    def set_found_expiry(self, slot: int, key: bytes, expiry_ms: int) -> None:
+        """Set the expiry time of `key` in Unix ms, or remove it with `NO_EXPIRY`."""
+        if expiry_ms == NO_EXPIRY:
+            self.expiry_times.pop(key, None)
+        else:
+            self.expiry_times[key] = expiry_ms
+
+    def replace_found(self, slot: int, key: bytes, value: Any, expiry_ms: int) -> Any:
+        """Store `value` at `key`, with an expiry time in Unix ms, `NO_EXPIRY` or `KEEP_EXPIRY`.
+
+        Return what `get_object` would have returned before.
+        """
+        keys = self.by_slot[slot]
+        old, keys[key] = keys.get(key), value
+        if expiry_ms != KEEP_EXPIRY:
+            self.set_found_expiry(slot, key, expiry_ms)
+        return old
 
     def get_object(self, slot: int, key: bytes) -> Any:
         """Return the value of `key` in `slot`, or None. The native keyspace returns only values that are Python objects."""

@@ -1,7 +1,7 @@
 """The native engine: the keyspace and the fast path for common requests, in C and Cython. It is optional.
 
 - store/: hash tables, the allocator, eviction, and the packed forms of small collections
-- commands/: fast-path handlers; commands/handler.h states their contract
+- commands/: fast-path handlers; bridge/call.h states their contract
 - net/: sockets, request parsing and execution, and sending replies and the replication stream
 - rdb/: incremental snapshots and the RDB format
 - algorithms/: HyperLogLog, MurmurHash, vectors and the HNSW graph

@@ -20,12 +20,11 @@ _compiled: dict[str, str] = {}
 """The same for the whole engine, as it was built. Empty on the Python engine."""
 
 
-def shared_slots(prefix: str, slots: str, *, is_created_in_c: bool = False) -> Callable[[_Class], _Class]:
+def shared_slots(prefix: str, slots: str) -> Callable[[_Class], _Class]:
     """Return a class decorator that lets C code read and write the `__slots__` attributes named in `slots`.
 
     The names are separated by spaces. In C, the class is called `PREFIX_CLASS`, and the attribute `name` or `_name` is
-    called `PREFIX_NAME`. If `is_created_in_c`, C makes instances without calling `__init__`, so `slots` must list every
-    attribute.
+    called `PREFIX_NAME`.
 
     The decorator raises ImportError if `slots` disagrees with the class, or with what the native engine was built for.
     """
@@ -39,8 +38,6 @@ def shared_slots(prefix: str, slots: str, *, is_created_in_c: bool = False) -> C
             raise ImportError(
                 f"C uses the slot {cls.__name__}.{missing[0]}, which does not exist. Rename it in both places."
             )
-        if is_created_in_c and (unset := existing.difference(slots.split())):
-            raise ImportError(f"C creates instances of {cls.__name__}, so it must also set the slot {min(unset)}.")
         _declare(f"{prefix}_CLASS", " ".join([cls.__module__, cls.__name__, *slots.split()]))
         return cls
 

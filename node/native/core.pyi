@@ -20,6 +20,7 @@ BOUNDARY: str
 COMPILED_MODULES: list[str]
 """The Python modules whose compiled form is in this library (node/native/compiled_modules.py)."""
 
+def register_large_values(get_table: Callable[[Any], object], create_large_value: Callable[[type], object]) -> None: ...
 def register_packed_type(
     kind: int, cls: type, pack: Callable[[Any, Any], bytes | None], unpack: Callable[[bytes], Any]
 ) -> None:

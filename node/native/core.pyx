@@ -16,7 +16,7 @@ COMPILED_MODULES = COMPILED_MODULE_NAMES.decode().split()
 
 cdef list units = [
     f"{__package__}.units.{name}"
-    for name in "shared_fields store algorithms search bridge rdb service dispatcher sockets".split()
+    for name in "store shared_fields algorithms search bridge rdb service dispatcher sockets".split()
 ]
 use_compiled_modules(units, __file__)
 for unit in units:

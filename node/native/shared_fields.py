@@ -24,10 +24,20 @@ def _prefer_structure(declared: _Class) -> _Class:
 
 
 @_prefer_structure
+class DatabaseFields:
+    """The shared attributes of `Database`."""
+
+    __slots__ = ("data", "walkers")
+
+
+@_prefer_structure
 class ContextFields:
     """The shared attributes of `Context`."""
 
-    __slots__ = ("now_ms",)
+    __slots__ = (
+        "blocking", "client", "database", "dirty", "effects", "events", "hits", "is_dispatched", "is_on_fast_path",
+        "is_retry", "may_block", "misses", "now_ms", "slot",
+    )  # fmt: skip
 
 
 @_prefer_structure

@@ -165,9 +165,7 @@ KEY_DELETE = (KeySpec("RW delete"),)
 KEY_OVERWRITE = (KeySpec("OW update"),)
 
 
-@shared_slots(
-    "COMMAND", "handler calls nsec rejected failed native_calls declined_for_request declined_for_key declined_for_memory"
-)
+@shared_slots("COMMAND", "handler calls nsec rejected failed native_calls declined_for_request declined_for_memory")
 @dataclass(slots=True, eq=False)
 class Command:
     """One command or subcommand: its handler, metadata and call statistics. Created by `CommandGroup.command`.
@@ -227,9 +225,7 @@ class Command:
     native_calls: int = 0
     """The part of `calls` that the native engine has completed."""
     declined_for_request: int = 0
-    """How often the native handler has declined because the reply is an error, or it lacks an option or an encoding."""
-    declined_for_key: int = 0
-    """The same because Python must first delete an expired key, or save a key for a snapshot."""
+    """How often the request has left the fast path, because its reply is an error or its handler has used the node."""
     declined_for_memory: int = 0
     """The same because Python must evict, or an allocation has failed."""
     nsec: int = 0
@@ -560,7 +556,7 @@ class CommandTable:
         """Reset the call statistics of all commands."""
         for command in self.iter_with_subcommands():
             command.calls = command.native_calls = command.nsec = command.rejected = command.failed = 0
-            command.declined_for_request = command.declined_for_key = command.declined_for_memory = 0
+            command.declined_for_request = command.declined_for_memory = 0
             if command.histogram is not None:
                 command.histogram.clear()
 

@@ -18,6 +18,7 @@ from enum import IntEnum
 from functools import lru_cache
 
 from hashslot.node.keyspace.database import Database
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.persistence.encodings import LEGACY_PAYLOAD_PREFIXES, MODULE_CLASSES
 from hashslot.node.persistence.encodings.arrays import TAG_ARRAY
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_value
@@ -51,11 +52,11 @@ class FeatureLevel(IntEnum):
     """The producer state of streams. A replica may skip these commands harmlessly, except inside a transaction."""
     FIELD_EXPIRY = 2
     """Hash field expiry. These commands may be skipped in the same way."""
-    NEWER_COMMANDS = 3
+    NEWER_COMMANDS = shared_constant("LEVEL_NEWER_COMMANDS", 3)
     """Commands that Valkey 9 has and Redis 7.0 lacks."""
     MODULES = 4
     """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
-    HASHSLOT_ONLY = 5
+    HASHSLOT_ONLY = shared_constant("LEVEL_HASHSLOT_ONLY", 5)
     """Filters and sketches with legacy hash functions, and hashslot's internal commands."""
 
 
@@ -95,7 +96,7 @@ def required_level(args: Args) -> FeatureLevel:
 
     It depends on the command's name and, for RESTORE, on the type in the payload.
     """
-    level = _required_level_by_name(args[0])
+    level = get_required_level(args[0])
     if level is None:
         if len(args) < 4 or not args[3].startswith(_MODULE_PAYLOAD_PREFIXES):
             return FeatureLevel.BASIC
@@ -104,7 +105,7 @@ def required_level(args: Args) -> FeatureLevel:
 
 
 @lru_cache(maxsize=1024)  # Called for every write.
-def _required_level_by_name(name: bytes) -> FeatureLevel | None:
+def get_required_level(name: bytes) -> FeatureLevel | None:
     """Return the lowest `FeatureLevel` (set of supported commands) that a replica needs for the command `name`.
 
     Returns None for RESTORE, where it depends on the payload.

@@ -7,18 +7,21 @@ handler that changes data follows this order:
     ...                             # modify it
     ctx.modified("append", key)     # count the change and notify observers; the request is propagated as sent
     ctx.propagate(b"SET", ...)      # only if the change must be propagated as a different command
+
+The native engine binds it too, and lets the handler begin on the fast path (`native/net/adapter.pxi`). A handler leaves that
+path when it uses `ctx.node`, which is always correct but costs a few microseconds. `ctx.config` and `ctx.random` do not.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from hashslot.node.keyspace.database import Database, Keys, Value
+from hashslot.node.keyspace.dict_keyspace import KEEP_EXPIRY, MISSING_KEY, NO_EXPIRY
 from hashslot.node.keyspace.lazy_free import is_slow_to_free
-from hashslot.node.native.boundary import shared_slots
-from hashslot.node.native.shared_fields import ContextFields
+from hashslot.node.native import shared_fields
 from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
@@ -26,38 +29,46 @@ from hashslot.node.state.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
+    from hashslot.node.base.version import Version
     from hashslot.node.types.hash import Hash
 
 T = TypeVar("T")
 
 STILL_BLOCKED: Final = object()
-"""Returned by `ctx.block` when a blocked command is retried and still finds no data."""
+"""Returned by `ctx.block` when a blocked command is retried and still finds no data, or the native engine blocks it."""
 
 
-@shared_slots("CONTEXT", "client database expires slot keys dirty effects may_block")
-class Context(ContextFields):
+class FastPath(Protocol):
+    """What a context asks of the native engine while it is on the fast path."""
+
+    def enter_python(self) -> None:
+        """Pass the writes, messages and counters that the engine holds to Python."""
+
+    def delete_expired(self, key: bytes) -> bool:
+        """Delete the expired `key`, with all effects. Return False if Python must do that."""
+
+    def save_for_snapshots(self, key: bytes) -> bool:
+        """Save `key`, which is about to change, for the running snapshots. Return False if Python must do that."""
+
+
+class Context(shared_fields.ContextFields):
     """The state of the running request.
 
     `now_ms` is Unix time, the millisecond in which the request began. It stands still in a transaction or script.
     """
 
     __slots__ = (
+        "_node",
         "_server_client",
         "atomic_time_us",
-        "client",
-        "database",
-        "dirty",
-        "effects",
-        "expires",
-        "is_retry",
-        "keys",
-        "may_block",
-        "node",
+        "config",
+        "failure",
+        "fast_path",
         "notifies_fields",
         "notifies_misses",
         "notifies_stores",
         "observers",
-        "slot",
+        "random",
         "stats",
     )  # fmt: skip
 
@@ -66,19 +77,16 @@ class Context(ContextFields):
 
         The executor points it at the right client, database and slot before each request.
         """
-        self.node = node
+        self._node, self.config, self.random = node, node.config, node.random
         self.client = self._server_client = Client(0, database, now_ms)
         self.database = database
         self.slot = 0
-        self.keys: Keys = database.slots[0]
-        """All keys of the request's slot. In a cluster, every key that the request may name is in this mapping."""
-        self.expires = database.expires
         self.now_ms = now_ms
         self.atomic_time_us = 0
         """What TIME has returned in the running transaction or script, or 0."""
         self.dirty = 0
         """The number of changes that this request has made so far."""
-        self.effects: list[list[bytes]] | None = None
+        self.effects: list[tuple[bytes | int, ...]] | None = None
         """The commands to propagate instead of the request; None propagates the request as sent."""
         self.observers = node.observers
         self.stats = node.stats
@@ -88,13 +96,56 @@ class Context(ContextFields):
         """Whether this is the retry of a blocked client's request."""
         self.notifies_stores = self.notifies_misses = self.notifies_fields = False
         """Whether keyspace notifications are enabled for new or overwritten keys, for key misses, and for hash fields."""
+        self.fast_path: FastPath
+        self.is_dispatched = False
+        """Whether the native engine has called the running handler."""
+        self.is_on_fast_path = False
+        """Whether that engine will also propagate the handler's changes, and take over `events`, `hits` and `misses`."""
+        self.events: list[tuple[str, bytes]] = []
+        self.hits = self.misses = 0
+        self.blocking: tuple[Args, Sequence[bytes], type | None, int, Reply] | None = None
+        """The arguments of `block`, until the native engine has blocked the client."""
+        self.failure: tuple[Client, Args, Exception] | None = None
+        """A request from the primary or the AOF that has failed on the fast path, until the executor raises its error."""
+
+    @property
+    def node(self) -> Node:
+        """The whole node. Using it makes the request leave the fast path."""
+        self.leave_fast_path()
+        return self._node
+
+    def leave_fast_path(self) -> None:
+        """Bring Python's view of the node up to date, and let Python finish the running request."""
+        if self.is_on_fast_path:
+            self.is_on_fast_path = False
+            self.fast_path.enter_python()
+            events, self.events = self.events, []
+            for event, key in events:
+                self.notify(event, key)
+
+    @property
+    def keys(self) -> Keys:
+        """All keys of the request's slot. In a cluster, every key that the request may name is in this mapping."""
+        return self.database.slots[self.slot]
+
+    @property
+    def expires(self) -> dict[bytes, int]:
+        """The expiry times of the keys of the request's database."""
+        return self.database.expires
+
+    @property
+    def is_propagating(self) -> bool:
+        """Whether this node sends its writes to replicas, the AOF or the target of a migration."""
+        return self._node.propagator.is_active
+
+    @property
+    def version(self) -> Version | None:
+        """The server version that the node emulates, if any."""
+        return self._node.commands.version
 
     def select_slot(self, database: Database, slot: int) -> None:
         """Direct all further key access to `slot` of `database`."""
-        self.database = database
-        self.expires = database.expires
-        self.slot = slot
-        self.keys = database.slots[slot]
+        self.database, self.slot = database, slot
 
     def select_for_server(self, database: Database, slot: int) -> None:
         """Direct further key access to `slot` of `database`, on behalf of the server and not of a client, as for expiry."""
@@ -117,16 +168,34 @@ class Context(ContextFields):
 
     # Lookups ----------------------------------------------------------------------------------------------------------
 
+    def _find(self, key: bytes, is_access: bool, writes: bool) -> bool:
+        """Return whether `key` exists and has not expired. If so, the keyspace has just found it."""
+        expiry_ms = self.database.data.seek(self.slot, key, is_access)
+        if expiry_ms == NO_EXPIRY or expiry_ms > self.now_ms:
+            return True
+        return expiry_ms != MISSING_KEY and not self._expire_if_needed(key, expiry_ms, writes)
+
+    def _find_for_read(self, key: bytes, is_access: bool) -> bool:
+        """Call `_find`, and count a keyspace hit or miss."""
+        is_found = self._find(key, is_access, False)
+        if self.is_on_fast_path:
+            self.hits += is_found
+            self.misses += not is_found
+        elif is_found:
+            self.stats.keyspace_hits += 1
+        else:
+            self.stats.keyspace_misses += 1
+        if self.notifies_misses and not is_found:
+            self.node.notifications.on_key_changed(self.database, "keymiss", key)
+        return is_found
+
     def read(self, key: bytes) -> Value | None:
         """Return the value at `key` for reading, or None if it is missing or expired. Counts a keyspace hit or miss."""
-        value = self.keys.get(key)
-        if value is not None and not (key in self.expires and self._expire_if_needed(key)):
-            self.stats.keyspace_hits += 1
-            return value
-        self.stats.keyspace_misses += 1
-        if self.notifies_misses:
-            self.node.notifications.on_key_changed(self.database, "keymiss", key)
-        return None
+        return self.database.data.read_found(self.slot, key) if self._find_for_read(key, True) else None
+
+    def read_class(self, key: bytes) -> type | None:
+        """Return the class of the value at `key`, or None, like `read`. This is no access to the key, as for TYPE."""
+        return self.database.data.get_found_class(self.slot, key) if self._find_for_read(key, False) else None
 
     def inspect(self, key: bytes) -> Value | None:
         """Return the value at `key`, or None, like `read`, but without publishing a "keymiss" notification on a miss.
@@ -134,41 +203,38 @@ class Context(ContextFields):
         For introspection commands such as OBJECT.
         """
         notifies, self.notifies_misses = self.notifies_misses, False
-        value = self.read(key)
+        is_found = self._find_for_read(key, False)
         self.notifies_misses = notifies
-        return value
+        return self.database.data.read_found(self.slot, key) if is_found else None
+
+    def contains(self, key: bytes) -> bool:
+        """Return whether `peek` would return a value."""
+        return self._find(key, True, False)
 
     def peek(self, key: bytes) -> Value | None:
         """Return the value at `key`, or None if it is missing or expired, without counting a keyspace hit or miss.
 
         For write commands that check the current value, such as SETNX.
         """
-        value = self.keys.get(key)
-        if value is not None and key in self.expires and self._expire_if_needed(key):
-            return None
-        return value
+        return self.database.data.read_found(self.slot, key) if self._find(key, True, False) else None
+
+    def prepare_write(self, key: bytes) -> bool:
+        """Return whether `write` would return a value, and do all else that it does."""
+        self._save_for_snapshots(key)
+        return self._find(key, True, True)
 
     def write(self, key: bytes) -> Value | None:
         """Return the value at `key` for modification in place, or None if it is missing or expired.
 
         Any incremental snapshot in progress first saves the key's current value.
         """
-        if self.database.walkers:
-            self._notify_snapshots(key)
-        value = self.keys.get(key)
-        if value is not None and key in self.expires and self._expire_if_needed(key, writes=True):
-            return None
-        return value
+        return self.database.data.get_found(self.slot, key) if self.prepare_write(key) else None
 
     def read_as(self, key: bytes, kind: type[T]) -> T | None:
         """Return the value at `key` for reading, or None if it is missing or expired. Counts a keyspace hit or miss.
 
         Raises: CommandError (WRONGTYPE) if the value is not of type `kind`.
         """
-        value = self.keys.get(key)
-        if type(value) is kind and key not in self.expires:  # `read`, inlined for the common case
-            self.stats.keyspace_hits += 1
-            return value
         value = self.read(key)
         if value is None or type(value) is kind:
             return value
@@ -179,9 +245,6 @@ class Context(ContextFields):
 
         Raises: CommandError (WRONGTYPE) if the value is not of type `kind`.
         """
-        value = self.keys.get(key)
-        if type(value) is kind and key not in self.expires and not self.database.walkers:  # `write`, inlined
-            return value
         value = self.write(key)
         if value is None or type(value) is kind:
             return value
@@ -189,7 +252,8 @@ class Context(ContextFields):
 
     def get_expiry_ms(self, key: bytes) -> int | None:
         """Return the expiry time of `key` as Unix time in ms, or None if it has none."""
-        return self.expires.get(key)
+        expiry_ms = self.database.data.seek(self.slot, key, False)
+        return None if expiry_ms < 0 else expiry_ms
 
     # Expiry -----------------------------------------------------------------------------------------------------------
 
@@ -200,7 +264,7 @@ class Context(ContextFields):
         Under a mocked clock it is 1 ms earlier. Tests stop exactly at an expiry time, and Redis and fakeredis keep the key
         in that millisecond.
         """
-        return self.now_ms - self.node.expiry.is_lazy
+        return self.now_ms - self._node.expiry.is_lazy
 
     @property
     def expiry_cutoff_ms(self) -> int:
@@ -215,11 +279,11 @@ class Context(ContextFields):
     @property
     def _is_replaying(self) -> bool:
         """Whether the current client sends writes that have already run elsewhere, as a primary or an import source does."""
-        return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
+        return self.client.is_primary or (self.client.is_import_source and self.config.import_mode)
 
     def is_already_expired(self, expiry_ms: int) -> bool:
         """Return whether a command that gives a key or hash field the expiry time `expiry_ms` must delete it instead."""
-        return expiry_ms <= self.now_ms and not (self._is_replaying or self.node.expiry.is_external)
+        return expiry_ms <= self.now_ms and not (self._is_replaying or self._node.expiry.is_external)
 
     def may_delete_expired(self, *, writes: bool) -> bool:
         """Return whether the request may delete the expired keys and hash fields that it finds in its slot.
@@ -227,16 +291,15 @@ class Context(ContextFields):
         On a primary, a request that `writes` to one always may. If it only ignored the old value, the replicas and the
         AOF would apply the write to that value, and lose the result when it expires.
         """
-        is_primary = not self.node.flags.mask & SlowPathFlags.REPLICA
-        return (writes and is_primary) or self.node.expiry.can_delete_keys(self.slot)
+        is_primary = not self._node.flags.mask & SlowPathFlags.REPLICA
+        return (writes and is_primary) or self._node.expiry.can_delete_keys(self.slot)
 
-    def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
-        """Return whether `key`, which has an expiry time, has expired for the current client. If so, delete it if allowed.
+    def _expire_if_needed(self, key: bytes, expiry_ms: int, writes: bool) -> bool:
+        """Return whether `key`, whose `expiry_ms` has passed, has expired for this client. If so, delete it if allowed.
 
         On a replica, an expired key is hidden from readers but stays until the primary sends DEL.
         """
-        expiry_ms = self.expires[key]
-        if expiry_ms > self.now_ms or expiry_ms > self.expiry_cutoff_ms:  # The first test is cheaper, and usually enough.
+        if expiry_ms > self.expiry_cutoff_ms:
             return False
         if self.may_delete_expired(writes=writes):
             self.expire(key)
@@ -244,12 +307,18 @@ class Context(ContextFields):
 
     def expire(self, key: bytes) -> None:
         """Delete an expired key, propagate the deletion, and notify observers."""
+        if self.is_on_fast_path and not self.events and self.fast_path.delete_expired(key):
+            return
         node = self.node
         self.discard(key)
         node.stats.expired_keys += 1
         removal = b"UNLINK" if node.config.lazyfree_lazy_expire else b"DEL"
         node.propagator.propagate_expiry(self.database, [removal, key])
         node.observers.notify(self.database, "expired", key)
+
+    def schedule_field_expiry(self, key: bytes, value: Hash) -> None:
+        """Have the fields of the hash `value` at `key` deleted when they expire. Call this when one may expire earlier."""
+        self._node.expiry.schedule_fields(self.database, key, value)
 
     def finish_field_expiry(self, key: bytes, value: Hash, fields: Sequence[bytes]) -> None:
         """Propagate and report that the expired `fields` were removed from the hash `value`. Delete `key` if it is empty."""
@@ -265,78 +334,84 @@ class Context(ContextFields):
 
     # Modifications ----------------------------------------------------------------------------------------------------
 
-    def set(self, key: bytes, value: Value) -> None:
-        """Store `value` at `key` and remove any expiry time.
+    def set(self, key: bytes, value: Value, expiry_ms: int | None = None) -> None:
+        """Store `value` at `key`, with the expiry time `expiry_ms` in Unix ms, or without one.
 
         As in Redis, an old value that has already expired is first deleted with an "expired" notification.
         """
-        if self.database.walkers:
-            self._notify_snapshots(key)
-        if key in self.expires:
-            self._expire_if_needed(key, writes=True)
-            self.expires.pop(key, None)
+        self._save_for_snapshots(key)
         if self.notifies_stores:
+            self._find(key, True, True)
             self.node.notifications.notify_store(self.database, key, value, replaces=True)
-        self._store(key, value)
+        old_expiry_ms = self.database.data.seek(self.slot, key, True)
+        if 0 <= old_expiry_ms <= self.now_ms and self._expire_if_needed(key, old_expiry_ms, True):
+            self.database.data.seek(self.slot, key, False)
+        self._replace_found(key, value, NO_EXPIRY if expiry_ms is None else _clamp_expiry(expiry_ms))
 
-    def put(self, key: bytes, value: Value, *, replaces: bool = False) -> None:
+    def put(self, key: bytes, value: Value, replaces: bool = False) -> None:
         """Store `value` at `key`, keeping the key's expiry time.
 
         Set `replaces` if `value` is not just a modified form of the old value. That publishes the "overwritten"
         keyspace notification.
         """
-        if self.database.walkers:
-            self._notify_snapshots(key)
+        self._save_for_snapshots(key)
         if self.notifies_stores:
             self.node.notifications.notify_store(self.database, key, value, replaces)
-        self._store(key, value)
+        self.database.data.seek(self.slot, key, True)
+        self._replace_found(key, value, KEEP_EXPIRY)
 
-    def _store(self, key: bytes, value: Value) -> None:
-        """Store `value` at `key`. A large value that it replaces is freed incrementally."""
-        old = self.database.data.get_object(self.slot, key)
-        self.keys[key] = value
-        if old is not None and old is not value and is_slow_to_free(old):
-            self.node.io.free_later([old])
-            self.node.stats.lazyfreed_objects += 1
+    def _replace_found(self, key: bytes, value: Value, expiry_ms: int) -> None:
+        """Store `value` at `key`, which has just been looked up. A large value that it replaces is freed incrementally."""
+        old = self.database.data.replace_found(self.slot, key, value, expiry_ms)
+        if old is not value:
+            self._free(old)
+
+    def _free(self, value: Value | None) -> None:
+        """Free a value that has left the keyspace incrementally, if it is large."""
+        if value is not None and type(value) is not bytes and is_slow_to_free(value):
+            self.node.io.free_later([value])
+            self.stats.lazyfreed_objects += 1
 
     def delete(self, key: bytes) -> bool:
         """Delete `key` and its expiry time. Return False if it did not exist or had expired."""
-        if self.peek(key) is None:
+        if not self._find(key, False, False):
             return False
         self.discard(key)
         return True
 
     def discard(self, key: bytes) -> None:
         """Delete an existing key, expired or not, without propagating or notifying. A large value is freed incrementally."""
-        value = self.take(key)
-        if type(value) is not bytes and is_slow_to_free(value):
-            self.node.io.free_later([value])
-            self.node.stats.lazyfreed_objects += 1
+        self._seek_for_change(key)
+        self._free(self.database.data.remove_found(self.slot, key))
 
     def take(self, key: bytes) -> Value:
         """Remove the existing `key` and its expiry time, and return its value so that it can be stored under another key.
 
         As with `discard`, nothing is propagated and no notification is sent.
         """
-        if self.database.walkers:
-            self._notify_snapshots(key)
-        value: Value = self.keys.pop(key)
-        self.expires.pop(key, None)
+        self._seek_for_change(key)
+        value = self.database.data.read_found(self.slot, key)
+        self._seek_for_change(key)
+        self.database.data.remove_found(self.slot, key)
         return value
 
-    def set_expiry(self, key: bytes, deadline_ms: int | None) -> None:
+    def set_expiry(self, key: bytes, expiry_ms: int | None) -> None:
         """Set the expiry time of an existing key, as Unix time in ms. None removes it."""
-        if self.database.walkers:
-            self._notify_snapshots(key)
-        if deadline_ms is None:
-            self.expires.pop(key, None)
-        else:
-            self.expires[key] = max(deadline_ms, 0)
+        self._seek_for_change(key)
+        self.database.data.set_found_expiry(self.slot, key, NO_EXPIRY if expiry_ms is None else _clamp_expiry(expiry_ms))
 
-    def _notify_snapshots(self, key: bytes) -> None:
+    def _seek_for_change(self, key: bytes) -> None:
+        """Look up `key`, which is about to change. Raises KeyError if it does not exist."""
+        self._save_for_snapshots(key)
+        if self.database.data.seek(self.slot, key, True) == MISSING_KEY:
+            raise KeyError(key)
+
+    def _save_for_snapshots(self, key: bytes) -> None:
         """Let each incremental snapshot in progress save the current value of `key` before it changes."""
-        for walker in self.database.walkers:
-            walker.before_change(self.database, self.slot, key)
+        if self.database.walkers and not (self.is_on_fast_path and self.fast_path.save_for_snapshots(key)):
+            self.leave_fast_path()
+            for walker in self.database.walkers:
+                walker.before_change(self.database, self.slot, key)
 
     # Blocking ---------------------------------------------------------------------------------------------------------
 
@@ -346,13 +421,16 @@ class Context(ContextFields):
         The request `args` is then retried. After `timeout_ms` (0 waits forever) the reply is `at_timeout`. See
         `node/clients/blocking.py`.
 
-        The handler must return this method's result: a deferred reply, `STILL_BLOCKED` during a retry, or `at_timeout`
-        where blocking is not allowed, as in MULTI.
+        The handler must return this method's result: a deferred reply, `STILL_BLOCKED`, or `at_timeout` where
+        blocking is not allowed, as in MULTI.
         """
         if self.is_retry:
             return STILL_BLOCKED
         if not self.may_block:
             return at_timeout
+        if self.is_dispatched:
+            self.blocking = args, keys, kind, timeout_ms, at_timeout
+            return STILL_BLOCKED
         command = self.node.commands.resolve(args)
         return self.node.blocking.block(self.client, (command, args), keys, kind, timeout_ms, at_timeout)
 
@@ -365,15 +443,18 @@ class Context(ContextFields):
         name.
         """
         self.dirty += 1
-        if self.observers:
-            self.node.observers.notify(self.database, event, key)
+        self.notify(event, key)
 
     def notify(self, event: str, key: bytes) -> None:
         """Report `event` on `key` to WATCH, blocked clients, client tracking and keyspace notifications.
 
         Unlike `modified`, this does not count as a change to the data.
         """
-        if self.observers:
+        if not len(self.observers):
+            return
+        if self.is_on_fast_path:
+            self.events.append((event, key))
+        else:
             self.observers.notify(self.database, event, key)
 
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
@@ -390,14 +471,23 @@ class Context(ContextFields):
         if self.notifies_fields:
             self.node.notifications.notify_fields_changed(self.database, event, key, fields)
 
-    def propagate(self, *args: bytes) -> None:
+    def propagate(self, *args: bytes | int) -> None:
         """Propagate `args` to replicas and the AOF instead of the request as sent.
 
-        Repeated calls append commands in order.
+        Repeated calls append commands in order. An integer must fit in 64 bits with a sign, and is formatted only if the
+        command is sent anywhere.
         """
         if self.effects is None:
-            self.effects = []
-        self.effects.append(list(args))
+            self.effects = [args]
+        else:
+            self.effects.append(args)
+
+    def take_effects(self) -> list[Args] | None:
+        """Return and forget the commands given to `propagate`, or return None if the request is propagated as sent."""
+        effects, self.effects = self.effects, None
+        if effects is None:
+            return None
+        return [[b"%d" % arg if isinstance(arg, int) else bytes(arg) for arg in args] for args in effects]
 
     def discard_effects(self) -> None:
         """Forget the request's change count and its commands to propagate, after an unexpected exception.
@@ -410,3 +500,8 @@ class Context(ContextFields):
     def propagate_nothing(self) -> None:
         """Send nothing to replicas and the AOF for this request, except commands passed to `propagate` after this call."""
         self.effects = []
+
+
+def _clamp_expiry(expiry_ms: int) -> int:
+    """Return the Unix time `expiry_ms`, or 0 if it is negative."""
+    return max(expiry_ms, 0)

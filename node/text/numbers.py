@@ -334,6 +334,13 @@ def add_float(left: LongDouble, right: LongDouble) -> LongDouble | None:
     return None if value.is_infinite else value
 
 
+def add_decimals(left: bytes, right: bytes) -> bytes | None:
+    """Return the sum of two finite long doubles, all as text. Return None if either or the sum is not one."""
+    first, second = parse_float(left), parse_float(right)
+    total = None if first is None or second is None else add_float(first, second)
+    return None if total is None else format_long_double(total)
+
+
 def format_long_double(value: LongDouble) -> bytes:
     """Format a long double as INCRBYFLOAT does: with 17 decimal places, dropping trailing zeros and a trailing point.
 

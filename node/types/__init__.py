@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
+from hashslot.node.native import choice  # noqa: F401  # It decides whether the modules of this package are compiled.
 from hashslot.node.types import sizes, string
 from hashslot.node.types.array import Array
 from hashslot.node.types.documents.json import Json

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 
 SLICE_BITS = shared_constant("ARRAY_SLICE_BITS", 12)
 INDEX_MAX = (1 << 64) - 2
@@ -21,7 +21,6 @@ _PROBES_PER_VALUE = 4
 """Trying each index of a range is faster than sorting a slice, unless the range is this many times as large as the slice."""
 
 
-@shared_slots("ARRAY", "_slices _shared_slices count length cursor")
 class Array:
     """The value of an array key. `cursor` is 0 until something is inserted."""
 

@@ -17,7 +17,7 @@ from operator import itemgetter
 from typing import Any, Protocol, TypeAlias, cast
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.tables.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.tables.random_members import RandomSampling, shuffle_front
 
@@ -86,7 +86,6 @@ def _unpack_times(packed: bytes) -> dict[bytes, int]:
     return {_unescape(item[_TIME_DIGITS + 1 :]): int(item[:_TIME_DIGITS], 16) for item in packed.split(_FIELD)[:-1]}
 
 
-@shared_slots("EXPIRIES", "_times _queue", is_created_in_c=True)
 class FieldExpiries:
     """The expiry times of the fields of one hash, in Unix milliseconds.
 
@@ -203,7 +202,6 @@ class FieldExpiries:
         return expired
 
 
-@shared_slots("HASH", "store table expiries _sampling_index", is_created_in_c=True)
 class Hash(RandomSampling):
     """The value of a hash key.
 
@@ -525,3 +523,23 @@ def fits_listpack(fields: AnyFieldTable, limits: HashLimits) -> bool:
         return False
     length_max = limits.hash_max_listpack_value
     return max(map(len, fields), default=0) <= length_max and max(map(len, fields.values()), default=0) <= length_max
+
+
+# The form in an entry of the native keyspace (`native_entries.py`) --------------------------------------------------------
+
+
+def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
+    """Serialize a small hash to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is too large or has had field expiry times.
+    """
+    if type(value.store) not in (bytes, dict) or value.is_hashtable(limits) or value.expiries is not None:
+        return None
+    return cast(bytes, value.store)
+
+
+def unpack_hash(data: bytes) -> Hash:
+    """Rebuild a `Hash` from `data`, the compact bytes in which the native engine stores a small hash (see `pack_hash`)."""
+    value = Hash({})
+    value.store = data
+    return value

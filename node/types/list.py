@@ -15,8 +15,9 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, chain, islice
+from struct import Struct
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.list_blocks import (
     ABOVE_INTEGERS,
     ENTRY_OVERHEAD_ESTIMATE,
@@ -42,7 +43,6 @@ and unseal a block each time.
 """
 
 
-@shared_slots("LIST", "packed blocks count size fill loaded _block_ends _open_inner_block", is_created_in_c=True)
 class List:
     """The value of a list key. It is never empty while the key exists.
 
@@ -567,3 +567,29 @@ class List:
 
 _NO_BLOCKS: list[ListBlock] = []
 """The shared value of `blocks` while a list is packed. It is never modified."""
+
+
+# The form in an entry of the native keyspace (`native_entries.py`) --------------------------------------------------------
+
+_LIST_HEAD = Struct("=II")
+"""The number of elements, and their size as a listpack."""
+
+
+def pack_list(value: List, limits: ListLimits) -> bytes | None:
+    """Serialize a small list to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is too large or an element contains a zero byte.
+    """
+    if value.loaded:
+        value.normalize_encoding(limits)
+    if value.packed is None or value.fill is not None:
+        return None
+    return _LIST_HEAD.pack(value.count, value.size) + value.packed
+
+
+def unpack_list(data: bytes) -> List:
+    """Rebuild a `List` from `data`, the compact bytes in which the native engine stores a small list (see `pack_list`)."""
+    value = List()
+    value.count, value.size = _LIST_HEAD.unpack_from(data)
+    value.packed = data[_LIST_HEAD.size :]
+    return value

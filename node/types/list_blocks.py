@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.text.numbers import parse_int
 
 LISTPACK_OVERHEAD = 7
@@ -94,7 +94,6 @@ def _compute_integer_size(number: int) -> int:
     return 10
 
 
-@shared_slots("BLOCK", "items packed _count size backwards", is_created_in_c=True)
 class ListBlock:
     """A run of consecutive list elements.
 

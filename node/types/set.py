@@ -18,7 +18,6 @@ from itertools import islice
 from typing import Any, Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.native.boundary import shared_slots
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.tables.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.tables.random_members import RandomSampling, shuffle_front
@@ -46,7 +45,6 @@ class SetLimits(Protocol):
         """The longest member, in bytes, that a set may have in the listpack encoding (`set-max-listpack-value`)."""
 
 
-@shared_slots("SET", "store table loaded _sampling_index", is_created_in_c=True)
 class Set(RandomSampling):
     """The value of a set key.
 
@@ -464,3 +462,27 @@ def difference(first: Set, others: list[Set]) -> list[bytes]:
         mapping = other.as_mapping()
         members = [member for member in members if member not in mapping]
     return members
+
+
+# The form in an entry of the native keyspace (`native_entries.py`) --------------------------------------------------------
+
+
+def pack_set(value: Set, limits: SetLimits) -> bytes | None:
+    """Serialize a small set to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is a hashtable or a member contains a zero byte.
+    """
+    if value.loaded:
+        value.normalize_encoding(limits)
+    store = value.store
+    if type(store) is bytes:
+        return store
+    return store.typecode.encode() + store.tobytes() if isinstance(store, array) else None
+
+
+def unpack_set(data: bytes) -> Set:
+    """Rebuild a `Set` from `data`, the compact bytes in which the native engine stores a small set (see `pack_set`).
+
+    The first byte of `data` is zero for a listpack, and the `array` typecode for an intset.
+    """
+    return Set(array(chr(data[0]), data[1:]) if data[0] else data)

@@ -5,7 +5,7 @@ These correspond to Redis's encodings: embstr or raw, int, and raw.
 
 from __future__ import annotations
 
-from hashslot.node.text.numbers import parse_int
+from hashslot.node.kernels.scalars import format_int, parse_int
 
 StringValue = bytes | int | bytearray
 
@@ -14,23 +14,24 @@ STRING_TYPES = frozenset((bytes, int, bytearray))
 
 _EMBEDDED_MAX = 44
 _INTEGER_DIGITS_MAX = 20
-ABOVE_DIGITS = b":"
-"""A string that sorts after this cannot start with a digit or a minus sign, which is the fastest way to
-rule out a number.
-"""
 
 
 def compact(text: bytes) -> bytes | int:
     """Return the stored form of `text`: an `int` if it is a canonical 64-bit integer, otherwise the bytes."""
-    if len(text) <= _INTEGER_DIGITS_MAX and text < ABOVE_DIGITS:
-        number = parse_int(text)
-        return text if number is None else number
-    return text
+    number = parse_int(text) if len(text) <= _INTEGER_DIGITS_MAX else None
+    return text if number is None else number
+
+
+def is_string(value: object) -> bool:
+    """Return whether a key's value is a string."""
+    return type(value) is bytes or type(value) is int or type(value) is bytearray
 
 
 def to_bytes(value: StringValue) -> bytes:
     """Return the string as immutable bytes, which later in-place changes do not affect."""
-    return b"%d" % value if type(value) is int else bytes(value)
+    if type(value) is bytes:
+        return value
+    return format_int(value) if type(value) is int else bytes(value)
 
 
 def to_buffer(value: StringValue) -> bytearray:
@@ -42,14 +43,14 @@ def to_buffer(value: StringValue) -> bytearray:
 
 def get_length(value: StringValue) -> int:
     """Return the string's length in bytes."""
-    return len(str(value)) if type(value) is int else len(value)  # type: ignore[arg-type]
+    return len(format_int(value)) if type(value) is int else len(value)  # type: ignore[arg-type]
 
 
 def to_integer(value: StringValue) -> int | None:
     """Return the string as a signed 64-bit integer, or None if it is not the canonical form of one."""
     if type(value) is int:
         return value
-    return parse_int(bytes(value)) if len(value) <= _INTEGER_DIGITS_MAX else None  # type: ignore[arg-type]
+    return parse_int(to_bytes(value)) if len(value) <= _INTEGER_DIGITS_MAX else None  # type: ignore[arg-type]
 
 
 def encoding(value: StringValue) -> str:

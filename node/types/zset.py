@@ -15,7 +15,7 @@ from struct import Struct
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.tables.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
 
 _SAMPLE_FROM_LIST_MAX = 128
@@ -88,7 +88,6 @@ class LexRange(NamedTuple):
         return member < high.member or (member == high.member and not high.excluded)
 
 
-@shared_slots("ZSET", "_packed _count _table skiplist", is_created_in_c=True)
 class ZSet:
     """The value of a sorted set key. It is never empty while the key exists.
 
@@ -129,6 +128,10 @@ class ZSet:
         zset = cls()
         zset._packed, zset._table, zset.skiplist = None, table, None
         return zset
+
+    def get_skiplist_table(self) -> ScoreTable | None:
+        """Return the table of a sorted set whose encoding is certainly skiplist, and otherwise None."""
+        return self._table if self.skiplist and self._packed is None else None
 
     @classmethod
     def from_scores(cls, scores: dict[bytes, float], limits: ZSetLimits) -> ZSet:
@@ -515,3 +518,42 @@ def _scan_lex_range(members: list[bytes], bounds: LexRange) -> tuple[int, int]:
     while stop < len(members) and bounds.is_below_max(members[stop]):
         stop += 1
     return start, stop
+
+
+# The form in an entry of the native keyspace (`native_entries.py`) --------------------------------------------------------
+
+_ZSET_HEAD = Struct("=I")
+"""The number of members, with `_FLOAT32_FLAG` set if the scores are stored as 32-bit floats."""
+_FLOAT32_FLAG = 1 << 31
+
+
+def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
+    """Serialize a small sorted set to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object, because it is too large or a member contains a zero byte.
+    """
+    value.normalize_encoding(limits)
+    packed = value.packed
+    if packed is None or value.skiplist:
+        return None
+    count = len(value)
+    scores = array("d", packed[: count * _SCORE_BYTES])
+    narrow = array("f", scores)
+    if array("d", narrow) != scores:
+        return _ZSET_HEAD.pack(count) + packed
+    return _ZSET_HEAD.pack(count | _FLOAT32_FLAG) + narrow.tobytes() + packed[count * _SCORE_BYTES :]
+
+
+def unpack_zset(data: bytes) -> ZSet:
+    """Rebuild a `ZSet` from `data`, the compact bytes in which the native engine stores a small sorted set (see
+    `pack_zset`).
+    """
+    value = ZSet()
+    (count,) = _ZSET_HEAD.unpack_from(data)
+    packed = data[_ZSET_HEAD.size :]
+    if count & _FLOAT32_FLAG:
+        count ^= _FLOAT32_FLAG
+        scores = count * _SCORE_BYTES // 2
+        packed = array("d", array("f", packed[:scores])).tobytes() + packed[scores:]
+    value.set_packed(packed, count)
+    return value

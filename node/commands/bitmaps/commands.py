@@ -79,7 +79,7 @@ def parse_bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
     number = parse_integer(text[1:] if is_field_number else text, BAD_OFFSET, low=0)
     if is_field_number:
         number *= bits
-    if number >> 3 >= ctx.node.config.proto_max_bulk_len and not ctx.client.is_primary:
+    if number >> 3 >= ctx.config.proto_max_bulk_len and not ctx.client.is_primary:
         raise CommandError(BAD_OFFSET)
     return number
 

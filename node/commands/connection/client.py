@@ -274,7 +274,7 @@ def client_import_source(ctx: Context, args: Args) -> Reply:
     A marked connection still sees expired keys, because it decides when they are deleted. ON fails unless the
     `import-mode` setting is on.
     """
-    if not ctx.node.config.import_mode and args[2].lower() != b"off":
+    if not ctx.config.import_mode and args[2].lower() != b"off":
         raise CommandError("ERR Server is not in import mode")
     ctx.client.is_import_source = _parse_on_off(args[2])
     return OK

@@ -214,7 +214,7 @@ def reset(ctx: Context, args: Args) -> Reply:
 def select(ctx: Context, args: Args) -> Reply:
     try:
         index = parse_int32(args[1])
-        if ctx.node.clustered and index:
+        if ctx.database.clustered and index:
             raise CommandError("ERR SELECT is not allowed in cluster mode")
         ctx.client.database = get_database(ctx.node, index)
     except CommandError:

@@ -8,15 +8,15 @@ from __future__ import annotations
 from msgspec import Struct
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor, parse_scan_pattern
+from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor
 from hashslot.node.commands.common import store_value
 from hashslot.node.commands.time_series.rules import check_rule_keys, rename_series
+from hashslot.node.kernels.scalars import filter_by_glob
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import OK, BulkStrings, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.glob import Matcher
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types import get_type_name
 from hashslot.node.types.series.time_series import TimeSeries
@@ -171,7 +171,6 @@ def scan(ctx: Context, args: Args) -> Reply:
 class ScanOptions(Struct):
     """The MATCH, COUNT, TYPE and SLOT options of SCAN and CLUSTERSCAN."""
 
-    matches: Matcher | None = None
     count: int = _SCAN_COUNT
     type_filter: str | None = None
     slot: int | None = None
@@ -192,7 +191,7 @@ def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) ->
         if option == b"count":
             options.count = parse_scan_count(value)
         elif option == b"match":
-            options.pattern, options.matches = value, parse_scan_pattern(value)
+            options.pattern = value
         elif option == b"type":
             options.type_filter = value.lower().decode("latin-1")
         elif option == b"slot" and allow_slot:
@@ -207,11 +206,12 @@ def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) ->
 def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
     """Return those of `keys` that pass the MATCH and TYPE options and have not expired."""
     database = ctx.database
-    if options.matches is not None:
-        keys = list(filter(options.matches, keys))
+    if options.pattern != b"*":  # This one also includes the empty key.
+        keys = filter_by_glob(keys, options.pattern)
     if options.type_filter is not None:
         keys = [key for key in keys if get_type_name(database.get_mapping(key)[key]).lower() == options.type_filter]
-    return [key for key in keys if key not in ctx.expires or _is_live_key(ctx, key)]
+    expires = ctx.expires
+    return [key for key in keys if key not in expires or _is_live_key(ctx, key)] if expires else keys
 
 
 def _is_live_key(ctx: Context, key: bytes) -> bool:
@@ -220,7 +220,7 @@ def _is_live_key(ctx: Context, key: bytes) -> bool:
     As a side effect, the key's slot becomes the current slot of `ctx`.
     """
     ctx.select_slot(ctx.database, ctx.database.get_slot(key))
-    return ctx.peek(key) is not None
+    return ctx.contains(key)
 
 
 @group.command(
@@ -238,7 +238,7 @@ def _is_live_key(ctx: Context, key: bytes) -> bool:
 def randomkey(ctx: Context, args: Args) -> Reply:
     key = None
     for _ in range(_RANDOM_TRIES):
-        key = ctx.database.random_key(ctx.node.random)
+        key = ctx.database.random_key(ctx.random)
         if key is None or _is_live_key(ctx, key):
             return key
     return key

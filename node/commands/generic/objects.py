@@ -40,7 +40,7 @@ group.container("OBJECT", since="2.2.3", summary="Inspects how a value is stored
 def object_encoding(ctx: Context, args: Args) -> Reply:
     """Handle OBJECT ENCODING: reply with the name of a value's encoding, or nil if the key does not exist."""
     value = ctx.inspect(args[2])
-    return None if value is None else get_encoding(value, ctx.node.config).encode()
+    return None if value is None else get_encoding(value, ctx.config).encode()
 
 
 @group.command(
@@ -105,7 +105,7 @@ def emulate_refcount(ctx: Context, value: Value) -> int:
 
     Redis shares small integers, unless the eviction policy needs an access time or frequency for each key.
     """
-    config = ctx.node.config
+    config = ctx.config
     shares = not config.maxmemory or not config.maxmemory_policy.endswith(("lru", "lrm", "lfu"))
     return SHARED_REFCOUNT if shares and type(value) is int and 0 <= value < _SHARED_BELOW else 1
 

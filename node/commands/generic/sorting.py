@@ -105,9 +105,9 @@ def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> Non
     A pattern is refused if, in cluster mode, the keys that it names may be in another slot than the sorted key
     `args[1]`, or if the ACL user cannot read all keys.
     """
-    if ctx.node.clustered and is_later(_PATTERNS_IN_CLUSTER.since, get_client_version(ctx)):
+    if ctx.database.clustered and is_later(_PATTERNS_IN_CLUSTER.since, get_client_version(ctx)):
         raise CommandError(f"ERR {option} option of SORT denied in Cluster mode.")
-    if ctx.node.clustered and pattern != b"#":
+    if ctx.database.clustered and pattern != b"#":
         slot = find_pattern_slot(pattern)
         if slot is None or slot != key_slot(args[1]):
             raise CommandError(
@@ -291,7 +291,7 @@ def sort(ctx: Context, args: Args) -> Reply:
         return list(results)
     if results:
         stored = List()
-        stored.push([text or b"" for text in results], False, ctx.node.config)
+        stored.push([text or b"" for text in results], False, ctx.config)
         ctx.set(target, stored)
         ctx.modified("sortstore", target)
         ctx.dirty += len(results) - 1

@@ -188,7 +188,7 @@ def _restore_key(ctx: Context, args: Args, *, is_emulated: bool) -> Reply:
     if expiry_ms > LLONG_MAX:
         raise CommandError("ERR invalid expire time in 'restore' command")
     try:
-        config, verify = ctx.node.config, not ctx.node.debug.skip_checksum_validation
+        config, verify = ctx.config, not ctx.node.debug.skip_checksum_validation
         value = restore_value(args[3], config.proto_max_bulk_len, config.rdb_version_check == "relaxed", verify=verify)
     except PayloadError as error:
         raise CommandError(f"ERR {error}") from None
@@ -206,7 +206,7 @@ def _restore_key(ctx: Context, args: Args, *, is_emulated: bool) -> Reply:
         ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
     ctx.modified("restore", key)
     ctx.notify_overwritten(key, overwritten, value)
-    if ctx.node.propagator.is_active:
+    if ctx.is_propagating:
         _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
     get_encoding(value, config)  # This chooses the encoding, which must not depend on later changes of the limits.
     return OK
@@ -330,7 +330,7 @@ def restore_chunk(ctx: Context, args: Args) -> Reply:
         ctx.delete(key)
         store_value(ctx, key, value, expiry_ms or None)
         ctx.modified("restore", key)
-        get_encoding(value, ctx.node.config)  # As in RESTORE.
+        get_encoding(value, ctx.config)  # As in RESTORE.
     else:
         if received is not stored:
             ctx.set(key, received)

@@ -195,7 +195,7 @@ def hset(ctx: Context, args: Args) -> Reply:
     ):  # Fast path: `_set_fields` inlined for one field, with no observer, snapshot or expiry to consider.
         ctx.dirty += 1
         if not hash_value.table:
-            return int(hash_value.put(args[2], args[3], ctx.node.config))
+            return int(hash_value.put(args[2], args[3], ctx.config))
         fields: AnyFieldTable = hash_value.store  # type: ignore[assignment]
         before = len(fields)
         fields[args[2]] = args[3]
@@ -232,9 +232,9 @@ def _set_fields(ctx: Context, args: Args) -> int:
     key = args[1]
     hash_value = get_or_create_hash(ctx, args)
     if len(args) == 4:
-        created = int(hash_value.put(args[2], args[3], ctx.node.config))
+        created = int(hash_value.put(args[2], args[3], ctx.config))
     else:
-        created = hash_value.put_all(args[2:], ctx.node.config)
+        created = hash_value.put_all(args[2:], ctx.config)
     if hash_value.expiries is not None:
         hash_value.persist(args[2::2])
     ctx.modified("hset", key)
@@ -257,7 +257,7 @@ def hsetnx(ctx: Context, args: Args) -> Reply:
     hash_value = get_or_create_hash(ctx, args)
     if args[2] in hash_value:
         return 0
-    hash_value.put(args[2], args[3], ctx.node.config)
+    hash_value.put(args[2], args[3], ctx.config)
     ctx.modified("hset", args[1])
     ctx.notify_fields("hset", args[1], [args[2]])
     return 1
@@ -278,7 +278,7 @@ def hdel(ctx: Context, args: Args) -> Reply:
     hash_value = lookup_hash_for_write(ctx, args)
     if hash_value is None:
         return 0
-    hash_value.is_hashtable(ctx.node.config)
+    hash_value.is_hashtable(ctx.config)
     removed = [field for field in args[2:] if hash_value.remove(field)]
     if removed:
         ctx.modified("hdel", key)
@@ -309,7 +309,7 @@ def hincrby(ctx: Context, args: Args) -> Reply:
     number = before + amount
     if not LLONG_MIN <= number <= LLONG_MAX:
         raise CommandError(OVERFLOW)
-    hash_value.put(field, b"%d" % number, ctx.node.config)
+    hash_value.put(field, b"%d" % number, ctx.config)
     ctx.modified("hincrby", key)
     ctx.notify_fields("hincrby", key, [field])
     return number
@@ -343,7 +343,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     if total is None:
         raise CommandError("ERR increment would produce NaN or Infinity")
     text = format_long_double(total)
-    hash_value.put(field, text, ctx.node.config)
+    hash_value.put(field, text, ctx.config)
     ctx.modified("hincrbyfloat", key)
     ctx.notify_fields("hincrbyfloat", key, [field])
     ctx.propagate(b"HSET", key, field, text)
@@ -371,7 +371,7 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
 
     A positive count gives distinct fields, and a negative count allows repeats. WITHVALUES adds each field's value.
     """
-    random = ctx.node.random
+    random = ctx.random
     if len(args) == 2:
         hash_value = lookup_visible_hash(ctx, args[1])
         return None if hash_value.is_empty else hash_value.sample_fields(1, random)[0]
@@ -408,7 +408,7 @@ def hscan(ctx: Context, args: Args) -> Reply:
         return [b"0", []]
     fields = hash_value.as_mapping()
     cursor, names, names_only = scan_page(
-        ctx, args, start_cursor, fields if hash_value.is_hashtable(ctx.node.config) else list(fields)
+        ctx, args, start_cursor, fields if hash_value.is_hashtable(ctx.config) else list(fields)
     )
     if hash_value.expiries is not None:
         names = [name for name in names if not hash_value.is_expired(name, ctx.expiry_cutoff_ms)]

@@ -196,12 +196,12 @@ def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[
     if not fields:
         return
     if ctx.is_already_expired(expires_at_ms):
-        ctx.node.stats.expired_subkeys += len(fields)
+        ctx.stats.expired_subkeys += len(fields)
         _delete_fields(ctx, key, hash_value, fields)
         return
     for field in fields:
         hash_value.expire_at(field, expires_at_ms)
-    ctx.node.expiry.schedule_fields(ctx.database, key, hash_value)
+    ctx.schedule_field_expiry(key, hash_value)
     ctx.modified("hexpire", key)
     ctx.notify_fields("hexpire", key, fields)
     ctx.dirty += len(fields) - 1
@@ -269,7 +269,7 @@ def _execute_expire(ctx: Context, args: Args, unit_ms: int, *, relative: bool) -
         else:
             changed[field] = None
             replies.append(2 if is_past else 1)
-    hash_value.is_hashtable(ctx.node.config)
+    hash_value.is_hashtable(ctx.config)
     _expire_fields(ctx, key, hash_value, list(changed), expires_at_ms)
     return replies
 
@@ -422,7 +422,7 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
     if hash_value is None:
         return [None] * len(fields)
-    hash_value.is_hashtable(ctx.node.config)
+    hash_value.is_hashtable(ctx.config)
     replies: list[bytes | None] = []
     seen: set[bytes] = set()
     for field in fields:
@@ -454,7 +454,7 @@ def hgetex(ctx: Context, args: Args) -> Reply:
     replies = [hash_value.get(field) for field in fields]
     existing = [field for field in dict.fromkeys(fields) if field in hash_value]
     if options.expires_at_ms is not None:
-        hash_value.is_hashtable(ctx.node.config)
+        hash_value.is_hashtable(ctx.config)
         _expire_fields(ctx, key, hash_value, existing, options.expires_at_ms)
     elif options.expiry_option == b"PERSIST":
         _persist_fields(ctx, key, hash_value, [field for field in existing if hash_value.get_expiry_ms(field) is not None])
@@ -493,7 +493,7 @@ def hsetex(ctx: Context, args: Args) -> Reply:
     if hash_value is None:
         hash_value = Hash({})
         ctx.set(key, hash_value)
-    hash_value.put_all(pairs, ctx.node.config)
+    hash_value.put_all(pairs, ctx.config)
     ctx.modified("hset", key)
     ctx.notify_fields("hset", key, fields)
     ctx.dirty += len(fields) - 1

@@ -68,7 +68,7 @@ def pfadd(ctx: Context, args: Args) -> Reply:
         buffer = hll.create_empty()
         ctx.set(key, buffer)
         updated = 1
-    sparse_max = ctx.node.config.hll_sparse_max_bytes
+    sparse_max = ctx.config.hll_sparse_max_bytes
     original = bytes(buffer) if hll.is_sparse(buffer) else None
     try:
         updated += add_all(buffer, args[2:], sparse_max)
@@ -153,7 +153,7 @@ def pfmerge(ctx: Context, args: Args) -> Reply:
             ctx.set(key, buffer)
         if dense:
             hll.to_dense(buffer)
-        hll.merge_registers(buffer, highest, ctx.node.config.hll_sparse_max_bytes)
+        hll.merge_registers(buffer, highest, ctx.config.hll_sparse_max_bytes)
     except hll.CorruptedError:
         raise CommandError(_CORRUPTED) from None
     hll.invalidate_cached_count(buffer)

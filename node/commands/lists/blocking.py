@@ -38,7 +38,7 @@ def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
     for key in keys:
         list_value = ctx.write_as(key, List)
         if list_value is not None:
-            value = list_value.pop(head, ctx.node.config)
+            value = list_value.pop(head, ctx.config)
             record_pop(ctx, key, list_value, head, 1)
             ctx.propagate(b"LPOP" if head else b"RPOP", key)
             return [key, value]

@@ -73,7 +73,7 @@ def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> 
         list_value = List()
         ctx.set(key, list_value)
     values = args[2:]
-    list_value.push(values, head, ctx.node.config)
+    list_value.push(values, head, ctx.config)
     ctx.dirty += len(values)
     ctx.notify(PUSH_EVENTS[head], key)
     return list_value.count
@@ -93,7 +93,7 @@ def record_pop(ctx: Context, key: bytes, list_value: List, head: bool, count: in
 def _shrink_or_delete_list(ctx: Context, key: bytes, list_value: List) -> None:
     """After a removal, delete the key if the list is empty, or convert the list to a listpack if it is small enough."""
     if list_value.count:
-        list_value.try_convert_to_listpack(ctx.node.config)
+        list_value.try_convert_to_listpack(ctx.config)
         return
     ctx.discard(key)
     ctx.notify("del", key)
@@ -109,7 +109,7 @@ def move_element(ctx: Context, source: bytes, destination: bytes, from_head: boo
     if source_list is None:
         return None
     destination_list = ctx.write_as(destination, List)
-    limits = ctx.node.config
+    limits = ctx.config
     value = source_list.pop(from_head, limits)
     if destination_list is None:
         destination_list = List()
@@ -219,7 +219,7 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
         list_value = ctx.write_as(key, List)
         if list_value is None:
             return None
-        value = list_value.pop(head, ctx.node.config)
+        value = list_value.pop(head, ctx.config)
         record_pop(ctx, key, list_value, head, 1)
         return value
     if len(args) > 3:
@@ -230,7 +230,7 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
         return NULL_ARRAY
     if not count:
         return []
-    values = list_value.pop_many(count, head, ctx.node.config)
+    values = list_value.pop_many(count, head, ctx.config)
     record_pop(ctx, key, list_value, head, len(values))
     return values
 
@@ -284,7 +284,7 @@ def pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count:
 
     Pops from the head if `head` is true, otherwise from the tail. Propagated as LPOP or RPOP.
     """
-    values = list_value.pop_many(count, head, ctx.node.config)
+    values = list_value.pop_many(count, head, ctx.config)
     record_pop(ctx, key, list_value, head, len(values))
     ctx.propagate(b"LPOP" if head else b"RPOP", key, b"%d" % len(values))
     return [key, values]
@@ -340,12 +340,12 @@ def lset(ctx: Context, args: Args) -> Reply:
     if list_value is None:
         raise CommandError(NO_SUCH_KEY)
     index = parse_integer(args[2])
-    list_value.prepare_to_add(args[3:], ctx.node.config)
+    list_value.prepare_to_add(args[3:], ctx.config)
     if index < 0:
         index += list_value.count
     if not 0 <= index < list_value.count:
         raise CommandError(OUT_OF_RANGE)
-    list_value.replace(index, args[3], ctx.node.config)
+    list_value.replace(index, args[3], ctx.config)
     ctx.modified("lset", key)
     return OK
 
@@ -370,7 +370,7 @@ def linsert(ctx: Context, args: Args) -> Reply:
     list_value = ctx.write_as(key, List)
     if list_value is None:
         return 0
-    list_value.prepare_to_add(args[4:], ctx.node.config)
+    list_value.prepare_to_add(args[4:], ctx.config)
     if not list_value.insert(args[3], args[4], side == b"AFTER"):
         return -1
     ctx.modified("linsert", key)
@@ -392,7 +392,7 @@ def lrem(ctx: Context, args: Args) -> Reply:
     list_value = ctx.write_as(key, List)
     if list_value is None:
         return 0
-    removed = list_value.remove(args[3], count, ctx.node.config)
+    removed = list_value.remove(args[3], count, ctx.config)
     if removed:
         ctx.modified("lrem", key)
         ctx.dirty += removed - 1
@@ -419,7 +419,7 @@ def ltrim(ctx: Context, args: Args) -> Reply:
     start = max(start + size, 0) if start < 0 else start
     stop = min(stop + size if stop < 0 else stop, size - 1)
     head_count, tail_count = (size, 0) if start > stop or start >= size else (start, size - 1 - stop)
-    list_value.trim(head_count, tail_count, ctx.node.config)
+    list_value.trim(head_count, tail_count, ctx.config)
     ctx.modified("ltrim", key)
     ctx.dirty += head_count + tail_count - 1
     _shrink_or_delete_list(ctx, key, list_value)

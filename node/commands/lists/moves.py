@@ -63,7 +63,7 @@ def _move_elements(ctx: Context, move: _Move) -> list[bytes] | None:
     source = ctx.write_as(move.source, List)
     if source is None or (move.is_exact and source.count < move.count):
         return None
-    destination, limits = ctx.write_as(move.destination, List), ctx.node.config
+    destination, limits = ctx.write_as(move.destination, List), ctx.config
     values = source.pop_many(move.count, move.from_head, limits)
     if move.is_bulk and move.from_head == move.to_head:
         values.reverse()

@@ -26,7 +26,7 @@ SKETCH_DEPTH_MAX = shared_constant("SKETCH_DEPTH_MAX", 2048)
 
 def get_filter_settings(ctx: Context) -> FilterSettings:
     """Return the default options of a new filter. For a primary's or an AOF's command, these are the built-in ones."""
-    return FilterSettings() if ctx.client.is_primary else ctx.node.config
+    return FilterSettings() if ctx.client.is_primary else ctx.config
 
 
 def propagate_creation(ctx: Context, args: Args, reserve: bytes, options: str) -> None:
@@ -35,7 +35,7 @@ def propagate_creation(ctx: Context, args: Args, reserve: bytes, options: str) -
     A replica or an AOF then creates the same filter under other settings. Does nothing if all filter settings have their
     defaults.
     """
-    if ctx.node.config.has_filter_settings:
+    if ctx.config.has_filter_settings:
         ctx.propagate(reserve, args[1], *options.encode().split())
         if args[0].upper() != reserve:
             ctx.propagate(*args)

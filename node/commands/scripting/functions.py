@@ -201,7 +201,7 @@ def function_stats(ctx: Context, args: Args) -> Reply:
 )
 def function_dump(ctx: Context, args: Args) -> Reply:
     """Handle FUNCTION DUMP: reply with all libraries, serialized as a payload for FUNCTION RESTORE."""
-    options = SaveOptions(compress=ctx.node.config.rdbcompression)
+    options = SaveOptions(compress=ctx.config.rdbcompression)
     return dump_functions(ctx.node.libraries.list_sources(), options)
 
 

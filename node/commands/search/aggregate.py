@@ -42,7 +42,7 @@ def ft_aggregate(ctx: Context, args: Args) -> Reply:
     from hashslot.node.queries.aggregation.request import parse_request
     from hashslot.node.search.options import create_query_options
 
-    request = parse_request(args, create_query_options(ctx.node.config, args))
+    request = parse_request(args, create_query_options(ctx.config, args))
     return run_query(
         ctx, _aggregate(ctx.node, ctx.client, request, ctx.client.resp, ctx.may_block), request.options.timeout_ms
     )
@@ -138,7 +138,7 @@ def _read_cursor(node: Node, cursor_id: int, cursor: Cursor, protocol: int, enco
 )
 def ft_cursor(ctx: Context, args: Args) -> Reply:
     """Handle FT.CURSOR READ and FT.CURSOR DEL. A COUNT also applies to later reads."""
-    return run_query(ctx, prepare_cursor_request(ctx, args), ctx.node.config.search_timeout)
+    return run_query(ctx, prepare_cursor_request(ctx, args), ctx.config.search_timeout)
 
 
 def prepare_cursor_request(ctx: Context, args: Args) -> Steps[Reply]:

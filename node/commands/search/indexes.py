@@ -144,7 +144,7 @@ _LISTED_OPTIONS = (
     summary="Reads or changes a search setting of this node.",
 )
 def ft_config(ctx: Context, args: Args) -> Reply:
-    config, action, option = ctx.node.config, args[1].upper(), args[2].upper()
+    config, action, option = ctx.config, args[1].upper(), args[2].upper()
     if action == b"GET":
         names = [name for name in _LISTED_OPTIONS if match(option, name.encode())] or [to_text(option)]
         values = {

@@ -340,7 +340,7 @@ def acl_load(ctx: Context, args: Args) -> Reply:
     """Handle ACL LOAD: replace all users with those in `aclfile`. If the file has an error, nothing changes."""
     from hashslot.node.access.file import AclFileError
 
-    if not ctx.node.config.aclfile:
+    if not ctx.config.aclfile:
         raise CommandError(_NO_ACL_FILE)
     try:
         ctx.node.users.load()
@@ -363,12 +363,12 @@ def acl_load(ctx: Context, args: Args) -> Reply:
 )
 def acl_save(ctx: Context, args: Args) -> Reply:
     """Handle ACL SAVE: write all users to the file that the `aclfile` setting names."""
-    if not ctx.node.config.aclfile:
+    if not ctx.config.aclfile:
         raise CommandError(_NO_ACL_FILE)
     try:
         ctx.node.users.save()
     except OSError as error:
-        log.warning("ACL SAVE to %s: %s", ctx.node.config.aclfile, error.strerror)
+        log.warning("ACL SAVE to %s: %s", ctx.config.aclfile, error.strerror)
         raise CommandError(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information"
         ) from None

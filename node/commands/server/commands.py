@@ -245,10 +245,10 @@ def lolwut(ctx: Context, args: Args) -> Reply:
         version = parse_integer(args[2])
         sizes = args[3:]
     numbers = [parse_integer(size) for size in sizes[:3]]
-    config = ctx.node.config
+    config = ctx.config
     server = f"Valkey ver. {config.valkey_version}" if config.uses_valkey_name else f"Redis ver. {config.redis_release}"
     signature = f"{server} (hashslot {HASHSLOT_VERSION})\n"
-    random = ctx.node.random
+    random = ctx.random
     if version == 5:
         columns, per_row, rows = (numbers + [66, 8, 12][len(numbers) :])[:3]
         picture = draw_schotter(_clamp_size(columns, 1000), _clamp_size(per_row, 200), _clamp_size(rows, 200), random)
@@ -287,6 +287,6 @@ def shutdown(ctx: Context, args: Args) -> Reply:
     if "abort" in options:
         ctx.node.shutdown.abort()
         return OK
-    if "failover" in options and not ctx.node.clustered:
+    if "failover" in options and not ctx.database.clustered:
         raise CommandError("ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
     return ctx.node.shutdown.request(options)

@@ -33,7 +33,7 @@ def config_get(ctx: Context, args: Args) -> Reply:
 
     The launcher's secret is redacted, because its login may do everything, whatever the rules of the client's user.
     """
-    values = ctx.node.config.get_matching(args[2:])
+    values = ctx.config.get_matching(args[2:])
     names = [name for name in values if name.lower() in (b"masterauth", b"primaryauth")]
     if names and ctx.node.users.must_hide_masterauth(ctx.client):
         values |= dict.fromkeys(names, b"(redacted)")
@@ -60,7 +60,7 @@ def config_set(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
         raise CommandError(errors.SYNTAX)
     try:
-        ctx.node.config.set_args(args[2:], local=ctx.client.is_local)
+        ctx.config.set_args(args[2:], local=ctx.client.is_local)
     except ConfigError as error:
         raise CommandError(str(error)) from None
     return OK

@@ -182,7 +182,7 @@ def _debug_object(ctx: Context, args: Args) -> Reply:
     body_size = len(dump(value, build_save_options(ctx.node))) - _PAYLOAD_OVERHEAD_BYTES
     last_used = (ctx.now_ms // 1000 - idle_s) & (1 << 24) - 1
     return (
-        f"Value at:{id(value):#x} refcount:{emulate_refcount(ctx, value)} encoding:{get_encoding(value, ctx.node.config)}"
+        f"Value at:{id(value):#x} refcount:{emulate_refcount(ctx, value)} encoding:{get_encoding(value, ctx.config)}"
         f" serializedlength:{body_size} lru:{last_used} lru_seconds_idle:{idle_s}"
     )
 
@@ -190,7 +190,7 @@ def _debug_object(ctx: Context, args: Args) -> Reply:
 def _debug_listpack(ctx: Context, args: Args) -> Reply:
     """Handle DEBUG LISTPACK: print the DUMP payload of a listpack-encoded value to standard output."""
     value = _require_value(ctx, args[2])
-    if get_encoding(value, ctx.node.config) != "listpack":
+    if get_encoding(value, ctx.config) != "listpack":
         raise CommandError("ERR Not a listpack encoded object.")
     body = dump(value, build_save_options(ctx.node))
     print(f"{quote_bytes(args[2]).decode()}: {len(body)} bytes {quote_bytes(body).decode()}", flush=True)
@@ -539,7 +539,7 @@ def _unknown_subcommand_error(args: Args) -> CommandError:
 
 def _is_debug_allowed(ctx: Context) -> bool:
     """Return whether `enable-debug-command` lets this client use DEBUG."""
-    setting = ctx.node.config.enable_debug_command
+    setting = ctx.config.enable_debug_command
     return setting == "yes" or (setting == "local" and ctx.client.is_local)
 
 

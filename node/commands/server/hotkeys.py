@@ -81,7 +81,7 @@ def _parse_metrics(names: Args, expected_count: int) -> list[str]:
 
 def _parse_slots(ctx: Context, options: OptionReader) -> frozenset[int]:
     """Consume the count and the slot numbers of HOTKEYS START's SLOTS option, and return the slots."""
-    if not ctx.node.clustered:
+    if not ctx.database.clustered:
         raise CommandError("ERR SLOTS parameter cannot be used in non-cluster mode")
     count = parse_integer(options.next_value(), _BAD_SLOTS, 1, SLOT_COUNT)
     if options.count_remaining() < count:

@@ -495,7 +495,6 @@ def _format_slowpath_section(node: Node) -> str:
             counts = {
                 "calls": command.calls - command.native_calls,
                 "request": command.declined_for_request,
-                "key": command.declined_for_key,
                 "memory": command.declined_for_memory,
             }
             fields[f"slowpath_{command.name}"] = ",".join(f"{name}={count}" for name, count in counts.items() if count)

@@ -154,7 +154,7 @@ def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
     log.warning("Failover request received for replid %s.", replid.decode("latin-1"))
     if not replication.is_replica:
         raise CommandError("ERR PSYNC FAILOVER can't be sent to a master.")
-    if ctx.node.clustered:
+    if ctx.database.clustered:
         raise CommandError("ERR FAILOVER not allowed in cluster mode.")
     if replid.lower() != replication.id.encode():
         raise CommandError("ERR PSYNC FAILOVER replid must match my replid.")
@@ -299,7 +299,7 @@ def failover_command(ctx: Context, args: Args) -> Reply:
     OK means only that the failover has started. Not allowed in cluster mode.
     """
     replication = ctx.node.replication
-    if ctx.node.clustered:
+    if ctx.database.clustered:
         raise CommandError("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.")
     if len(args) == 2 and args[1].lower() == b"abort":
         if replication.failover.state == failover.NONE:

@@ -80,7 +80,7 @@ def sentinel(ctx: Context, args: Args) -> Reply:
 
     The command is unknown unless this node imitates a Sentinel for tests (`rehearse-sentinel yes`).
     """
-    if not ctx.node.config.rehearse_sentinel:
+    if not ctx.config.rehearse_sentinel:
         raise unknown_command_error(args)
     service = _get_service(ctx)
     primary = service.instances[0]

@@ -70,7 +70,7 @@ def _delete_if_empty(ctx: Context, key: bytes, set_value: Set) -> None:
 )
 def sadd(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    limits = ctx.node.config
+    limits = ctx.config
     set_value = ctx.write_as(key, Set)
     if set_value is None:
         set_value = Set.create_for(args[2], len(args) - 2, limits)
@@ -103,7 +103,7 @@ def srem(ctx: Context, args: Args) -> Reply:
     set_value = ctx.write_as(key, Set)
     if set_value is None:
         return 0
-    limits = ctx.node.config
+    limits = ctx.config
     removed = sum([set_value.remove(member, limits) for member in args[2:]])
     if removed:
         ctx.modified("srem", key)
@@ -132,7 +132,7 @@ def smove(ctx: Context, args: Args) -> Reply:
     assert source_set is not None
     if source_set is destination_set:
         return int(member in source_set)
-    limits = ctx.node.config
+    limits = ctx.config
     if not source_set.remove(member, limits):
         return 0
     ctx.modified("srem", source)
@@ -252,7 +252,7 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
     set_value = ctx.write_as(key, Set)
     if set_value is None or not count:
         return OrderedSet()
-    config = ctx.node.config
+    config = ctx.config
     ctx.modified("spop", key)
     if count >= len(set_value):
         members = set_value.members()
@@ -260,7 +260,7 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
         ctx.notify("del", key)
         ctx.propagate(b"UNLINK" if config.lazyfree_lazy_server_del else b"DEL", key)
     else:
-        members = set_value.pop_random_many(count, ctx.node.random, config)
+        members = set_value.pop_random_many(count, ctx.random, config)
         for offset in range(0, count, _SREM_BATCH_SIZE):
             ctx.propagate(b"SREM", key, *members[offset : offset + _SREM_BATCH_SIZE])
     ctx.dirty += len(members) - 1
@@ -283,7 +283,7 @@ def srandmember(ctx: Context, args: Args) -> Reply:
 
     A positive count gives distinct members, and a negative count allows repeats.
     """
-    random = ctx.node.random
+    random = ctx.random
     if len(args) == 2:
         set_value = ctx.read_as(args[1], Set)
         return None if set_value is None else set_value.sample_members(1, random)[0]
@@ -314,7 +314,7 @@ def sscan(ctx: Context, args: Args) -> Reply:
     set_value, start_cursor = start_scan(ctx, args, Set)
     if set_value is None:
         return [b"0", []]
-    is_hashtable = set_value.encoding(ctx.node.config) == "hashtable"
+    is_hashtable = set_value.encoding(ctx.config) == "hashtable"
     cursor, members, _ = scan_page(ctx, args, start_cursor, set_value.as_mapping() if is_hashtable else set_value.members())
     return [cursor, members]
 
@@ -416,7 +416,7 @@ def sinterstore(ctx: Context, args: Args) -> Reply:
 
     The result is built so that it gets the same encoding as in Redis.
     """
-    limits = ctx.node.config
+    limits = ctx.config
     sets = [set_value for set_value in _lookup_sets(ctx, args[2:]) if set_value is not None]
     if len(sets) < len(args) - 2:
         return _store_result(ctx, args[1], "sinterstore", Set.empty(integers=True))
@@ -475,7 +475,7 @@ def sunioncard(ctx: Context, args: Args) -> Reply:
 )
 def sunionstore(ctx: Context, args: Args) -> Reply:
     result = Set.empty(integers=True)
-    result.update(_compute_union(ctx, args[2:]), ctx.node.config)
+    result.update(_compute_union(ctx, args[2:]), ctx.config)
     return _store_result(ctx, args[1], "sunionstore", result)
 
 
@@ -526,7 +526,7 @@ def sdiffstore(ctx: Context, args: Args) -> Reply:
 
     It uses the algorithm that Redis would choose, so that the encoding of the result is the same.
     """
-    limits = ctx.node.config
+    limits = ctx.config
     first, *other_inputs = _lookup_sets(ctx, args[2:])
     result = Set.empty(integers=True)
     if first is not None:

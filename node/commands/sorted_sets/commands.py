@@ -136,7 +136,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
 
     With CH, updated members count too. With INCR, the reply is the new score.
     """
-    if len(args) != 4 or not ctx.node.config.zset_max_listpack_entries:  # With a limit of 0, any ZADD converts a listpack.
+    if len(args) != 4 or not ctx.config.zset_max_listpack_entries:  # With a limit of 0, any ZADD converts a listpack.
         return _execute_zadd(ctx, args, increment=False)
     _, key, text, member = args
     if text.isdigit() and len(text) < _FAST_SCORE_DIGITS_MAX:
@@ -145,7 +145,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
         score = parse_score(text, SYNTAX if text.upper() in _ZADD_OPTIONS else "ERR value is not a valid float")
     existing = lookup_for_write(ctx, key)
     zset = ZSet() if existing is None else existing
-    added = zset.add(member, score, ctx.node.config)
+    added = zset.add(member, score, ctx.config)
     if existing is None:
         ctx.set(key, zset)
     if added is None:
@@ -171,12 +171,12 @@ _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 def zincrby(ctx: Context, args: Args) -> Reply:
     """Run ZINCRBY: add to a member's score (0 if the member is missing), and reply with the new score."""
     _, key, text, member = args
-    if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX or not ctx.node.config.zset_max_listpack_entries:
+    if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX or not ctx.config.zset_max_listpack_entries:
         return _execute_zadd(ctx, args, increment=True)
     existing = lookup_for_write(ctx, key)
     zset = ZSet() if existing is None else existing
     score = float(text) + (zset.get(member) or 0.0)
-    if zset.add(member, score, ctx.node.config) is not None:
+    if zset.add(member, score, ctx.config) is not None:
         if existing is None:
             ctx.set(key, zset)
         ctx.modified("zincr", key)
@@ -197,7 +197,7 @@ def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
     options.check_compatible(pair_count)
     scores = [parse_score(text) for text in args[first::2]]
     key = args[1]
-    limits = ctx.node.config
+    limits = ctx.config
     existing = lookup_for_write(ctx, key)
     if existing is None and options.existing_only:
         return None if options.increment else 0
@@ -438,7 +438,7 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
 
     A positive count gives distinct members, and a negative count allows repeats. WITHSCORES adds their scores.
     """
-    random = ctx.node.random
+    random = ctx.random
     if len(args) == 2:
         zset = ctx.read_as(args[1], ZSet)
         return None if zset is None else zset.sample_members(1, random)[0]
@@ -479,7 +479,7 @@ def zscan(ctx: Context, args: Args) -> Reply:
     zset, start_cursor = start_scan(ctx, args, ZSet)
     if zset is None:
         return [b"0", []]
-    is_skiplist = zset.encoding(ctx.node.config) == "skiplist"
+    is_skiplist = zset.encoding(ctx.config) == "skiplist"
     scores = zset.as_mapping()
     source = cast(AnyFieldTable, scores) if is_skiplist else zset.members(0, len(zset))  # A native table has `scan`.
     cursor, members, names_only = scan_page(ctx, args, start_cursor, source)

@@ -110,7 +110,7 @@ def lookup_for_write(ctx: Context, key: bytes) -> ZSet | None:
     """
     zset = ctx.write_as(key, ZSet)
     if zset is not None and zset.skiplist is None:
-        zset.normalize_encoding(ctx.node.config)
+        zset.normalize_encoding(ctx.config)
     return zset
 
 
@@ -127,7 +127,7 @@ def store_result(ctx: Context, key: bytes, event: str, scores: dict[bytes, float
     `event` is the keyspace notification to send.
     """
     if scores:
-        ctx.set(key, ZSet.from_scores(scores, ctx.node.config))
+        ctx.set(key, ZSet.from_scores(scores, ctx.config))
         ctx.modified(event, key)
     elif ctx.delete(key):
         ctx.modified("del", key)

@@ -79,7 +79,7 @@ class _AddTrimOptions(Struct):
             limit = 0
         elif limit is None:
             default_limit, max_limit = _ENTRIES_PER_TRIM
-            limit = min(_NODES_PER_TRIM * ctx.node.config.stream_node_max_entries or default_limit, max_limit)
+            limit = min(_NODES_PER_TRIM * ctx.config.stream_node_max_entries or default_limit, max_limit)
         if stream.groups and one_by_one:
             return self._trim_with_references(stream, limit)
         if self.strategy == b"MAXLEN":
@@ -299,7 +299,7 @@ def xadd(ctx: Context, args: Args) -> Reply:
     entry_id, id_text = _choose_entry_id(stream, options, ctx.now_ms)
     if existing is None:
         ctx.set(key, stream)
-    stream.append(entry_id, fields, values, size, ctx.node.config)
+    stream.append(entry_id, fields, values, size, ctx.config)
     _finish_xadd(ctx, args, stream, options, id_text)
     if options.producer:
         record_idempotent_id(ctx, key, stream, options.producer, options.idempotent_id, entry_id)

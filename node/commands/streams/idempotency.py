@@ -23,7 +23,7 @@ _OPTION_LIMITS = {b"IDMP-DURATION": (DURATION_S_LIMIT, "seconds"), b"IDMP-MAXSIZ
 
 def create_producers(ctx: Context) -> Producers:
     """Return an empty deduplication table with the `stream-idmp-duration` and `stream-idmp-maxsize` settings."""
-    config = ctx.node.config
+    config = ctx.config
     return Producers(config.stream_idmp_duration, config.stream_idmp_maxsize)
 
 

@@ -212,7 +212,7 @@ def _describe_group_in_full(
         b"entries-read": _get_entries_read(consumer_group),
         b"lag": stream.compute_lag(consumer_group),
         b"pel-count": len(consumer_group.pending),
-        **({b"nacked-count": nacked_count} if nacked_count or ctx.node.commands.version else {}),
+        **({b"nacked-count": nacked_count} if nacked_count or ctx.version else {}),
         b"pending": _describe_pending_entries(consumer_group, None, count),
         b"consumers": [
             _describe_consumer_in_full(consumer_group, consumer_group.consumers[consumer_name], count)

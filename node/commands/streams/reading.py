@@ -321,7 +321,7 @@ def _deliver_new_entries(
     `key_and_group` holds the stream's key and the group's name.
     """
     consumer.active_ms = ctx.now_ms
-    should_propagate = ctx.node.propagator.is_active
+    should_propagate = ctx.is_propagating
     for entry_id in entry_ids:
         stream.advance_group(group, entry_id)
         if not no_ack:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from hashslot.node.base.version import Releases
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
-from hashslot.node.commands.terminated_tokens import retry_with_trimmed_tokens
+from hashslot.node.kernels.scalars import parse_int, to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
 from hashslot.node.protocol.registry import (
@@ -19,8 +20,8 @@ from hashslot.node.protocol.registry import (
 )
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import INT_MAX, parse_int
-from hashslot.node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, to_bytes
+from hashslot.node.text.numbers import INT_MAX
+from hashslot.node.types.string import compact, is_string, to_bytes
 from hashslot.node.types.xxh3 import hex_digest
 
 group = CommandGroup("string")
@@ -43,7 +44,7 @@ def _read_string(ctx: Context, key: bytes) -> bytes | None:
     value = ctx.read(key)
     if value is None or type(value) is bytes:
         return value
-    if type(value) in STRING_TYPES:
+    if is_string(value):
         return to_bytes(value)
     raise CommandError(WRONG_TYPE)
 
@@ -60,16 +61,13 @@ def _read_string(ctx: Context, key: bytes) -> bytes | None:
     summary="Reads the string at a key.",
 )
 def get(ctx: Context, args: Args) -> Reply:
-    value = ctx.keys.get(args[1])
-    if type(value) is bytes and args[1] not in ctx.expires:  # Fast path: `ctx.read` inlined for a string without a TTL.
-        ctx.stats.keyspace_hits += 1
-        return value
     value = ctx.read(args[1])
     if value is None or type(value) is bytes:
         return value
-    if type(value) in STRING_TYPES:
-        return to_bytes(value)
-    raise CommandError(WRONG_TYPE)
+    if not is_string(value):
+        raise CommandError(WRONG_TYPE)
+    # The native engine sends a bytearray, which can be very long, before anything changes it.
+    return value if ctx.is_dispatched and type(value) is bytearray else to_bytes(value)
 
 
 @group.command(
@@ -85,11 +83,8 @@ def get(ctx: Context, args: Args) -> Reply:
 def mget(ctx: Context, args: Args) -> Reply:
     reply: list[bytes | None] = []
     for key in args[1:]:
-        value: StringValue | None = ctx.read(key)
-        if type(value) is bytes:
-            reply.append(value)
-        else:
-            reply.append(to_bytes(value) if value is not None and type(value) in STRING_TYPES else None)
+        value = ctx.read(key)
+        reply.append(None if value is None or not is_string(value) else to_bytes(value))
     return reply
 
 
@@ -101,42 +96,41 @@ class _SetOptions:
 
     __slots__ = ("amount", "compare_value", "condition", "get", "keep_ttl", "persist", "unit")
 
-    def __init__(self, args: Args, first: int, allowed: frozenset[bytes]) -> None:
-        """Parse the options of SET or GETEX (NX, GET, EX and so on) from `args[first]` on into attributes.
+    def parse(self, args: Args, first: int, allowed: frozenset[bytes]) -> _SetOptions:
+        """Parse the options of SET or GETEX (NX, GET, EX and so on) from `args[first]` on, and return this object.
 
         Raises: CommandError if an option is not in `allowed` or conflicts with another.
         """
-        unit = amount = condition = compare_value = b""
-        get = keep_ttl = persist = False
-        index, size = first, len(args)
-        while index < size:
-            option = args[index].upper()
+        self.unit = self.amount = self.condition = self.compare_value = b""
+        self.get = self.keep_ttl = self.persist = False
+        index: Int64 = first
+        while index < len(args):
+            option = to_upper(args[index])
             index += 1
             if option not in allowed:
                 raise CommandError(SYNTAX)
-            if option in EXPIRY_UNITS:
-                if index == size or keep_ttl or persist or (unit and unit != option):
+            if option in (b"EX", b"PX", b"EXAT", b"PXAT"):
+                if index == len(args) or self.keep_ttl or self.persist or (self.unit and self.unit != option):
                     raise CommandError(SYNTAX)
-                unit, amount = option, args[index]
+                self.unit, self.amount = option, args[index]
                 index += 1
+            elif option in (b"NX", b"XX"):
+                if self.condition and self.condition != option:
+                    raise CommandError(SYNTAX)
+                self.condition = option
             elif option == b"GET":
-                get = True
+                self.get = True
             elif option in COMPARISONS:
-                if index == size or condition:
+                if index == len(args) or self.condition:
                     raise CommandError(SYNTAX)
-                condition, compare_value = option, args[index]
+                self.condition, self.compare_value = option, args[index]
                 index += 1
-            elif option == b"NX" or option == b"XX":
-                if condition and condition != option:
-                    raise CommandError(SYNTAX)
-                condition = option
             else:
-                if unit:
+                if self.unit:
                     raise CommandError(SYNTAX)
-                keep_ttl = keep_ttl or option == b"KEEPTTL"
-                persist = persist or option == b"PERSIST"
-        self.unit, self.amount, self.condition = unit, amount, condition
-        self.get, self.keep_ttl, self.persist, self.compare_value = get, keep_ttl, persist, compare_value
+                self.keep_ttl = self.keep_ttl or option == b"KEEPTTL"
+                self.persist = self.persist or option == b"PERSIST"
+        return self
 
 
 COMPARISONS = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
@@ -155,7 +149,7 @@ def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: byt
     Raises: CommandError if the key holds another type or `expected` is not a valid digest.
     """
     value = ctx.peek(key)
-    if value is not None and type(value) not in STRING_TYPES:
+    if value is not None and not is_string(value):
         raise CommandError(WRONG_TYPE)
     if comparison in (b"IFEQ", b"IFNE"):
         equal = value is not None and to_bytes(value) == expected
@@ -195,15 +189,8 @@ def set_(ctx: Context, args: Args) -> Reply:
     With GET, the reply is the previous value instead.
     """
     if len(args) > 3:
-        try:
-            return _set_with_options(ctx, args)
-        except CommandError as error:
-            command = next(command for command in group.commands if command.name == "set")
-            return retry_with_trimmed_tokens(ctx, command, args, _set_with_options, error)
-    key = args[1]
-    value: StringValue = args[2] if args[2] > ABOVE_DIGITS else compact(args[2])
-    ctx.set(key, value)
-    ctx.modified("set", key)
+        return _set_with_options(ctx, args)
+    store_string(ctx, args[1], args[2], None)
     return OK
 
 
@@ -213,29 +200,29 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
     It is propagated without GET or conditions such as IFEQ, and with a TTL converted to PXAT. An expiry time in the past
     deletes the key.
     """
-    options = _SetOptions(args, 3, _SET_OPTIONS)
+    options = _SetOptions().parse(args, 3, _SET_OPTIONS)
     key = args[1]
     expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
     reply: Reply = _read_string(ctx, key) if options.get else OK
-    is_comparison = options.condition in COMPARISONS
+    is_comparison = bool(options.condition) and options.condition in COMPARISONS
     if is_comparison:
         is_condition_met = is_comparison_met(ctx, key, options.condition, options.compare_value)
     else:
-        is_condition_met = not options.condition or (ctx.peek(key) is None) == (options.condition == b"NX")
+        is_condition_met = not options.condition or ctx.contains(key) == (options.condition == b"XX")
     if not is_condition_met:
         return reply if options.get else None
     if expires_at_ms is not None and ctx.is_already_expired(expires_at_ms):
-        if ctx.peek(key) is not None:
+        if ctx.contains(key):
             _delete_for_past_expiry(ctx, key)
         return reply
     store_string(ctx, key, args[2], expires_at_ms, keep_ttl=options.keep_ttl)
     if expires_at_ms is not None:
-        ctx.propagate(b"SET", key, args[2], b"PXAT", b"%d" % expires_at_ms)
+        ctx.propagate(b"SET", key, args[2], b"PXAT", expires_at_ms)
     elif is_comparison:
         # Older replicas do not support the comparison, and it has already been checked.
         ctx.propagate(b"SET", key, args[2], *([b"KEEPTTL"] if options.keep_ttl else []))
     elif options.get:
-        ctx.propagate(*args[:3], *(arg for arg in args[3:] if arg.upper() != b"GET"))
+        ctx.propagate(*args[:3], *[arg for arg in args[3:] if arg.upper() != b"GET"])
     return reply
 
 
@@ -243,23 +230,22 @@ def _delete_for_past_expiry(ctx: Context, key: bytes) -> None:
     """Delete the existing `key`, which a request has given an expiry time in the past, and propagate the deletion."""
     ctx.discard(key)
     ctx.modified("del", key)
-    ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
+    ctx.propagate(b"UNLINK" if ctx.config.lazyfree_lazy_expire else b"DEL", key)
 
 
-def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | None, *, keep_ttl: bool = False) -> None:
+def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | None, keep_ttl: bool = False) -> None:
     """Store the string `text` at `key` and send the keyspace notifications.
 
     The key gets the expiry time `expires_at_ms` if that is not None. Otherwise any expiry time is removed, unless
     `keep_ttl` is set.
     """
     if keep_ttl:
-        ctx.write(key)
+        ctx.prepare_write(key)
         ctx.put(key, compact(text), replaces=True)
     else:
-        ctx.set(key, compact(text))
+        ctx.set(key, compact(text), expires_at_ms)
     ctx.modified("set", key)
     if expires_at_ms is not None:
-        ctx.set_expiry(key, expires_at_ms)
         ctx.notify("expire", key)
 
 
@@ -275,7 +261,7 @@ def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | Non
 )
 def setnx(ctx: Context, args: Args) -> Reply:
     """Run SETNX, the deprecated form of SET NX: store a string if the key is missing. Reply with 1 if stored, else 0."""
-    if ctx.peek(args[1]) is not None:
+    if ctx.contains(args[1]):
         return 0
     store_string(ctx, args[1], args[2], None)
     return 1
@@ -288,7 +274,7 @@ def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
     """
     expires_at_ms = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
     store_string(ctx, args[1], args[3], expires_at_ms)
-    ctx.propagate(b"SET", args[1], args[3], b"PXAT", b"%d" % expires_at_ms)
+    ctx.propagate(b"SET", args[1], args[3], b"PXAT", expires_at_ms)
     return OK
 
 
@@ -341,9 +327,8 @@ def mset(ctx: Context, args: Args) -> Reply:
 
 def _set_pairs(ctx: Context, args: Args) -> None:
     """Store the key-value pairs of an MSET or MSETNX request."""
-    for key, text in zip(args[1::2], args[2::2], strict=True):
-        ctx.set(key, compact(text))
-        ctx.modified("set", key)
+    for index in range(1, len(args), 2):
+        store_string(ctx, args[index], args[index + 1], None)
 
 
 @group.command(
@@ -359,8 +344,9 @@ def msetnx(ctx: Context, args: Args) -> Reply:
     """Run MSETNX: store several strings and reply with 1, or store none and reply with 0 if any key exists."""
     if not len(args) & 1:
         raise arity_error("msetnx")
-    if any(ctx.peek(key) is not None for key in args[1::2]):
-        return 0
+    for key in args[1::2]:
+        if ctx.contains(key):
+            return 0
     _set_pairs(ctx, args)
     return 1
 
@@ -390,8 +376,9 @@ def msetex(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR wrong number of key-value pairs")
     condition, keep_ttl, expires_at_ms = _parse_msetex_options(ctx, args, first)
     keys, texts = args[2:first:2], args[3:first:2]
-    if condition and any((ctx.peek(key) is None) != (condition == b"NX") for key in keys):
-        return 0
+    for key in keys if condition else ():
+        if ctx.contains(key) != (condition == b"XX"):
+            return 0
     expiry_args = [b"PXAT", b"%d" % expires_at_ms] if expires_at_ms is not None else [b"KEEPTTL"] if keep_ttl else []
     for key, text in zip(keys, texts, strict=True):
         store_string(ctx, key, text, expires_at_ms, keep_ttl=keep_ttl)
@@ -463,7 +450,7 @@ def getdel(ctx: Context, args: Args) -> Reply:
     if value is not None:
         ctx.discard(key)
         ctx.modified("del", key)
-        ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_user_del else b"DEL", key)
+        ctx.propagate(b"UNLINK" if ctx.config.lazyfree_lazy_user_del else b"DEL", key)
     return value
 
 
@@ -480,7 +467,7 @@ def getex(ctx: Context, args: Args) -> Reply:
 
     An expiry time in the past deletes the key.
     """
-    options = _SetOptions(args, 2, _GETEX_OPTIONS)
+    options = _SetOptions().parse(args, 2, _GETEX_OPTIONS)
     key = args[1]
     value = _read_string(ctx, key)
     if value is None:
@@ -492,7 +479,7 @@ def getex(ctx: Context, args: Args) -> Reply:
         else:
             ctx.set_expiry(key, expires_at_ms)
             ctx.modified("expire", key)
-            ctx.propagate(b"PEXPIREAT", key, b"%d" % expires_at_ms)
+            ctx.propagate(b"PEXPIREAT", key, expires_at_ms)
     elif options.persist and ctx.get_expiry_ms(key) is not None:
         ctx.set_expiry(key, None)
         ctx.modified("persist", key)

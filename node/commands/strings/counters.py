@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import parse_integer, parse_long_double
-from hashslot.node.protocol.errors import NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.kernels.scalars import add_decimals, add_int64
+from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, ZERO, add_float, format_long_double
-from hashslot.node.types.string import STRING_TYPES, to_bytes, to_integer
+from hashslot.node.text.numbers import LLONG_MIN, parse_float
+from hashslot.node.types.string import is_string, to_bytes, to_integer
 
 group = CommandGroup("string")
 
@@ -21,20 +22,17 @@ def _increment(ctx: Context, key: bytes, amount: int) -> int:
     Raises: CommandError if the key holds another type or a string that is not an integer, or if the result overflows.
     """
     value = ctx.write(key)
-    if type(value) is int:
-        number = value + amount
-    elif value is None:
+    if value is None:
         ctx.set(key, amount)
         ctx.modified("incrby", key)
         return amount
-    else:
-        if type(value) not in STRING_TYPES:
-            raise CommandError(WRONG_TYPE)
-        before = to_integer(value)
-        if before is None:
-            raise CommandError(NOT_AN_INTEGER)
-        number = before + amount
-    if not LLONG_MIN <= number <= LLONG_MAX:
+    if not is_string(value):
+        raise CommandError(WRONG_TYPE)
+    before = to_integer(value)
+    if before is None:
+        raise CommandError(NOT_AN_INTEGER)
+    number = add_int64(before, amount)
+    if number is None:
         raise CommandError(OVERFLOW)
     ctx.put(key, number)
     ctx.modified("incrby", key)
@@ -50,15 +48,7 @@ def _increment(ctx: Context, key: bytes, amount: int) -> int:
     summary="Adds 1 to an integer; a missing key counts as 0.",
 )
 def incr(ctx: Context, args: Args) -> Reply:
-    key = args[1]
-    value = ctx.keys.get(key)
-    if (
-        type(value) is int and value < LLONG_MAX and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
-    ):  # Fast path: `_increment` inlined for an integer, with no observer, snapshot or expiry time to consider.
-        value = ctx.keys[key] = value + 1
-        ctx.dirty += 1
-        return value
-    return _increment(ctx, key, 1)
+    return _increment(ctx, args[1], 1)
 
 
 @group.command(
@@ -115,13 +105,13 @@ def incrbyfloat(ctx: Context, args: Args) -> Reply:
     """
     key = args[1]
     value = ctx.write(key)
-    if value is not None and type(value) not in STRING_TYPES:
+    if value is not None and not is_string(value):
         raise CommandError(WRONG_TYPE)
-    before = ZERO if value is None else parse_long_double(to_bytes(value))
-    total = add_float(before, parse_long_double(args[2]))
-    if total is None:
-        raise CommandError("ERR increment would produce NaN or Infinity")
-    text = format_long_double(total)
+    before = b"0" if value is None else to_bytes(value)
+    text = add_decimals(before, args[2])
+    if text is None:
+        is_valid = parse_float(before) is not None and parse_float(args[2]) is not None
+        raise CommandError("ERR increment would produce NaN or Infinity" if is_valid else NOT_A_FLOAT)
     # As in Redis, the result is stored as a string even if it is an integer. OBJECT ENCODING shows the difference.
     if value is None:
         ctx.set(key, text)

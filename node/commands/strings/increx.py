@@ -224,7 +224,7 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
         if key_exists:
             ctx.discard(key)
             ctx.modified("del", key)
-            ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
+            ctx.propagate(b"UNLINK" if ctx.config.lazyfree_lazy_expire else b"DEL", key)
         return
     text = b"%d" % number if isinstance(number, int) else format_long_double(number)
     stored = compact(text) if isinstance(number, int) else text

@@ -45,7 +45,7 @@ def _lookup_for_write(ctx: Context, key: bytes) -> StringValue | None:
 
 def _check_size(ctx: Context, size: int) -> None:
     """Raise CommandError if `size` exceeds `proto-max-bulk-len`, unless the command comes from this node's primary."""
-    if size > ctx.node.config.proto_max_bulk_len and not ctx.client.is_primary:
+    if size > ctx.config.proto_max_bulk_len and not ctx.client.is_primary:
         raise CommandError(STRING_TOO_LONG)
 
 
@@ -214,7 +214,7 @@ def lcs(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR The specified keys must contain string values")
     options = _LcsOptions(args)
     first, second = (b"" if value is None else to_bytes(value) for value in values)
-    if 4 * (len(first) + 1) * (len(second) + 1) > ctx.node.config.proto_max_bulk_len:
+    if 4 * (len(first) + 1) * (len(second) + 1) > ctx.config.proto_max_bulk_len:
         raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     if options.len:
         return subsequence.compute_length(first, second)

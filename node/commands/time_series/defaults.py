@@ -19,7 +19,7 @@ def add_default_options(ctx: Context, args: Args, first: int) -> Args:
     """
     if ctx.client.is_primary:
         return args
-    config, options, added = ctx.node.config, Options(args[first:]), list[bytes]()
+    config, options, added = ctx.config, Options(args[first:]), list[bytes]()
     if config.ts_retention_policy and b"RETENTION" not in options:
         added += b"RETENTION", b"%d" % config.ts_retention_policy
     if config.ts_chunk_size_bytes != TimeSeriesSettings.ts_chunk_size_bytes.default and b"CHUNK_SIZE" not in options:
@@ -37,7 +37,7 @@ def find_default_policy(ctx: Context, series: TimeSeries, timestamp: int) -> Dup
     Redis Stack propagates a duplicate sample without the policy, so a replica applies its own. A replica never ignores a
     new sample.
     """
-    name = ctx.node.config.ts_duplicate_policy
+    name = ctx.config.ts_duplicate_policy
     if name == "block" or series.duplicate_policy or (last := series.last) is None:
         return DuplicatePolicy.UNSET
     reach_ms = 0 if ctx.client.is_primary else series.ignored_interval_ms

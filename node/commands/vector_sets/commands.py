@@ -541,7 +541,7 @@ def vrandmember(ctx: Context, args: Args) -> Reply:
         if not count:
             return []
     vector_set = ctx.read_as(args[1], VectorSet)
-    random = ctx.node.random
+    random = ctx.random
     if vector_set is None:
         return None if len(args) == 2 else []
     if len(args) == 2:

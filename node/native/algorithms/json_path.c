@@ -1,6 +1,6 @@
 /* JSONPath on compact text. algorithms/json_path.h documents the public functions. */
 #include "algorithms/json_path.h"
-#include "commands/doubles.h"
+#include "algorithms/doubles.h"
 #ifdef __SSE2__
 #include <emmintrin.h>
 #endif

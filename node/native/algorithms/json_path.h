@@ -5,7 +5,7 @@
  * results of json_compact are. */
 #ifndef HASHSLOT_ALGORITHMS_JSON_PATH_H
 #define HASHSLOT_ALGORITHMS_JSON_PATH_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* Values ---------------------------------------------------------------------------------------------------------------- */
 

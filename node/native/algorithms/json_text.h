@@ -5,7 +5,7 @@
  * escaped or repeated names. */
 #ifndef HASHSLOT_ALGORITHMS_JSON_TEXT_H
 #define HASHSLOT_ALGORITHMS_JSON_TEXT_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* Set *compact to the compact form of `text`, which is never longer. It points to `text` itself if that is compact already,
  * and otherwise to a buffer that the next call reuses. Return false if `text` is invalid or must be left to Python. */

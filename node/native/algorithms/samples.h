@@ -3,7 +3,7 @@
  * define every function here. */
 #ifndef HASHSLOT_ALGORITHMS_SAMPLES_H
 #define HASHSLOT_ALGORITHMS_SAMPLES_H
-#include "commands/doubles.h"
+#include "algorithms/doubles.h"
 
 /* The start of a chunk, as `HEADER` packs it. The words of the bit stream follow. */
 typedef struct {

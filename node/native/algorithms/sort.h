@@ -1,7 +1,7 @@
 /* The stable sort of SORT, and of the commands that order members by score or names bytewise. */
 #ifndef HASHSLOT_ALGORITHMS_SORT_H
 #define HASHSLOT_ALGORITHMS_SORT_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* Items are ordered by `score`, which is not NaN, and then bytewise by `text`. `tag` is for the caller. */
 typedef struct {

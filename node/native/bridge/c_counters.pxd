@@ -1,8 +1,10 @@
 """Cython declarations for bridge/counters.h and bridge/pyclass.h, which document them, and for the generated layouts."""
 
+from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t
 
 cdef extern from "bridge/counters.h":
+    int COMMAND_HANDLER, COMMAND_DECLINED_FOR_REQUEST
     ctypedef struct ClassLayout:
         pass
     ClassLayout COMMAND_CLASS, STATS_CLASS, CLIENT_CLASS, NODE_FLAGS_CLASS
@@ -16,5 +18,6 @@ cdef extern from "bridge/counters.h":
     bint attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except 0
     bint attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except 0
     void attr_set(object owner, const ClassLayout *layout, int attr, object value)
+    PyObject *get_attribute "attr_get"(object owner, const ClassLayout *layout, int attr)
     int64_t attr_get_int(object owner, const ClassLayout *layout, int attr)
     void list_clear_for_reuse(list elements)

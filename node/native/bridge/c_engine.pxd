@@ -1,4 +1,4 @@
-"""Cython declarations for the store and for commands/handler.h. The C headers document them."""
+"""Cython declarations for the store and for bridge/call.h. The C headers document them."""
 
 from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
@@ -26,7 +26,7 @@ cdef extern from "store/table.h" nogil:
     uint64_t hash_bytes(const char *text, size_t size)
     uint16_t key_hash_slot(const char *key, size_t size)
     uint64_t BUCKET_ADDRESS, BUCKET_HAS_EXPIRY, BUCKET_SNAPSHOT_BITS
-    Py_ssize_t INLINE_STRING_MAX
+    Py_ssize_t INLINE_STRING_MAX, SHARED_STRING_MIN
     ctypedef struct Table:
         uint64_t *buckets
         uint32_t size
@@ -83,9 +83,9 @@ cdef extern from "store/heap.h" nogil:
     int64_t heap_live, heap_resident
     size_t heap_block_size(size_t size)
 
-cdef extern from "commands/handler.h":
+cdef extern from "bridge/call.h":
     int DECLINED, DONE, BLOCKED, SUSPENDED
-    int CMD_WRITE, CMD_SCRIPT
+    int CMD_WRITE, CMD_HAS_FIELD, CMD_SCRIPT
     ctypedef struct Slice:
         const char *data
         size_t size
@@ -100,9 +100,7 @@ cdef extern from "commands/handler.h":
     bint buffer_append(Buffer *buffer, const char *text, size_t size)
     ctypedef struct Limits:
         int64_t hash_entries, hash_value, set_intset, set_entries, set_value, zset_entries, zset_value, list_size
-        int64_t stream_entries, stream_bytes, bulk_max, hll_sparse_max
-        int64_t lazy_user_del, lazy_expire, lazy_server_del
-        int64_t rdb_compression, idmp_duration, idmp_maxsize, has_filter_settings
+        int64_t bulk_max, lazy_expire
     ctypedef struct KeySpec:
         int begin, last, step, limit, count_at, first_at
         char[12] keyword
@@ -111,7 +109,7 @@ cdef extern from "commands/handler.h":
     ctypedef int (*Handler)(Call *call, Request *request) except? 0
     ctypedef struct Command:
         Handler handler
-        int flags, traits, reveals
+        int flags, traits, reveals, replica_level, stored_index
         int args_min, args_max
         int key_index, spec_count
         KeySpec *specs
@@ -131,13 +129,6 @@ cdef extern from "commands/handler.h":
         Table *table
         uint64_t hash
         bint is_canonical, is_inline
-    ctypedef struct Blocking:
-        int first_key, key_count, kind
-        int64_t timeout_ms
-        bint times_out_with_nil
-    ctypedef struct RetryArg:
-        int index, size
-        char *text
     ctypedef struct KeyEvent:
         Slice key
         const char *name
@@ -146,17 +137,11 @@ cdef extern from "commands/handler.h":
         const Limits *limits
         int64_t now_ms
         int resp
-        bint propagates, may_block, is_retry, is_observed, notifies_misses, has_hidden_slots, defers_module_writes
+        bint propagates, may_block, is_retry, is_observed, must_propagate
         Buffer *out
         PyObject *client
         void *scripting
         PyObject *chunk
-        int64_t hits, misses, changes
-        Slice unsaved_key
-        Buffer rewritten, events, retry_args
-        int rewritten_count
-        bint skips_propagation
-        Blocking blocking
     bint reply_bulk(Call *call, const char *text, size_t size)
     bint reply_slice(Call *call, const Slice *text)
     bint reply_ok(Call *call)
@@ -167,11 +152,17 @@ cdef extern from "commands/handler.h":
     int format_int64(char *to, int64_t number)
     bint parse_int64(const char *text, size_t size, int64_t *number)
 
+cdef extern from "bridge/pyvalue.h":
+    bint is_shared_string(const Entry *e)
+
 cdef extern from "store/fields.h":
     ctypedef struct PyTypeObject:
         pass
     PyTypeObject *field_table_type
     Py_ssize_t field_table_offset
+    PyTypeObject **packed_classes
+    PyObject *python_get_table
+    PyObject *python_create_large_value
     Entry *field_find(const SlotTables *fields, const Slice *name)
     int field_set(SlotTables *fields, const Slice *name, const Slice *value)
     int field_remove(SlotTables *fields, const Slice *name)
@@ -188,7 +179,6 @@ cdef extern from "store/zset_table.h":
     ctypedef struct ZsetSnapshot:
         pass
     int ZSET_SNAPSHOT_END, ZSET_SNAPSHOT_FAILED
-    bint journal_end(bint keep)
     double entry_score(const Entry *e)
     Slice entry_payload(const Entry *e)
     int64_t tree_find(const ZsetTree *tree, const Entry *e, TreeCursor *cursor)
@@ -199,7 +189,7 @@ cdef extern from "store/zset_table.h":
     bint tree_free_leaves(ZsetTree *tree, int64_t count)
     void zset_table_init(ZsetTableStruct *t, SlotTables *members, PyObject *owner, PyTypeObject *type)
     Entry *zset_table_find(const ZsetTableStruct *t, const Slice *member)
-    Entry *zset_table_stage_put(ZsetTableStruct *t, const Slice *member, double score, size_t payload_size)
+    Entry *zset_table_put(ZsetTableStruct *t, const Slice *member, double score, size_t payload_size)
     void zset_table_remove(ZsetTableStruct *t, Entry *e)
     void zset_table_remove_ranks(ZsetTableStruct *t, int64_t rank, int64_t count)
     int64_t zset_table_count_below_member(const ZsetTableStruct *t, const Slice *member, bint or_equal)

@@ -20,9 +20,9 @@ cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
     int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_REFUSED_IN_PYTHON
     int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, MAY_REPLICATE
-    int READS_STATISTICS, CHANGES_OWN_CLIENT, IMPLIES_ASKING, IS_COPY, READS_ONE_SLOT
-    int IS_PLAIN_IN_PYTHON, IS_STATEFUL_IN_PYTHON, WRITES_IN_PYTHON, COUNTS_AS_ACCESS
-    int REPORTS_STORES_IN_PYTHON, REPORTS_MISSES_IN_PYTHON, REPORTS_FIELDS_IN_PYTHON
+    int IMPLIES_ASKING, NAMES_DATABASE, READS_ONE_SLOT, WRITES_IN_PYTHON, COUNTS_AS_ACCESS
+    int IS_DATA, IS_PLAIN, READS_STATISTICS, CHANGES_OWN_CLIENT, IS_STATEFUL, IS_CALLED_DIRECTLY
+    int LEVEL_NEWER_COMMANDS, LEVEL_HASHSLOT_ONLY, LEVEL_OF_PAYLOAD
     ctypedef struct KeyRange:
         int first, end, step
     KeyRange find_key_range(const Request *request, int spec)
@@ -76,48 +76,38 @@ cdef extern from "net/engine.h":
         size_t replica_count
     ctypedef struct Engine
     ctypedef struct EngineHooks:
+        int (*call_handler)(Engine *, const Request *, const char *) noexcept
         void (*enter_python)(Engine *) noexcept
         void (*leave_python)(Engine *) noexcept
-        void (*reload_own_client)(Engine *) noexcept
-        int (*run_queued_in_python)(Engine *, const Request *) noexcept
+        int (*run_queued_in_python)(Engine *, const Request *, size_t) noexcept
         void (*postpone_transaction)(Engine *, size_t, const Request *, int) noexcept
         void (*end_atomic_in_python)(Engine *) noexcept
         void (*log_nested_request)(Engine *, const Request *, uint64_t) noexcept
         void (*count_error)(Engine *, const Command *, const char *, size_t) noexcept
         void (*notify_observers)(Engine *, const KeyEvent *) noexcept
-        void (*publish_event)(Engine *, const KeyEvent *) noexcept
         void (*record_tracked_read)(Engine *, const Request *) noexcept
         int (*queue_request)(Engine *, const Request *) noexcept
         int (*redirect_request)(Engine *, const Request *) noexcept
         int (*is_importing)(Engine *, const Request *) noexcept
         void (*end_asking)(Engine *) noexcept
         int (*end_transaction)(Engine *) noexcept
-        void (*before_direct_call)(Engine *, int) noexcept
-        void (*after_direct_call)(Engine *, int) noexcept
-    ctypedef struct PythonObjects:
-        PyObject *context
-        PyObject *flags
-        PyObject *finish_write
-        PyObject *encode_failure
-        PyObject *refuse
-        PyObject *encoders[2]
-        PyObject *deferred_class
     ctypedef struct Engine:
         Call call
         EngineHooks hooks
         void *dispatcher
-        PythonObjects python
+        PyObject *is_slow_to_free
+        PyObject *refuse
         const unsigned char *served
         const unsigned char *readable
         const unsigned char *migrating
-        bint reads_allowed, writes_allowed, may_expire, records_access, notifies_stores, is_cross_slot
+        bint reads_allowed, writes_allowed, may_expire, records_access, must_check_replicas, is_cross_slot
         uint64_t time_valid_until_ticks
         int64_t fixed_time_ms, time_offset_ms
         bint is_script_busy, is_emulating
         void *link
         const AclRules *acl
         int64_t database_index
-        int excluded_traits, python_traits, reveals
+        int excluded_traits, reveals
         Buffer *labels
         size_t labels_start
         bint readonly, is_asking, has_transaction, is_queueing, is_tracked, receives_pushes
@@ -125,7 +115,7 @@ cdef extern from "net/engine.h":
         PyObject *deferred
         int log_index
         RequestCost last_cost
-        Buffer stream, atomic
+        Buffer stream, atomic, rewritten
         size_t propagated_bytes
         bint has_propagated, is_atomic_in_python
         int atomic_depth, atomic_count
@@ -133,7 +123,7 @@ cdef extern from "net/engine.h":
         int evict_policy, samples
         uint64_t evict_ticks
         bint lazy_eviction
-        int64_t hits, misses, changes, evicted, expired
+        int64_t changes, evicted, expired
         Command *unflushed_commands
         double ns_per_tick
         bint tracks_latency
@@ -159,6 +149,10 @@ cdef extern from "net/execute.h":
     bint needs_slow_path(const Engine *engine, const Request *request)
     bint is_admitted(const Engine *engine, const Request *request)
     void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks)
+    void propagate_request(Engine *engine, const Request *request, const char *chunk)
+    void propagate_effects(Engine *engine, list effects)
+    void deliver_event(Engine *engine, const KeyEvent *event)
+    void record_access(const SlotTables *slots, const Request *request)
     bint expire_key(Engine *engine, const Slice *key)
     bint evict_keys(Engine *engine)
     bint prepare_transaction(Engine *engine, const Request *requests, int count)

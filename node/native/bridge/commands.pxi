@@ -32,25 +32,20 @@ cdef int list_to_request(args, Request *request, Slice *argv) except -1:
     return 0
 
 
-cdef void free_call_buffers(Call *call) noexcept:
-    """Free the buffers that handlers fill."""
-    free(call.rewritten.data)
-    free(call.events.data)
-    free(call.retry_args.data)
-
-
 cdef int WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
 cdef dict DIRECT_CALL_TRAITS = {
     "never": 0,
-    "plain": IS_PLAIN_IN_PYTHON,
-    "reporting": IS_PLAIN_IN_PYTHON | READS_STATISTICS,
-    "connection": IS_PLAIN_IN_PYTHON | CHANGES_OWN_CLIENT,
-    "stateful": IS_STATEFUL_IN_PYTHON,
+    "data": IS_DATA,
+    "plain": IS_PLAIN,
+    "reporting": READS_STATISTICS,
+    "connection": CHANGES_OWN_CLIENT,
+    "stateful": IS_STATEFUL,
 }
 cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
 # The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
 cdef dict NAMED_TRAITS = {
-    "copy": IS_COPY,
+    "copy": NAMES_DATABASE,
+    "move": NAMES_DATABASE,
     "multi": IS_MULTI,
     "restore-asking": IMPLIES_ASKING,
     "exec": IS_EXEC | ENDS_TRANSACTION | IS_REFUSED_IN_PYTHON,
@@ -59,13 +54,7 @@ cdef dict NAMED_TRAITS = {
     **dict.fromkeys(("subscribe", "psubscribe", "ssubscribe"), NOT_WHILE_SUBSCRIBED),
     **dict.fromkeys(("unsubscribe", "punsubscribe", "sunsubscribe"), NOT_WHILE_SUBSCRIBED),
 }
-# net/store_events.h derives the notifications of the writes to one key in these groups, and of the commands named.
-cdef frozenset SIMPLE_STORE_GROUPS = frozenset("bitmap geo hash hyperloglog list set sorted-set stream string".split())
-cdef frozenset SIMPLE_STORE_COMMANDS = frozenset("""
-    mset msetnx del unlink expire pexpire expireat pexpireat persist lmove rpoplpush blmove brpoplpush lmpop blmpop blpop brpop
-    zmpop bzmpop bzpopmin bzpopmax xreadgroup
-""".split())
-cdef object choose_direct_call, counts_as_access  # Python functions; their modules import the engine
+cdef object direct_calls, counts_as_access, get_required_level  # from Python modules that import the engine
 cdef object borrowed_commands = None  # the CommandTable whose commands the native table borrows
 cdef object loaded_commands = None  # the same, once all of them have been loaded
 cdef object preloaded_commands = None  # the same, if `preload_commands` has loaded them and no node has used them
@@ -85,11 +74,12 @@ cdef int load_command_metadata(commands) except -1:
     """
     global borrowed_commands, loaded_commands, preloaded_commands
     global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
-    global choose_direct_call, counts_as_access
+    global direct_calls, counts_as_access, get_required_level
     is_preloaded, preloaded_commands = commands is preloaded_commands, None
     if is_preloaded:
         return 0
-    from hashslot.node.engine.direct_calls import choose_direct_call
+    from hashslot.node.engine import direct_calls
+    from hashslot.node.replication.compatibility import get_required_level
     from hashslot.node.protocol.registry import Flag
     from hashslot.node.memory.key_access import counts_as_access
     cdef int i
@@ -127,10 +117,16 @@ cdef int load_command(commands, declared) except -1:
     command.args_min, command.args_max = described.min_args, min(described.max_args, 1 << 30)
     command.key_index, command.is_quick = declared.key_index, declared.is_constant_time
     command.traits, command.reveals = find_traits(declared), declared.reveals
-    if commands.version is None:  # only the executor knows what an emulated version lacks
-        command.traits |= <int>DIRECT_CALL_TRAITS[choose_direct_call(declared).value]
+    cdef int direct_call = DIRECT_CALL_TRAITS[direct_calls.choose_direct_call(declared).value]
+    if commands.version is None or direct_call == IS_DATA:  # for the others, the executor knows what a version lacks
+        command.traits |= direct_call
+    level = get_required_level(name.partition(b"|")[0])
+    command.replica_level = LEVEL_OF_PAYLOAD if level is None else level
+    command.stored_index = direct_calls.STORED_ARGUMENTS.get(declared.name, 0)
     if command.handler == NULL:
         command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
+        if declared.group in ("hash", "set") and declared.syntax.split()[2:3] in (["field"], ["member"]):
+            command.flags |= CMD_HAS_FIELD
     else:
         add_guard(command, commands.list_markers(declared))
     command.spec_count = 0
@@ -215,29 +211,13 @@ cdef int find_traits(declared) except -1:
         traits |= IS_BLOCKING
     if flags & READONLY_FLAG and declared.keys and not is_script:
         traits |= IS_TRACKABLE
-    if not is_script:
-        traits |= find_notification_traits(declared)
     if (declared.keys or flags & READONLY_FLAG) and declared.group not in STATEFUL_GROUPS and not flags & UNQUEUEABLE_FLAGS:
         traits |= IS_QUEUEABLE
     return traits
 
 
-cdef int find_notification_traits(declared) except -1:
-    """Return the traits that say for which keyspace notifications the Python handler of `declared` must run."""
-    cdef int traits = 0
-    name, group = declared.name, declared.group
-    if <int>declared.flags & WRITE_FLAG:
-        if not (declared.key_index > 0 and group in SIMPLE_STORE_GROUPS and name != "increx" or name in SIMPLE_STORE_COMMANDS):
-            traits |= REPORTS_STORES_IN_PYTHON
-        if group == "hash":
-            traits |= REPORTS_FIELDS_IN_PYTHON
-    if name.startswith(("memory|", "object|", "sort", "xread")):  # they look up keys silently, twice, or by pattern
-        traits |= REPORTS_MISSES_IN_PYTHON
-    return traits
-
-
 def list_native_commands():
-    """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""
+    """Return the names of the commands that have a native handler, such as "multi" and "client|setname"."""
     cdef int i
     return [command_table[i].name.decode().lower() for i in range(command_count) if command_table[i].handler != NULL]
 

@@ -7,8 +7,7 @@
 /* Resolve the classes whose attributes the Cython code and the dispatcher use. Return false, with MemoryError set, on
  * failure. */
 static inline bool resolve_counter_classes(void) {
-    ClassLayout *classes[] = {&COMMAND_CLASS, &STATS_CLASS,    &CLIENT_CLASS,
-                              &CONTEXT_CLASS, &DATABASE_CLASS, &NODE_FLAGS_CLASS};
+    ClassLayout *classes[] = {&COMMAND_CLASS, &STATS_CLASS, &CLIENT_CLASS, &NODE_FLAGS_CLASS};
     int missing = 0;
     for (size_t i = 0; i < sizeof classes / sizeof *classes; i++) missing |= !class_resolve(classes[i]);
     if (!missing) return true;

@@ -52,7 +52,7 @@ cdef class NativeCounters:
 
     def __cinit__(self, node):
         resolve_counter_classes()
-        self.node, self.stats = node, node.stats
+        self.node, self.stats, self.context = node, node.stats, node.context
         self.entries_view = memoryview(node.python_entries.counts)
         self.entries = <int64_t *><size_t>node.python_entries.counts.buffer_info()[0]
         self.ns_per_tick = get_ns_per_tick()
@@ -64,9 +64,9 @@ cdef class NativeCounters:
     cdef int flush_to_python(self, Engine *engine) except -1:
         """Add all pending counts to their Python objects and reset them."""
         cdef int attr
-        self.pending[STATS_KEYSPACE_HITS], self.pending[STATS_KEYSPACE_MISSES] = engine.hits, engine.misses
+        self.pending[STATS_KEYSPACE_HITS], self.pending[STATS_KEYSPACE_MISSES] = self.context.hits, self.context.misses
         self.pending[STATS_EVICTED_KEYS], self.pending[STATS_EXPIRED_KEYS] = engine.evicted, engine.expired
-        engine.hits = engine.misses = engine.evicted = engine.expired = 0
+        self.context.hits = self.context.misses = engine.evicted = engine.expired = 0
         for attr in range(STATS_ATTRS):
             attr_add_int(self.stats, &STATS_CLASS, attr, self.pending[attr])
             self.pending[attr] = 0

@@ -1,7 +1,7 @@
 /* Access to an array.array of type "I". It has no C API of its own, so this uses the buffer and sequence protocols. */
 #ifndef HASHSLOT_BRIDGE_PYARRAY_H
 #define HASHSLOT_BRIDGE_PYARRAY_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* Return the address of the items of an array of any type, which is valid until its size changes. This allocates nothing. */
 void *array_items(PyObject *array);

@@ -1,4 +1,4 @@
-/* Access to Python objects and lists. bridge/pyclass.h documents the functions. */
+/* Access to Python objects. bridge/pyclass.h documents the functions. */
 #define CLASS_LAYOUT(name, ...) ClassLayout name = {__VA_ARGS__};
 #include "bridge/pyclass.h"
 #include <structmember.h>
@@ -27,31 +27,4 @@ bool class_resolve(ClassLayout *class) {
     }
     class->type = (PyTypeObject *)type; /* never released, so that no other type can reuse its address */
     return true;
-}
-
-int check_all_created(PyObject **objects, int count) {
-    int missing = 0;
-    for (int i = 0; i < count; i++) missing += !objects[i];
-    if (!missing) return 1;
-    PyErr_Clear();
-    for (int i = 0; i < count; i++) Py_XDECREF(objects[i]);
-    return 0;
-}
-
-bool list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
-    if (PyList_Append(list, element)) return false;
-    Py_DECREF(element);
-    PyObject **items = PySequence_Fast_ITEMS(list) + index;
-    size_t following = (size_t)(PyList_GET_SIZE(list) - 1 - index);
-    memmove(items + 1, items, following * sizeof *items);
-    *items = element;
-    return true;
-}
-
-PyObject *list_pop(PyObject *list, Py_ssize_t index) {
-    PyObject **items = PySequence_Fast_ITEMS(list) + index, *element = *items;
-    Py_ssize_t size = PyList_GET_SIZE(list) - 1;
-    memmove(items, items + 1, (size_t)(size - index) * sizeof *items);
-    Py_SET_SIZE(list, size);
-    return element;
 }

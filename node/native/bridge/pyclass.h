@@ -1,11 +1,11 @@
-/* Direct access from C to the attributes of Python objects, such as the collections of node/types/.
+/* Direct access from C to the attributes of Python objects, such as clients and commands.
  *
  * An instance of a class with __slots__ stores its attributes at fixed offsets, which the class's member descriptors
  * record. The offsets are looked up once, on first use; after that, reading an attribute is a single load. Each attribute
  * owns a reference to its value, or is NULL if it was never set. */
 #ifndef HASHSLOT_BRIDGE_PYCLASS_H
 #define HASHSLOT_BRIDGE_PYCLASS_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 #define CLASS_ATTRS_MAX 20
 
@@ -30,14 +30,6 @@ static inline int is_instance_of(ClassLayout *class, PyObject *object) {
     return (class->type || class_resolve(class)) && Py_TYPE(object) == class->type;
 }
 
-/* Return the object in an entry (a borrowed reference) if it is an instance of exactly this class, otherwise NULL. */
-static inline PyObject *entry_instance(const Entry *e, ClassLayout *class) {
-    PyObject *object;
-    if (entry_kind(e) != OBJECT) return NULL;
-    memcpy(&object, entry_value(e), sizeof object);
-    return is_instance_of(class, object) ? object : NULL;
-}
-
 /* Return an attribute's value (a borrowed reference). */
 static inline PyObject *attr_get(PyObject *object, const ClassLayout *class, int attr) {
     return *(PyObject **)((char *)object + class->offsets[attr]);
@@ -50,37 +42,15 @@ static inline void attr_set(PyObject *object, const ClassLayout *class, int attr
     Py_XDECREF(old);
 }
 
-/* Set an attribute to the value of the attribute `source_attr` of another object. */
-static inline void attr_copy(PyObject *object, const ClassLayout *class, int attr, PyObject *source,
-                             const ClassLayout *source_class, int source_attr) {
-    attr_set(object, class, attr, Py_NewRef(attr_get(source, source_class, source_attr)));
-}
-
-/* Set an attribute to None. */
-static inline void attr_set_none(PyObject *object, const ClassLayout *class, int attr) {
-    if (attr_get(object, class, attr) != Py_None) attr_set(object, class, attr, Py_NewRef(Py_None));
-}
-
 /* Return an attribute whose value is an int that fits in 64 bits. */
 static inline int64_t attr_get_int(PyObject *object, const ClassLayout *class, int attr) {
     return PyLong_AsLongLong(attr_get(object, class, attr));
 }
 
-/* Return whether none of `count` newly created objects is NULL. If one is, release the others and clear the exception.
- * Handlers create all objects before they change anything. */
-int check_all_created(PyObject **objects, int count);
-
 /* Return a slice that borrows the contents of a bytes object. */
 static inline Slice bytes_as_slice(PyObject *bytes) {
     return (Slice){PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)};
 }
-
-/* Insert `element` at `index`, stealing the reference on success. One memmove takes half the time of list.insert. Return
- * false if out of memory (nothing is changed). */
-bool list_insert(PyObject *list, Py_ssize_t index, PyObject *element);
-
-/* Remove the element at `index` and return it. The caller owns the reference. */
-PyObject *list_pop(PyObject *list, Py_ssize_t index);
 
 /* Remove all elements but keep their space, so that filling the list again allocates nothing. */
 static inline void list_clear_for_reuse(PyObject *list) {

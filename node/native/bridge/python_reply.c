@@ -1,7 +1,8 @@
 /* Encoding the values that Python handlers return. bridge/python_reply.h documents the public functions. */
 #include "bridge/python_reply.h"
 #include "bridge/pyclass.h"
-#include "commands/doubles.h"
+#include "algorithms/doubles.h"
+#include "net/borrowed_values.h"
 
 enum { DEPTH_MAX = 32 };
 
@@ -10,11 +11,20 @@ enum { IS_RARE = -1 };
 
 static bool encode_value(Call *call, PyObject *value, PyObject *encode, int depth);
 
+/* Append `text`, the contents of `owner`, as a bulk string. */
+static inline bool encode_string(Call *call, PyObject *owner, Slice text) {
+    if (text.size >= BORROWED_BYTES_MIN) return reply_borrowed(call, owner, &text);
+    return append_bulk(call->out, text.data, text.size);
+}
+
 /* Append the elements of a list or tuple, each pair in an array of its own if `nests_pairs`. */
 static bool encode_elements(Call *call, PyObject *sequence, int nests_pairs, PyObject *encode, int depth) {
     for (Py_ssize_t i = 0; i < PySequence_Fast_GET_SIZE(sequence); i++) {
         if (nests_pairs && i % 2 == 0 && !reply_array(call, 2)) return false;
-        if (!encode_value(call, PySequence_Fast_GET_ITEM(sequence, i), encode, depth + 1)) return false;
+        PyObject *element = PySequence_Fast_GET_ITEM(sequence, i);
+        if (PyBytes_CheckExact(element) ? !encode_string(call, element, bytes_as_slice(element))
+                                        : !encode_value(call, element, encode, depth + 1))
+            return false;
     }
     return true;
 }
@@ -55,17 +65,26 @@ static int encode_verbatim(Call *call, PyObject *value) {
            && reply_raw(call, PyBytes_AS_STRING(text), size) && reply_raw(call, "\r\n", 2);
 }
 
-static int encode_known_type(Call *call, PyObject *value, PyObject *encode, int depth) {
-    if (PyBytes_CheckExact(value)) return reply_bulk(call, PyBytes_AS_STRING(value), (size_t)PyBytes_GET_SIZE(value));
+static bool encode_simple_string(Call *call, PyObject *value) {
+    size_t size = (size_t)PyUnicode_GET_LENGTH(value);
+    char *to = buffer_reserve(call->out, size + 3);
+    if (!to) return false;
+    *to = '+';
+    copy_bytes(to + 1, PyUnicode_DATA(value), size);
+    memcpy(to + 1 + size, "\r\n", 2);
+    call->out->size += size + 3;
+    return true;
+}
+
+static inline int encode_known_type(Call *call, PyObject *value, PyObject *encode, int depth) {
+    if (PyBytes_CheckExact(value)) return encode_string(call, value, bytes_as_slice(value));
     if (PyLong_CheckExact(value)) {
         int overflow;
         int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
         return overflow ? IS_RARE : reply_integer(call, number);
     }
     if (value == Py_None) return reply_nil(call);
-    if (PyUnicode_CheckExact(value) && PyUnicode_IS_ASCII(value))
-        return reply_raw(call, "+", 1) && reply_raw(call, PyUnicode_DATA(value), (size_t)PyUnicode_GET_LENGTH(value))
-               && reply_raw(call, "\r\n", 2);
+    if (PyUnicode_CheckExact(value) && PyUnicode_IS_ASCII(value)) return encode_simple_string(call, value);
     if (PyBool_Check(value))
         return call->resp == 3 ? reply_raw(call, value == Py_True ? "#t\r\n" : "#f\r\n", 4)
                                : reply_integer(call, value == Py_True);
@@ -73,6 +92,8 @@ static int encode_known_type(Call *call, PyObject *value, PyObject *encode, int 
         double number = PyFloat_AS_DOUBLE(value);
         return !isnan(number) && init_double_formatting() && reply_double(call, number) ? true : IS_RARE;
     }
+    if (PyByteArray_CheckExact(value))
+        return encode_string(call, value, (Slice){PyByteArray_AS_STRING(value), (size_t)PyByteArray_GET_SIZE(value)});
     if (is_instance_of(&ENCODED_REPLY_CLASS, value) || is_instance_of(&ENCODED_ARRAY_CLASS, value))
         return reply_encoded_object(call, Py_NewRef(value));
     if (is_instance_of(&VERBATIM_CLASS, value)) return encode_verbatim(call, value);

@@ -1,7 +1,7 @@
 /* Helpers for values that are Python objects (entry kind OBJECT). */
 #ifndef HASHSLOT_BRIDGE_PYVALUE_H
 #define HASHSLOT_BRIDGE_PYVALUE_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* Return the object in an entry of kind OBJECT (a borrowed reference). */
 static inline PyObject *entry_object(const Entry *e) {
@@ -13,6 +13,9 @@ static inline PyObject *entry_object(const Entry *e) {
 /* Return whether an entry holds a string in the form of a bytearray. */
 static inline int is_bytearray(const Entry *e) { return entry_kind(e) == OBJECT && PyByteArray_CheckExact(entry_object(e)); }
 
+/* Return whether an entry holds a string in the form of a bytes object: see SHARED_STRING_MIN. */
+static inline int is_shared_string(const Entry *e) { return entry_kind(e) == OBJECT && PyBytes_CheckExact(entry_object(e)); }
+
 /* Return a new list of `count` bytes objects, or NULL with an exception set. */
 static inline PyObject *slices_to_list(const Slice *slices, int count) {
     PyObject *list = PyList_New(count);
@@ -23,8 +26,5 @@ static inline PyObject *slices_to_list(const Slice *slices, int count) {
     }
     return list;
 }
-
-/* After a request whose input chunk has become a value, trim the chunk to that value. */
-void trim_adopted_chunk(Call *call);
 
 #endif

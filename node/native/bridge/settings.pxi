@@ -3,9 +3,7 @@
 cdef tuple LIMIT_SETTINGS = (
     "hash_max_listpack_entries", "hash_max_listpack_value", "set_max_intset_entries", "set_max_listpack_entries",
     "set_max_listpack_value", "zset_max_listpack_entries", "zset_max_listpack_value", "list_max_listpack_size",
-    "stream_node_max_entries", "stream_node_max_bytes", "proto_max_bulk_len", "hll_sparse_max_bytes",
-    "lazyfree_lazy_user_del", "lazyfree_lazy_expire", "lazyfree_lazy_server_del",
-    "rdbcompression", "stream_idmp_duration", "stream_idmp_maxsize",
+    "proto_max_bulk_len", "lazyfree_lazy_expire",
 )
 
 
@@ -13,11 +11,8 @@ cdef int load_limits(Limits *limits, config) except -1:
     """Fill `limits` from the configuration `config`."""
     (
         limits.hash_entries, limits.hash_value, limits.set_intset, limits.set_entries, limits.set_value,
-        limits.zset_entries, limits.zset_value, limits.list_size, limits.stream_entries, limits.stream_bytes,
-        limits.bulk_max, limits.hll_sparse_max, limits.lazy_user_del, limits.lazy_expire, limits.lazy_server_del,
-        limits.rdb_compression, limits.idmp_duration, limits.idmp_maxsize,
+        limits.zset_entries, limits.zset_value, limits.list_size, limits.bulk_max, limits.lazy_expire,
     ) = [getattr(config, name) for name in LIMIT_SETTINGS]
-    limits.has_filter_settings = config.has_filter_settings
     return 0
 
 
@@ -26,11 +21,7 @@ cdef class NativeSettings:
     """The settings of the fast path, reloaded whenever one of them changes."""
 
     def __cinit__(self, config):
-        from hashslot.node.settings.modules import FILTER_SETTINGS
-
         self.config = config
-        for setting in FILTER_SETTINGS:
-            config.on_change(setting, self)
         for name in (*LIMIT_SETTINGS, "client_query_buffer_limit", "client_gather_us", "import_mode"):
             config.on_change(name.replace("_", "-"), self)
         self(None)

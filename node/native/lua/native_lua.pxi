@@ -36,7 +36,7 @@ cdef extern from "lua/runner.h":
     object serve_scripts(Sandbox *sandbox, object switch_back)
     bint announce_script(Sandbox *sandbox) except 0
 
-cdef extern from "commands/doubles.h":
+cdef extern from "algorithms/doubles.h":
     bint load_powers_of_ten "init_double_formatting"()
 
 

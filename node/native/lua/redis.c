@@ -1,7 +1,7 @@
 /* The functions of the `redis` library that scripts call often: call, pcall, setresp and sha1hex. */
 #include "lua/sandbox.h"
 #include "bridge/pyvalue.h"
-#include "commands/doubles.h"
+#include "algorithms/doubles.h"
 
 enum { WORK_PER_CALL = 30 };
 

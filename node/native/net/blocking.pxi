@@ -1,24 +1,17 @@
 # Blocking and waking clients on the fast path. node/clients/blocking.py keeps their state, and handles
 # timeouts, CLIENT UNBLOCK and redirects. A client that Python has blocked, or that has sent much since, is woken by Python.
 
-cdef extern from "commands/key_values.h":
-    const char *get_type_name(const Entry *e)
-
 cdef enum:
     RETRY_ARGS_MAX = 64  # longer blocked requests are retried by Python
 
 
 @cython.final
 cdef class NativeBlocking:
-    """Passes blocking requests to `BlockedClients`, and retries them with the native handlers."""
+    """Passes blocking requests to `BlockedClients`, and retries them on the fast path."""
 
     def __cinit__(self, Dispatcher dispatcher, node):
-        from hashslot.node.clients.blocking import AWAITED_TYPES
-        from hashslot.node.protocol.resp import NULL_ARRAY
-        from hashslot.node.types import VALUE_TYPES
-        self.type_names = {kind: VALUE_TYPES[kind].name.encode() for kind in AWAITED_TYPES if kind is not None}
-        self.dispatcher, self.registry, self.value_types = dispatcher, node.blocking, AWAITED_TYPES
-        self.waiters, self.ready_keys, self.null_array = node.blocking.observed_keys, node.blocking.ready_keys, NULL_ARRAY
+        self.dispatcher, self.registry = dispatcher, node.blocking
+        self.waiters, self.ready_keys = node.blocking.observed_keys, node.blocking.ready_keys
         self.databases, self.replaced_keys = node.databases, self.registry.replaced_keys
         self.add_waiter, self.remove_client = self.registry.block, self.registry.remove_client
         self.mark_ready, self.visit_ready_waiters = self.registry.mark_ready, self.registry.visit_ready_waiters
@@ -26,18 +19,12 @@ cdef class NativeBlocking:
 
     # Blocking --------------------------------------------------------------------------------------------------------------
 
-    cdef int block(self, NativeTransport link, const Request *r) except -1:
-        """Block a client whose request `r` has returned BLOCKED."""
-        cdef Call *call = &self.dispatcher.engine.call
-        cdef Blocking *how = &call.blocking
-        cdef RetryArg *replacements = <RetryArg *>call.retry_args.data
-        cdef list args = request_to_list(r)
-        cdef Py_ssize_t i
-        for i in range(call.retry_args.size // sizeof(RetryArg)):
-            args[replacements[i].index] = replacements[i].text[: replacements[i].size]
-        due_ms, keys = self.registry.next_due_ms, args[how.first_key : how.first_key + how.key_count]
-        request, at_timeout = (<object>r.command.python, args), None if how.times_out_with_nil else self.null_array
-        link.block(self.add_waiter(link.client, request, keys, self.value_types[how.kind], how.timeout_ms, at_timeout))
+    cdef int block(self, NativeTransport link, const Command *command) except -1:
+        """Block a client whose request has returned BLOCKED, as its handler has asked with `Context.block`."""
+        cdef ContextFields context = self.dispatcher.context
+        (args, keys, kind, timeout_ms, at_timeout), context.blocking = context.blocking, None
+        due_ms = self.registry.next_due_ms
+        link.block(self.add_waiter(link.client, (<object>command.python, args), keys, kind, timeout_ms, at_timeout))
         if self.dispatcher.engine.costs.ns != NULL:
             link.client.spent_ns = self.dispatcher.service.counters.ticks_to_ns(self.dispatcher.engine.last_cost.ticks)
         if self.registry.next_due_ms != due_ms:  # it has set a timer
@@ -98,9 +85,8 @@ cdef class NativeBlocking:
         kind = waiter.kind
         if bucket == NULL:
             return kind is not None
-        cdef const char *type_name = get_type_name(bucket_entry(bucket[0]))
-        if type_name == NULL or (kind is not None and strcmp(type_name, <bytes>self.type_names[kind])):
-            return type_name != NULL  # a retry could take what another of its keys holds for an earlier client
+        if kind is not None and entry_to_class(bucket_entry(bucket[0])) is not kind:
+            return True  # a retry could take what another of its keys holds for an earlier client
         cdef NativeTransport link = waiter.client.native_transport
         if link is None or not self.can_wake(link, waiter) or self.replaced_keys:
             return False

@@ -6,7 +6,7 @@
 
 BorrowedValues borrowed;
 
-int reply_borrowed(Call *call, const Request *r, const Slice *value) {
+int reply_borrowed(Call *call, PyObject *owner, const Slice *value) {
     Buffer *out = call->out;
     const Engine *engine = (const Engine *)call;
     /* The next command of a transaction or script may change the value, and push messages move replies. */
@@ -19,7 +19,8 @@ int reply_borrowed(Call *call, const Request *r, const Slice *value) {
     memcpy(to, "\r\n", 2);
     memcpy(to + 2 + value->size, "\r\n", 2);
     size_t offset = (size_t)(to + 2 - out->data);
-    borrowed.command = r->command;
+    borrowed.has_bytearrays |= PyByteArray_Check(owner);
+    borrowed.gaps[borrowed.count].owner = Py_NewRef(owner);
     borrowed.gaps[borrowed.count].offset = offset;
     borrowed.gaps[borrowed.count++].value = *value;
     out->size = offset + value->size + 2;
@@ -31,8 +32,9 @@ void fill_gaps(size_t start) {
         const Slice *value = &borrowed.gaps[i].value;
         size_t offset = borrowed.gaps[i].offset;
         if (offset + value->size > start) memcpy(borrowed.out->data + offset, value->data, value->size);
+        Py_DECREF(borrowed.gaps[i].owner);
     }
-    borrowed.count = 0;
+    borrowed.count = borrowed.has_bytearrays = 0;
 }
 
 ssize_t send_with_borrowed_values(int fd, size_t start) {

@@ -1,11 +1,11 @@
 /* Sending large values straight from the keyspace, without copying them to the reply buffer.
  *
  * The reply buffer gets a gap of the value's size, so that all offsets and limits hold as if it had been copied. Invariant:
- * gaps exist only while one client's input is served and its replies are sent at once. Whatever may change a value or read
- * the buffer in that time must call copy_borrowed_values first. */
+ * gaps exist only while one client's input is served and its replies are sent at once. Whatever may read the buffer or
+ * change a borrowed bytearray in that time must call copy_borrowed_values first. */
 #ifndef HASHSLOT_NET_BORROWED_VALUES_H
 #define HASHSLOT_NET_BORROWED_VALUES_H
-#include "commands/handler.h"
+#include "net/command_table.h"
 
 enum {
     BORROWED_BYTES_MIN = 4096, /* a smaller value is copied faster than the kernel handles two more pieces */
@@ -13,21 +13,26 @@ enum {
 };
 
 typedef struct {
-    Buffer *out;            /* the reply buffer that may have gaps; NULL if none may */
-    const Command *command; /* the command that has left the gaps, and the only one that may run while they exist */
+    Buffer *out; /* the reply buffer that may have gaps; NULL if none may */
     int count;
+    bool has_bytearrays;
 
     struct {
         size_t offset; /* of the gap in `out`, in ascending order */
         Slice value;
+        PyObject *owner; /* the object that holds `value`; owned */
     } gaps[BORROWED_VALUES_MAX];
 } BorrowedValues;
 
 extern __attribute__((visibility("hidden"))) BorrowedValues borrowed;
 
-/* Like reply_slice, for a `value` of at least BORROWED_BYTES_MIN bytes that is stored in the keyspace. The handler of
- * `request` must never change anything. */
-int reply_borrowed(Call *call, const Request *request, const Slice *value);
+/* Like reply_slice, for the `value` of at least BORROWED_BYTES_MIN bytes of `owner`, a bytes object or a bytearray. */
+int reply_borrowed(Call *call, PyObject *owner, const Slice *value);
+
+/* Return whether the gaps may stay while `command` runs. */
+static inline bool may_keep_gaps(const Command *command) {
+    return command->traits & IS_DATA && !(borrowed.has_bytearrays && command->flags & CMD_WRITE);
+}
 
 /* Fill the gaps that end after offset `start`, and forget all of them. */
 void fill_gaps(size_t start);

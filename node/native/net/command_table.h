@@ -2,7 +2,7 @@
  * declarations (node/protocol/registry.py) are copied into it by bridge/commands.pxi. */
 #ifndef HASHSLOT_NET_COMMAND_TABLE_H
 #define HASHSLOT_NET_COMMAND_TABLE_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 enum { COMMANDS_MAX = 768, COMMAND_NAME_MAX = 40, KEY_SPECS_MAX = 2 };
 
@@ -14,17 +14,19 @@ typedef struct {
 
 /* A command's metadata and counters. */
 struct Command {
-    Handler handler;        /* NULL if it has none */
+    Handler handler;        /* its native handler; NULL if it has none */
     int flags;              /* those of its HandlerSpec; without a handler, CMD_WRITE if it may write */
     int args_min, args_max; /* including the command name */
     int key_index;          /* the position of its only key; 0 if it has no keys; -1 if the key specs must be applied */
     int is_quick;           /* its cost is small and independent of the size of the data */
     int traits;             /* see below */
     int reveals;            /* what its reply may reveal (net/output_labels.h) */
+    int replica_level;      /* the `FeatureLevel` that a replica needs to apply it, or LEVEL_OF_PAYLOAD */
+    int stored_index;       /* the position of an argument that it stores as a string, or 0 */
     PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
     PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
     int64_t calls, ticks;   /* not flushed to Python yet */
-    int64_t direct_calls;   /* those of `calls` that its Python handler has completed (net/direct_call.h) */
+    int64_t direct_calls;   /* those of `calls` in which its Python handler has left the fast path */
     uint64_t *histogram;    /* latency buckets (node/protocol/histogram.py); NULL until Python has created them */
     Command *next;          /* the next command with unflushed counters */
     int spec_count;
@@ -35,7 +37,7 @@ struct Command {
 /* What a command's declaration in Python implies for the dispatcher. */
 enum {
     IS_CONTAINER = 1,     /* argv[1] names a subcommand */
-    HAS_UNKNOWN_KEYS = 2, /* only Python can find all its keys; a handler must decline if there are several */
+    HAS_UNKNOWN_KEYS = 2, /* only Python can find all its keys */
     IS_NOSCRIPT = 4,
     IS_QUEUEABLE = 8,  /* inside MULTI it is queued, and a native EXEC can run it, in Python if necessary */
     IS_TRACKABLE = 16, /* CLIENT TRACKING records the keys that it reads */
@@ -47,21 +49,22 @@ enum {
     IS_EXEC = 1024,
     ENDS_TRANSACTION = 2048, /* EXEC and DISCARD */
     MAY_REPLICATE = 4096,    /* it is no write, but may be propagated, so a read-only script may not call it */
-    /* For direct calls of its Python handler. The first two are members of `DirectCall` (node/engine/direct_calls.py). */
-    IS_PLAIN_IN_PYTHON = 1 << 13,
-    READS_STATISTICS = 1 << 24, /* this and the next are added to IS_PLAIN_IN_PYTHON */
+    /* The kinds of `DirectCall` (node/engine/direct_calls.py). A command has at most one. */
+    IS_DATA = 1 << 17,
+    IS_PLAIN = 1 << 13,
+    READS_STATISTICS = 1 << 24,
     CHANGES_OWN_CLIENT = 1 << 25,
-    IS_STATEFUL_IN_PYTHON = 1 << 14,
+    IS_STATEFUL = 1 << 14,
+    IS_CALLED_DIRECTLY = IS_DATA | IS_PLAIN | READS_STATISTICS | CHANGES_OWN_CLIENT | IS_STATEFUL,
     WRITES_IN_PYTHON = 1 << 15, /* it is admitted as a write, even if its native handler only reads */
     COUNTS_AS_ACCESS = 1 << 16, /* it updates the LRU and LFU data of its keys */
-    /* Its native handler does not give the same notifications as Python while these classes have a subscriber. */
-    REPORTS_STORES_IN_PYTHON = 1 << 17, /* n, o and c */
-    REPORTS_MISSES_IN_PYTHON = 1 << 18, /* m */
-    REPORTS_FIELDS_IN_PYTHON = 1 << 19, /* h, with the names of the fields */
     IMPLIES_ASKING = 1 << 20,
-    IS_COPY = 1 << 21,
+    NAMES_DATABASE = 1 << 21, /* it may have the number of a database among its arguments */
     READS_ONE_SLOT = 1 << 22,
 };
+
+/* The `replica_level` of RESTORE, whose payload decides. */
+enum { LEVEL_OF_PAYLOAD = 100 };
 
 /* Stands for a name that only Python can resolve or reject. */
 extern Command UNKNOWN_COMMAND;

@@ -5,7 +5,7 @@
  * It may decline only before the script's first command. */
 #ifndef HASHSLOT_NET_DISPATCH_H
 #define HASHSLOT_NET_DISPATCH_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* The state of a running script. Its handler fills in all fields. */
 typedef struct {

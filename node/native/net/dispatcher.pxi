@@ -17,48 +17,25 @@ cdef class Dispatcher:
         cdef EngineHooks *hooks = &service.engine.hooks
         self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
         self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
-        self.expiry, self.transactions, self.watchers = node.expiry, node.watches, node.watches.observed_keys
+        self.transactions, self.watchers = node.watches, node.watches.observed_keys
         self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
         self.tracking, self.redirects = NativeTracking(self, node), NativeRedirects(node)
         self.acknowledgements = NativeAcknowledgements(service, node)
         self.search, self.reply_so_far, self.postponed = node.search, b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
-        hooks.reload_own_client, hooks.redirect_request = reload_own_client, redirect_request
+        hooks.call_handler, hooks.redirect_request = call_handler, redirect_request
         hooks.is_importing, hooks.end_asking = is_importing, end_asking
         hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read
         hooks.queue_request, hooks.end_transaction = queue_request, end_transaction
-        hooks.before_direct_call, hooks.after_direct_call, hooks.publish_event = before_direct_call, after_direct_call, publish_event
-        self.share_python_objects(node)
-        self.scripting = ScriptFastPath(service, node)
-
-    cdef int share_python_objects(self, node) except -1:
-        """Give the engine the objects that it needs to call Python handlers directly."""
-        from hashslot.node.protocol.deferred import Deferred
-        from hashslot.node.protocol.resp import encode2, encode3
-        cdef PythonObjects *to = &self.engine.python
-        context, flags = node.context, node.flags
-        finish_write, encode_failure = node.executor.propagate_direct_call, node.executor.encode_failure
+        from hashslot.node.keyspace.lazy_free import is_slow_to_free
         refuse = node.executor.refuse
-        self.python_objects = context, flags, finish_write, encode_failure, refuse, encode2, encode3, Deferred
+        self.python_objects, self.engine.is_slow_to_free = (refuse, is_slow_to_free), <PyObject *>is_slow_to_free
         if node.commands.version is None and not node.commands.has_renames:
-            to.refuse = <PyObject *>refuse
-        to.context, to.flags, to.deferred_class = <PyObject *>context, <PyObject *>flags, <PyObject *>Deferred
-        to.finish_write, to.encode_failure = <PyObject *>finish_write, <PyObject *>encode_failure
-        to.encoders[0], to.encoders[1] = <PyObject *>encode2, <PyObject *>encode3
-        return 0
-
-    def free_later(self, value):
-        """Free a large value that a handler has replaced incrementally. commands/key_values.c calls this."""
-        self.node.io.free_later([value])
-        self.node.stats.lazyfreed_objects += 1
-        self.service.needs_event_loop = True
-
-    def update_seen_times(self, bytes key):
-        """Bring the consumers that are blocked on `key` up to date. commands/stream_admin.c calls this."""
-        self.blocking.registry.update_seen_times(self.engine.database_index, key)
+            self.engine.refuse = <PyObject *>refuse
+        self.adapter, self.scripting = HandlerAdapter(self, node), ScriptFastPath(service, node)
 
     # Observers -------------------------------------------------------------------------------------------------------------
 
@@ -181,8 +158,8 @@ cdef class Dispatcher:
         if engine.must_log:
             self.service.log_request(link, &engine.batch.requests[engine.log_index], engine.last_cost)
         if engine.is_blocked:
-            self.blocking.block(link, request)
-        if engine.deferred != NULL and request.command.traits & (IS_PLAIN_IN_PYTHON | IS_STATEFUL_IN_PYTHON | IS_BLOCKING):
+            self.blocking.block(link, request.command)
+        if engine.deferred != NULL and request.command.traits & (IS_CALLED_DIRECTLY | IS_BLOCKING):
             self.wait_for_handler(link, request.command.handler == wait_command)
         elif engine.deferred != NULL:
             self.defer_reply(link)
@@ -230,51 +207,13 @@ cdef void leave_python_hook(Engine *engine) noexcept:
     (<Dispatcher>engine.dispatcher).leave_python()
 
 
-cdef void before_direct_call(Engine *engine, int reads_statistics) noexcept:
-    """Pass the pending writes to Python, so that those of a Python handler follow them, and the counters if it reads any."""
-    cdef NativeService service = (<Dispatcher>engine.dispatcher).service
-    service.record_writes()
-    service.flush_to_python(reads_statistics)
-
-
-cdef void reload_own_client(Engine *engine) noexcept:
-    """Reload the state of the current client, which a directly called handler may have changed."""
-    cdef NativeService service = (<Dispatcher>engine.dispatcher).service
-    cdef NativeTransport link = <NativeTransport>engine.link
-    link.refresh_client(link.fast_path_allowed or link.connection.can_use_fast_path)
-    if link.flags & ~<int64_t>link.client.native_safe_flags or link.client.reply_skip:
-        link.fast_path_allowed = False
-    if not link.fast_path_allowed or link.database is not service.database:
-        engine.must_return = True
-    service.select_client(link)
-    service.reload_observers()
-
-
-cdef void after_direct_call(Engine *engine, int is_stateful) noexcept:
-    """Reload what a Python handler may have changed: the stream and the ready keys, or everything if it `is_stateful`."""
-    cdef Dispatcher self = <Dispatcher>engine.dispatcher
-    cdef NativeTransport link = <NativeTransport>engine.link
-    if not is_stateful:
-        self.service.feed.refresh()
-        self.check_ready_keys()
-        return
-    self.service.needs_event_loop = engine.must_return = True
-    if not engine.atomic_depth:
-        link.refresh_client(link.connection.finish_direct_call())
-    self.leave_python()
-
-
-cdef extern from "commands/reply_bound.h":
-    size_t transaction_reply_size
-
-
-cdef int run_queued_in_python(Engine *engine, const Request *request) noexcept:
+cdef int run_queued_in_python(Engine *engine, const Request *request, size_t earlier_reply_size) noexcept:
     """Run one command of a transaction in Python and append its reply. Return DONE, SUSPENDED, or 0 if out of memory."""
     cdef Dispatcher self = <Dispatcher>engine.dispatcher
     client, command = <object>engine.call.client, <object>request.command.python
     self.enter_python()
     try:
-        reply = self.node.executor.create_reply_budget(client, transaction_reply_size).run(
+        reply = self.node.executor.create_reply_budget(client, earlier_reply_size).run(
             command, self.node.executor.run_for_native_exec, client, command, request_to_list(request)
         )
     finally:
@@ -338,12 +277,7 @@ cdef void notify_observers(Engine *engine, const KeyEvent *event) noexcept:
         key = (self.service.database_index, event.key.data[: event.key.size])
         if key in self.watchers:
             self.transactions.on_key_changed(self.node.databases[key[0]], "", key[1])
-        if self.blocking.waiters and event.name != NULL:
+        if self.blocking.waiters:
             self.blocking.on_key_changed(key, event.name)
-    if event.name != NULL and self.pubsub.has_subscribers():
+    if self.pubsub.has_subscribers():
         self.pubsub.on_key_changed(event)
-
-
-cdef void publish_event(Engine *engine, const KeyEvent *event) noexcept:
-    """Publish the keyspace notifications of an event that no other observer needs."""
-    (<Dispatcher>engine.dispatcher).pubsub.on_key_changed(event)

@@ -1,6 +1,6 @@
 /* What follows a change of the data: propagation and keyspace events. Also the changes that no client asks for, expiry and
  * eviction. net/execute.h documents the public functions. */
-#include "commands/key_values.h"
+#include "bridge/pyvalue.h"
 #include "net/borrowed_values.h"
 #include "net/execute.h"
 #include "rdb/rdb.h"
@@ -26,20 +26,44 @@ static void propagate_encoded(Engine *engine, const char *data, size_t size, int
     }
 }
 
+/* Propagate the `count` commands in `engine->rewritten`, if they could all be encoded. */
+static void propagate_rewritten(Engine *engine, bool is_encoded, int count) {
+    if (!is_encoded) Py_FatalError("out of memory while appending to the replication stream");
+    propagate_encoded(engine, engine->rewritten.data, engine->rewritten.size, count);
+    engine->rewritten.size = 0;
+}
+
+/* Propagate the command that consists of `count` arguments. */
+static void propagate_arguments(Engine *engine, const Slice *args, int count) {
+    bool is_encoded = append_header(&engine->rewritten, '*', count);
+    for (int i = 0; i < count; i++) is_encoded &= append_bulk(&engine->rewritten, args[i].data, args[i].size);
+    propagate_rewritten(engine, is_encoded, 1);
+}
+
 void propagate_request(Engine *engine, const Request *r, const char *chunk) {
-    Call *call = &engine->call;
-    if (!call->rewritten.size) {
-        if (call->skips_propagation) return;
-        if (r->is_canonical) {
-            propagate_encoded(engine, chunk + r->start, r->end - r->start, 1);
-            return;
-        }
-        call->rewritten_count = 0;
-        int failed = !propagate_begin(call, r->argc);
-        for (int i = 0; i < r->argc; i++) failed |= !propagate_slice(call, &r->argv[i]);
-        if (failed) Py_FatalError("out of memory while appending to the replication stream");
+    if (r->is_canonical) propagate_encoded(engine, chunk + r->start, r->end - r->start, 1);
+    else propagate_arguments(engine, r->argv, r->argc);
+}
+
+/* Append one argument of an effect as a bulk string. Return false if out of memory. */
+static bool append_argument(Buffer *out, PyObject *arg) {
+    char digits[20];
+    if (PyBytes_Check(arg)) return append_bulk(out, PyBytes_AS_STRING(arg), (size_t)PyBytes_GET_SIZE(arg));
+    if (PyByteArray_Check(arg)) return append_bulk(out, PyByteArray_AS_STRING(arg), (size_t)PyByteArray_GET_SIZE(arg));
+    int64_t number = PyLong_AsLongLong(arg);
+    if (number == -1 && PyErr_Occurred()) Py_FatalError("a handler has propagated an argument that cannot be encoded");
+    return append_bulk(out, digits, (size_t)format_int64(digits, number));
+}
+
+void propagate_effects(Engine *engine, PyObject *effects) {
+    bool is_encoded = true;
+    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(effects); i++) {
+        PyObject *args = PyList_GET_ITEM(effects, i);
+        is_encoded &= append_header(&engine->rewritten, '*', PyTuple_GET_SIZE(args));
+        for (Py_ssize_t j = 0; j < PyTuple_GET_SIZE(args); j++)
+            is_encoded &= append_argument(&engine->rewritten, PyTuple_GET_ITEM(args, j));
     }
-    propagate_encoded(engine, call->rewritten.data, call->rewritten.size, call->rewritten_count);
+    if (PyList_GET_SIZE(effects)) propagate_rewritten(engine, is_encoded, (int)PyList_GET_SIZE(effects));
 }
 
 /* Make the buffer of a large transaction the pending stream, if that is empty: a copy would cost more in page faults than
@@ -74,7 +98,7 @@ void end_atomic(Engine *engine) {
 void deliver_event(Engine *engine, const KeyEvent *event) {
     SlotTables *slots = engine->call.slots;
     const Slice *key = &event->key;
-    if (event->name && (slots->touch_on_write || engine->tracking.active)) {
+    if (slots->touch_on_write || engine->tracking.active) {
         uint64_t hash = hash_bytes(key->data, key->size), *bucket;
         if (slots->touch_on_write
             && (bucket = table_find(table_for_key(slots, key->data, key->size), hash, key->data, key->size)))
@@ -87,6 +111,14 @@ void deliver_event(Engine *engine, const KeyEvent *event) {
     engine->hooks.notify_observers(engine, event);
 }
 
+void record_access(const SlotTables *slots, const Request *r) {
+    if (!slots->clock || slots->touch_on_write) return;
+    FOR_EACH_KEY (r, i) {
+        uint64_t *bucket = table_find(r->table, key_hash_at(r, i), r->argv[i].data, r->argv[i].size);
+        if (bucket) entry_set_clock(bucket_entry(*bucket), next_access_clock(slots, entry_clock(bucket_entry(*bucket))));
+    }
+}
+
 /* Expiry and eviction --------------------------------------------------------------------------------------------------- */
 
 /* Delete the key in `bucket` on the node's own account, propagate that as UNLINK if `lazy` or else as DEL, and report
@@ -96,33 +128,29 @@ static int drop_key(Engine *engine, Table *table, uint64_t hash, uint64_t *bucke
     if (is_snapshot_pending(call->slots, *bucket) && rdb_save_before_change(call->slots, bucket) <= 0) return 0;
     Entry *entry = bucket_entry(*bucket);
     KeyEvent dropped = {{entry_key(entry), entry_key_size(entry)}, event};
-    call->rewritten.size = 0;
-    if (!propagate_command(call, lazy ? "UNLINK" : "DEL", &dropped.key, 1)) return 0;
-    if (call->propagates) propagate_encoded(engine, call->rewritten.data, call->rewritten.size, 1);
-    call->rewritten.size = 0;
-    call->rewritten_count = 0;
+    if (call->propagates) propagate_arguments(engine, (Slice[]){lazy ? (Slice){"UNLINK", 6} : (Slice){"DEL", 3}, dropped.key}, 2);
     table_remove(call->slots, table, hash, bucket);
     if (call->is_observed) deliver_event(engine, &dropped);
     entry_free(entry);
     return 1;
 }
 
+/* Return whether a value can be freed at once. Python frees the others incrementally (node/keyspace/lazy_free.py). */
+static bool is_cheap_to_free(const Engine *engine, const Entry *e) {
+    if (entry_kind(e) != OBJECT) return true;
+    PyObject *is_slow = PyObject_CallOneArg(engine->is_slow_to_free, entry_object(e));
+    if (!is_slow) PyErr_Clear();
+    Py_XDECREF(is_slow);
+    return is_slow == Py_False;
+}
+
 int expire_key(Engine *engine, const Slice *key) {
     Table *table = table_for_key(engine->call.slots, key->data, key->size);
     uint64_t hash = hash_bytes(key->data, key->size), *bucket = table_find(table, hash, key->data, key->size);
-    if (!bucket || !is_cheap_to_free(bucket_entry(*bucket))) return 0;
+    if (!bucket || !is_cheap_to_free(engine, bucket_entry(*bucket))) return 0;
     if (!drop_key(engine, table, hash, bucket, (int)engine->call.limits->lazy_expire, "expired")) return 0;
     engine->expired++;
     return 1;
-}
-
-int delete_expired_key(Engine *engine, const Request *r) {
-    const Slice *key = &r->argv[r->first_key];
-    int key_count = 0;
-    /* With several keys, only Python knows when it deletes which. NOLOOP must not hide an expiry from a tracked client. */
-    FOR_EACH_KEY (r, i) key_count++;
-    if (!engine->may_expire || engine->is_tracked || key_count != 1 || engine->call.expired_key.data != key->data) return 0;
-    return expire_key(engine, key);
 }
 
 int evict_keys(Engine *engine) {
@@ -136,7 +164,7 @@ int evict_keys(Engine *engine) {
     for (int count = 1; heap_live > target; count++) {
         uint64_t *bucket =
             engine->evict_policy ? choose_to_evict(slots, engine->evict_policy, engine->samples, served, &chosen) : NULL;
-        if (!bucket || entry_kind(chosen.entry) == OBJECT) return 0;
+        if (!bucket || (entry_kind(chosen.entry) == OBJECT && !is_shared_string(chosen.entry))) return 0;
         if (!drop_key(engine, slots->tables + chosen.slot, chosen.hash, bucket, engine->lazy_eviction, "evicted")) return 0;
         engine->evicted++;
         if (count % 16 == 0 && ticks_now() - start_ticks > engine->evict_ticks) break;

@@ -10,7 +10,6 @@ enum {
     BATCH_MAX = 256,
     BATCH_ARGS_MAX = 4096,
     REQUEST_ARGS_MAX = 16384, /* for the first request of a replicated batch: twice what a script can unpack */
-    KEY_STATES_MAX = 64,
     MULTI_AND_EXEC_BYTES = 29, /* the size of those two requests */
     /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */
     REPLY_BYTES_MAX = 1 << 20
@@ -42,50 +41,34 @@ typedef struct {
     size_t replica_count;
 } SlotCosts;
 
-/* A key of the running write, as it was before (net/store_events.h). */
-typedef struct {
-    Slice key;
-    int exists, is_string;
-} KeyState;
-
 typedef struct Engine Engine;
 
 /* What the dispatcher needs of the state that Python objects hold. net/dispatcher.pxi implements and documents these. */
 typedef struct {
+    int (*call_handler)(Engine *engine, const Request *request, const char *chunk); /* in net/adapter.pxi */
     void (*enter_python)(Engine *engine);
     void (*leave_python)(Engine *engine);
-    void (*reload_own_client)(Engine *engine);
-    int (*run_queued_in_python)(Engine *engine, const Request *request);
+    int (*run_queued_in_python)(Engine *engine, const Request *request, size_t earlier_reply_size);
     void (*postpone_transaction)(Engine *engine, size_t reply_start, const Request *rest, int count);
     void (*end_atomic_in_python)(Engine *engine);
     void (*log_nested_request)(Engine *engine, const Request *request, uint64_t ticks);
     void (*count_error)(Engine *engine, const Command *command, const char *text, size_t size);
     void (*notify_observers)(Engine *engine, const KeyEvent *event);
-    void (*publish_event)(Engine *engine, const KeyEvent *event);
     void (*record_tracked_read)(Engine *engine, const Request *request);
     int (*queue_request)(Engine *engine, const Request *request);
     int (*redirect_request)(Engine *engine, const Request *request);
     int (*is_importing)(Engine *engine, const Request *request);
     void (*end_asking)(Engine *engine);
     int (*end_transaction)(Engine *engine);
-    void (*before_direct_call)(Engine *engine, int is_stateful);
-    void (*after_direct_call)(Engine *engine, int is_stateful);
 } EngineHooks;
-
-/* The objects for direct calls of Python handlers (net/direct_call.h). The Dispatcher owns the references. */
-typedef struct {
-    PyObject *context, *flags;                        /* the node's `Context` and `NodeFlags` */
-    PyObject *finish_write, *encode_failure, *refuse; /* methods of its `Executor` */
-    PyObject *encoders[2];                            /* `encode2` and `encode3` */
-    PyObject *deferred_class;
-} PythonObjects;
 
 /* The state and counters of the fast path. One per node. */
 struct Engine {
     Call call; /* first, so that a handler's `call` leads to the engine */
     EngineHooks hooks;
     void *dispatcher; /* the Dispatcher of net/dispatcher.pxi */
-    PythonObjects python;
+    PyObject *is_slow_to_free; /* the function of node/keyspace/lazy_free.py */
+    PyObject *refuse; /* `Executor.refuse`, which the Dispatcher owns; NULL if commands are renamed or emulated */
 
     /* The node */
     const unsigned char *served;   /* one byte per slot: 1 if this node serves it without further checks */
@@ -95,8 +78,7 @@ struct Engine {
     int reads_allowed, writes_allowed; /* whether read and write commands may take the fast path now */
     int may_expire;                    /* whether an expired key may be deleted on access */
     int records_access;                /* whether SlowPathFlags.RECORDING_ACCESS is set on the node */
-    int notifies_stores;               /* whether a subscriber may get the notifications of net/store_events.h */
-    int python_traits;                 /* the native handlers of commands with any of these traits must not be used now */
+    int must_check_replicas;       /* whether Python must see a command that enters the stream, if a replica may lack it */
     uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
     int64_t fixed_time_ms;             /* the wall-clock time that a test has set; 0 uses the system's clock */
     int64_t time_offset_ms;            /* what a test has added to the system's clock */
@@ -133,6 +115,7 @@ struct Engine {
 
     /* Propagation */
     Buffer stream;           /* commands not yet passed to the replication stream, all for one database */
+    Buffer rewritten;        /* scratch space for encoding them */
     size_t propagated_bytes; /* the size of all that has been propagated, for measuring what a request adds */
     int has_propagated;      /* whether the current client has added to `stream` since this was last cleared */
     int atomic_depth;        /* the number of transactions and scripts that are running */
@@ -149,18 +132,16 @@ struct Engine {
     int lazy_eviction; /* whether evictions are propagated as UNLINK instead of DEL */
 
     /* Statistics */
-    int64_t hits, misses, changes, evicted, expired; /* not flushed to Python yet */
-    Command *unflushed_commands;                     /* head of the list of commands with unflushed counters */
-    double ns_per_tick;                              /* the unit of ticks_now */
-    int tracks_latency;                              /* the latency-tracking setting */
-    RequestCost log_threshold;                       /* requests that reach any of these are reported to Python */
+    int64_t changes, evicted, expired; /* not flushed to Python yet */
+    Command *unflushed_commands;       /* head of the list of commands with unflushed counters */
+    double ns_per_tick;                /* the unit of ticks_now */
+    int tracks_latency;                /* the latency-tracking setting */
+    RequestCost log_threshold;         /* requests that reach any of these are reported to Python */
     int timing_group; /* how many quick requests may share a clock reading; 1 if short durations are logged */
     SlotCosts costs;
     int is_cross_slot; /* whether the running script has used keys of several slots, so that none is charged */
 
     TrackingFilter tracking; /* keys that need invalidation messages */
-    KeyState key_states[KEY_STATES_MAX];
-    int key_state_count;
     Batch batch;
 };
 

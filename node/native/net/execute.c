@@ -1,13 +1,10 @@
 /* Executing requests, and the commands of scripts. net/execute.h and net/dispatch.h document the public functions. */
 #include "bridge/counters.h"
 #include "bridge/pyvalue.h"
-#include "commands/reply_bound.h"
 #include "net/borrowed_values.h"
-#include "net/contract.h"
 #include "net/dispatch.h"
 #include "net/execute.h"
 #include "net/inline_requests.h"
-#include "net/store_events.h"
 
 /* Statistics ------------------------------------------------------------------------------------------------------------ */
 
@@ -51,7 +48,7 @@ void count_nested_slot_cost(Engine *engine, const Request *r, uint64_t start_tic
     count_slot_cost(engine, r, (RequestCost){ticks_now() - start_ticks, size, reply_size}, 0);
 }
 
-/* Count a call that a command's handler has declined, for INFO slowpath. `reason` is one of the command's attributes. */
+/* Count a request that the fast path has declined, for INFO slowpath. `reason` is one of the command's attributes. */
 static __attribute__((noinline)) int decline(const Command *command, int reason) {
     if (!attr_add_int(command->python, &COMMAND_CLASS, reason, 1)) PyErr_Clear();
     return DECLINED;
@@ -74,20 +71,11 @@ static inline int check_admission(const Engine *engine, const Request *r) {
 
 int is_admitted(const Engine *engine, const Request *r) { return check_admission(engine, r); }
 
-/* Reset the fields that a handler sets. */
-static inline void clear_effects(Call *call) {
-    call->hits = call->misses = call->changes = 0;
-    call->expired_key.data = call->adopted.data = NULL;
-    call->rewritten.size = call->events.size = 0;
-    call->rewritten_count = call->skips_propagation = call->failed = 0;
-}
-
 /* Call the handler of a script command. */
 static int run_script(Engine *engine, Request *r) {
     Call *call = &engine->call;
     int may_block = call->may_block;
     call->may_block = 0;
-    reply_bound.out = NULL; /* a script cannot decline once it has run */
     begin_atomic(engine);
     int status = r->command->handler(call, r);
     end_atomic(engine);
@@ -95,74 +83,38 @@ static int run_script(Engine *engine, Request *r) {
     return status;
 }
 
-/* Call the handler of an admitted request. */
-static inline int call_handler(Engine *engine, Request *r) {
-#ifndef NDEBUG
-    Fingerprint before = fingerprint_keys(r);
-#endif
-    int status = r->command->flags & CMD_SCRIPT ? run_script(engine, r) : r->command->handler(&engine->call, r);
-#ifndef NDEBUG
-    check_contract(&engine->call, r, status, before);
-#endif
+/* Call the native handler of an admitted request, and return its result. */
+static int call_native_handler(Engine *engine, Request *r, const char *chunk) {
+    Call *call = &engine->call;
+    size_t reply_start = call->out->size;
+    int status = r->command->flags & CMD_SCRIPT ? run_script(engine, r) : r->command->handler(call, r);
+    if (status == DECLINED) {
+        call->out->size = reply_start;
+        decline(r->command, COMMAND_DECLINED_FOR_REQUEST);
+    } else {
+        if (call->must_propagate && call->propagates) propagate_request(engine, r, chunk);
+        if (call->failed)
+            engine->hooks.count_error(engine, r->command, call->out->data + reply_start, call->out->size - reply_start);
+    }
+    call->must_propagate = call->failed = 0;
     return status;
 }
 
-/* Deliver the events that the handler has reported, and those of net/store_events.h if `reports_stores`. */
-static void deliver_events(Engine *engine, int reports_stores) {
-    for (size_t pos = 0; pos < engine->call.events.size; pos += sizeof(KeyEvent)) {
-        const KeyEvent *event = (const KeyEvent *)(engine->call.events.data + pos);
-        if (event->name == KEY_MISS) engine->hooks.publish_event(engine, event);
-        else {
-            if (reports_stores) publish_store_events(engine, event);
-            deliver_event(engine, event);
-        }
+/* Execute an admitted request that does not need the slow path, with all its effects. Return how it has ended. */
+static inline int execute_request(Engine *engine, Request *r, const char *chunk) {
+    if (r->command->handler) {
+        int status = call_native_handler(engine, r, chunk);
+        if (status != DECLINED || !can_call_directly(engine, r)) return status;
     }
-}
-
-/* Count a request that its native handler has declined, and call its Python handler if the request itself was the cause.
- * `failures` is the earlier value of `heap_failures`. */
-static __attribute__((noinline)) int fall_back(Engine *engine, const Request *r, uint64_t failures) {
-    Call *call = &engine->call;
-    if (call->expired_key.data || call->unsaved_key.data) return decline(r->command, COMMAND_DECLINED_FOR_KEY);
-    if (heap_failures != failures) return decline(r->command, COMMAND_DECLINED_FOR_MEMORY);
-    decline(r->command, COMMAND_DECLINED_FOR_REQUEST);
-    return can_call_directly(engine, r) ? call_directly(engine, r) : DECLINED;
-}
-
-/* Execute an admitted request, propagate it and report its changes. Return the handler's result. */
-static inline __attribute__((always_inline)) int execute_request(Engine *engine, Request *r, const char *chunk) {
-    if (!has_native_handler(engine, r)) return call_directly(engine, r);
-    Call *call = &engine->call;
-    int reports_stores = engine->notifies_stores && (r->command->flags & (CMD_WRITE | CMD_SCRIPT)) == CMD_WRITE;
-    size_t reply_start = call->out->size;
-    uint64_t failures = heap_failures;
-    int status;
-    do {
-        call->out->size = reply_start;
-        clear_effects(call);
-        reply_bound = (ReplyBound){call->out, reply_start};
-        status = reports_stores && !record_key_states(engine, r) ? DECLINED : call_handler(engine, r);
-        reply_bound.out = NULL;
-    } while (status == DECLINED && call->expired_key.data && delete_expired_key(engine, r));
-    if (status == DECLINED || status == BLOCKED) call->out->size = reply_start;
-    if (status == DECLINED) return fall_back(engine, r, failures);
-    if (call->propagates && (call->changes || call->rewritten_count)) propagate_request(engine, r, chunk);
-    if (call->events.size) deliver_events(engine, reports_stores);
-    if (engine->is_tracked && r->command->traits & IS_TRACKABLE) engine->hooks.record_tracked_read(engine, r);
-    if (call->adopted.data) trim_adopted_chunk(call); /* last, because the arguments are in that chunk */
-    if (call->failed)
-        engine->hooks.count_error(engine, r->command, call->out->data + reply_start, call->out->size - reply_start);
-    engine->hits += call->hits;
-    engine->misses += call->misses;
-    engine->changes += call->changes;
+    int status = engine->hooks.call_handler(engine, r, chunk);
+    if (engine->is_tracked && status != DECLINED && r->command->traits & IS_TRACKABLE)
+        engine->hooks.record_tracked_read(engine, r);
     return status;
 }
 
 int execute_nested(Engine *engine, Request *r, const char *chunk) {
     uint64_t start_ticks = ticks_now();
     int status = execute_request(engine, r, chunk);
-    clear_effects(&engine->call); /* they must not count again for the enclosing request */
-    engine->call.unsaved_key.data = NULL;
     if (status == DECLINED || status == BLOCKED) return status;
     uint64_t ticks = ticks_now() - start_ticks;
     count_calls(engine, r->command, 1, ticks);
@@ -199,15 +151,15 @@ static inline bool reserve_propagation(Engine *engine, const Request *r) {
     size_t size = r->end - r->start + 64;
     if (r->is_inline) {
         size += (size_t)r->argc * strlen("$65536\r\n\r\n");
-        if (!buffer_reserve(&engine->call.rewritten, size)) return false;
+        if (!buffer_reserve(&engine->rewritten, size)) return false;
     }
     return buffer_reserve(&engine->stream, size) != NULL;
 }
 
 /* Execute a client's request, evicting first if needed. Return the handler's result. */
 static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
-    if (!(has_native_handler(engine, r) || can_call_directly(engine, r)) || !check_admission(engine, r)) return DECLINED;
-    if (!make_room(engine)) return r->command->handler ? decline(r->command, COMMAND_DECLINED_FOR_MEMORY) : DECLINED;
+    if (!(r->command->handler || can_call_directly(engine, r)) || !check_admission(engine, r)) return DECLINED;
+    if (!make_room(engine)) return decline(r->command, COMMAND_DECLINED_FOR_MEMORY);
     if (r->command->flags & CMD_WRITE) {
         /* If the memory for a large request is refused, Python can still report that. */
         if (engine->call.propagates && !reserve_propagation(engine, r))
@@ -272,7 +224,7 @@ static int can_follow_asking(const Engine *engine, const Request *r) {
 static inline int execute_step(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     const Request *r = &engine->batch.requests[from];
     size_t reply_start = engine->call.out->size;
-    if (borrowed.count && r->command != borrowed.command) fill_gaps(0);
+    if (borrowed.count && !may_keep_gaps(r->command)) fill_gaps(0);
     int is_asking = engine->is_asking;
     if (is_asking) {
         if (!can_follow_asking(engine, r)) return from;
@@ -309,8 +261,6 @@ int execute_batch(Engine *engine, int from, const char *chunk) {
     engine->must_log = engine->is_blocked = engine->has_lost_reply = 0;
     engine->must_return = engine->receives_pushes; /* its push messages follow each reply */
     engine->call.may_block = engine->link != NULL;
-    engine->call.unsaved_key.data = NULL;
-    engine->call.retry_args.size = 0;
     while (from < batch->count) {
         int index = execute_step(engine, from, chunk, &start_ticks);
         if (index == from) break;
@@ -319,7 +269,6 @@ int execute_batch(Engine *engine, int from, const char *chunk) {
             relocate_keys(engine, &tables, batch->requests + from, batch->count - from);
         if (start_ticks >= engine->time_valid_until_ticks && engine->link) engine->must_return = 1;
         if (engine->must_return) break;
-        engine->call.retry_args.size = 0;
     }
     return from;
 }

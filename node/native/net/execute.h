@@ -5,7 +5,7 @@
  * retries it. */
 #ifndef HASHSLOT_NET_EXECUTE_H
 #define HASHSLOT_NET_EXECUTE_H
-#include "net/direct_call.h"
+#include "net/engine.h"
 #include "store/heap.h"
 
 /* Batches (net/execute.c) ----------------------------------------------------------------------------------------------- */
@@ -30,15 +30,23 @@ static inline int find_read_slot(const Engine *engine, const Request *r) {
 /* Return whether the state of the node and the client lets a request be executed or queued without Python's checks. */
 int is_admitted(const Engine *engine, const Request *request);
 
-/* Return whether a request's command has a native handler that may be used now. */
-static inline int has_native_handler(const Engine *engine, const Request *request) {
-    return request->command->handler && !(request->command->traits & engine->python_traits);
+/* Return whether net/adapter.pxi may call the Python handler of an admitted request now. */
+static inline int can_call_directly(const Engine *engine, const Request *r) {
+    int traits = r->command->traits;
+    if ((traits & WRITES_IN_PYTHON && !engine->writes_allowed) || (engine->migrating && !r->table)) return 0;
+    if (traits & IS_DATA) return 1;
+    if (!(traits & IS_CALLED_DIRECTLY) || !engine->link || engine->receives_pushes) return 0;
+    return traits & IS_PLAIN || !engine->atomic_depth;
 }
 
 /* Return whether a request must go to the executor in Python without being tried here. */
 static inline int needs_slow_path(const Engine *engine, const Request *request) {
-    return !(has_native_handler(engine, request) || can_call_directly(engine, request)) || !is_admitted(engine, request);
+    return !(request->command->handler || can_call_directly(engine, request)) || !is_admitted(engine, request);
 }
+
+/* Reply with an error if a request that was not executed names no command, has the wrong number of arguments, or must be
+ * redirected (net/refusals.c). Return false, without any effect, if the executor must see it. */
+bool refuse_directly(Engine *engine, const Request *request);
 
 /* Execute a request that is part of another: a queued command or a script's. It must not need the slow path. Return
  * the handler's result. `chunk` holds the request's bytes if it is canonical. */
@@ -59,8 +67,14 @@ void count_nested_slot_cost(Engine *engine, const Request *request, uint64_t sta
 
 /* Effects (net/effects.c) ----------------------------------------------------------------------------------------------- */
 
-/* Propagate a request that has been executed, or its rewritten form. */
+/* Propagate a request as it was sent. `chunk` holds its bytes if it is canonical. */
 void propagate_request(Engine *engine, const Request *request, const char *chunk);
+
+/* Propagate `Context.effects`: a list of commands, each a tuple of bytes, bytearrays and integers of 64 bits. */
+void propagate_effects(Engine *engine, PyObject *effects);
+
+/* Update the access clocks of a request's keys, like `KeyAccessTracker.record_access`. */
+void record_access(const SlotTables *slots, const Request *request);
 
 /* Collect all propagated commands until the matching end_atomic, which wraps them in MULTI and EXEC if there are several. */
 static inline void begin_atomic(Engine *engine) {
@@ -71,9 +85,6 @@ void end_atomic(Engine *engine);
 
 /* Report a change of a key to WATCH, blocked clients, keyspace notifications and tracking. */
 void deliver_event(Engine *engine, const KeyEvent *event);
-
-/* Delete `call.expired_key`, which a handler found while executing `request`. Return false if Python must do that. */
-int delete_expired_key(Engine *engine, const Request *request);
 
 /* Delete `key`, which has expired, as active expiry does. Return false if Python must do that. */
 int expire_key(Engine *engine, const Slice *key);

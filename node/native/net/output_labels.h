@@ -1,7 +1,7 @@
 /* What the parts of a client's output reveal, in a synchronous shard. node/protocol/output_labels.py defines it. */
 #ifndef HASHSLOT_NET_OUTPUT_LABELS_H
 #define HASHSLOT_NET_OUTPUT_LABELS_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* A part of the output that has not passed the queue of held replies, by its offsets in that output. */
 typedef struct {

@@ -217,7 +217,7 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
         dispatcher.service.flush_invalidations()
     cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded, reveals)
     if dispatcher.pubsub.cluster_nodes is None:
-        call.rewritten_count = 1
+        call.must_propagate = True
     elif len(dispatcher.pubsub.cluster_nodes) > 1:
         dispatcher.service.needs_event_loop |= is_atomic
         dispatcher.pubsub.forward(&r.argv[1], &r.argv[2], sharded, is_atomic)

@@ -42,8 +42,8 @@ cdef class ReplicationFeed:
         self.has_unsent = self.propagates and self.has_unsent_in_python()
         return 0
 
-    cdef bint must_check_modules(self) except -1:
-        """Return whether there is a stream, and Python must see the next command of a module type that enters it."""
+    cdef bint must_check_replicas(self) except -1:
+        """Return whether there is a stream, and Python must see the next command in it that a replica may lack."""
         return self.replication.backlog is not None and not self.primary_side.accepts_module_commands
 
     cdef bint is_flushed(self) except -1:

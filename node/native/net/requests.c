@@ -1,5 +1,6 @@
 /* Parsing and prefetching requests. net/requests.h documents the public functions. */
 #include "net/requests.h"
+#include "bridge/pyvalue.h"
 #include "net/inline_requests.h"
 #include "store/fields.h"
 
@@ -85,7 +86,15 @@ static void prefetch_keys(const Batch *batch) {
     for (int i = 0; count > 1 && i < count; i++) table_prefetch_entry(lookups[i].table, lookups[i].hash);
 }
 
-/* Prefetch the fields and members that a batch names in large hashes and sets. */
+/* Return the table of the large hash or set at a request's key, or NULL if it holds anything else. */
+static const SlotTables *find_field_table(const Request *r) {
+    const uint64_t *bucket = table_find(r->table, r->hash, r->argv[1].data, r->argv[1].size);
+    if (!bucket || entry_kind(bucket_entry(*bucket)) != OBJECT) return NULL;
+    PyObject *table = get_value_table(entry_object(bucket_entry(*bucket)));
+    return table ? as_field_table(table) : NULL;
+}
+
+/* Prefetch the fields and members that consecutive requests of a batch name in one large hash or set. */
 static void prefetch_fields(const Batch *batch) {
     struct {
         const Table *table;
@@ -94,13 +103,14 @@ static void prefetch_fields(const Batch *batch) {
 
     const SlotTables *fields = NULL;
     const Request *previous = NULL;
-    int count = 0;
+    int count = 0, run_length = 0;
     for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
         if (!(r->command->flags & CMD_HAS_FIELD) || !r->table || r->argc < 3) continue;
         if (!previous || previous->hash != r->hash || previous->table != r->table) {
-            uint64_t *bucket = table_find(r->table, r->hash, r->argv[1].data, r->argv[1].size);
-            fields = bucket ? entry_field_table(bucket_entry(*bucket)) : NULL;
+            fields = NULL;
+            run_length = 0;
         }
+        if (++run_length == 2) fields = find_field_table(r);
         previous = r;
         if (!fields) continue;
         lookups[count].table = fields->tables;

@@ -6,6 +6,9 @@ cdef enum:
     FEW_EXPIRED_KEYS = 100  # no further batch of expired keys follows one of this size
     EARLY_SEND_BYTES = 1 << 17  # this much output is sent before the next client is served
 
+cdef extern from "bridge/arguments.h":
+    void free_spare_arguments()
+
 cdef int64_t NO_LIMIT = 0x7fffffffffffffff
 cdef int64_t ITERATION_NS = 4000000  # time that all clients with long pipelines share in one iteration
 cdef int64_t SLICE_MAX_NS = 1000000  # the most that one of them gets
@@ -69,7 +72,7 @@ cdef class NativeService:
     def __dealloc__(self):
         cdef int i
         if self.engine != NULL:
-            free_call_buffers(&self.engine.call)
+            free(self.engine.rewritten.data)
             free(self.engine.stream.data)
             free(self.engine.atomic.data)
             tracking_clear_keys(&self.engine.tracking)
@@ -174,7 +177,7 @@ cdef class NativeService:
         self.is_recording = self.recent_requests is not None and self.recent_requests.is_enabled
         self.feed.refresh()
         self.engine.call.propagates = self.feed.propagates
-        self.engine.call.defers_module_writes = self.feed.must_check_modules()
+        self.engine.must_check_replicas = self.feed.must_check_replicas()
         self.engine.reads_allowed = self.fast_path_allowed
         if flags & self.out_of_memory_flag and self.node.memory.is_eviction_due:
             self.engine.reads_allowed = False
@@ -341,10 +344,10 @@ cdef class NativeService:
         buffer_release_if_large(&engine.stream)
         buffer_release_if_large(&engine.atomic)
         buffer_release_if_large(&engine.tracking.changed)
-        buffer_release_if_large(&engine.call.rewritten)
-        buffer_release_if_large(&engine.call.events)
+        buffer_release_if_large(&engine.rewritten)
         buffer_release_if_large(&self.dispatcher.pubsub.channel)
         release_scratch_buffers()
+        free_spare_arguments()
 
     def evict(self, database, int64_t ns, bint to_limit):
         """Evict keys from `database`, the only one with keys, for at most `ns`.
@@ -480,7 +483,7 @@ cdef class NativeService:
         """Point the engine at `database` for the following requests."""
         cdef Call *call = &self.engine.call
         self.feed.flush_to_python(self.engine)  # the pending stream holds commands for one database only
-        call.slots, call.has_hidden_slots = database_tables(database), bool(database.hidden)
+        call.slots = database_tables(database)
         self.database, self.database_index = database, database.index
         self.engine.database_index = self.database_index
         # A snapshot without a bucket bit must see new keys too, so all writes take the slow path.
@@ -541,20 +544,9 @@ cdef class NativeService:
         return self.reload_observers()
 
     cdef inline int reload_observers(self) except -1:
-        """Reload whether anything observes changes to keys, and which of the rarer notifications have a subscriber."""
-        cdef Engine *engine = self.engine
-        engine.call.is_observed = len(self.observers) > 0
-        self.dispatcher.reload_indexer()
-        engine.notifies_stores = engine.call.notifies_misses = False
-        engine.python_traits = 0
-        if engine.call.is_observed and self.dispatcher.pubsub.has_subscribers():
-            engine.notifies_stores, engine.call.notifies_misses = self.context.notifies_stores, self.context.notifies_misses
-            engine.python_traits = (
-                REPORTS_STORES_IN_PYTHON * engine.notifies_stores
-                | REPORTS_MISSES_IN_PYTHON * engine.call.notifies_misses
-                | (REPORTS_FIELDS_IN_PYTHON if self.context.notifies_fields else 0)
-            )
-        return 0
+        """Reload whether anything observes changes to keys."""
+        self.engine.call.is_observed = len(self.observers) > 0
+        return self.dispatcher.reload_indexer()
 
     cdef inline void provide_output_buffer(self, NativeTransport link) noexcept:
         """Give a link without a reply buffer a spare one, if there is one."""
@@ -667,7 +659,7 @@ cdef class NativeService:
                 break
             elif self.dispatcher.acknowledgements.serve_ack(link, &engine.batch.requests[index]):
                 index += 1
-            elif engine.call.unsaved_key.data == NULL or not self.save_key_for_snapshots(link):
+            else:
                 index = self.pass_requests_to_python(link, index)
             self.renew_stale_time(ticks_now())
             self.select_client(link)
@@ -706,27 +698,6 @@ cdef class NativeService:
             self.engine.has_propagated = False
             self.feed.record_writer(self.engine, <NativeTransport>self.engine.link)
         return 0
-
-    cdef bint save_key_for_snapshots(self, NativeTransport link) except -1:
-        """Let Python save the key that a request is about to change for running snapshots.
-
-        Return whether to retry natively.
-        """
-        self.select_client(link)  # A direct call may have cleared the selection, through `set_memory_limit`.
-        cdef Slice *text = &self.engine.call.unsaved_key
-        cdef SlotTables *slots = self.engine.call.slots
-        cdef Table *table = table_for_key(slots, text.data, text.size)
-        cdef bytes key = PyBytes_FromStringAndSize(text.data, text.size)
-        cdef uint64_t *bucket
-        database = self.database
-        text.data = NULL
-        self.flush_to_python()
-        for snapshot in list(database.walkers):
-            snapshot.before_change(database, table - slots.tables, key)
-        bucket = table_find(
-            table, hash_bytes(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)), PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
-        )
-        return bucket == NULL or not is_snapshot_pending(slots, bucket[0])
 
     cdef int record_replies(self, NativeTransport link, size_t reply_start) except -1:
         """Account for the native replies from offset `reply_start` of the link's buffer, and schedule them for sending."""

@@ -5,7 +5,7 @@
  * bits of the key's hash, says whether any client may have read a key. A write to any other key costs one lookup. */
 #ifndef HASHSLOT_NET_TRACKING_H
 #define HASHSLOT_NET_TRACKING_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 typedef struct {
     int active;             /* whether any key or prefix is tracked */

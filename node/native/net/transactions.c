@@ -2,7 +2,6 @@
  * documents the public functions, and net/transactions.pxi keeps the state between requests.
  *
  * Whatever would make a transaction fail as a whole, such as a wrong arity or keys in different slots, is left to Python. */
-#include "commands/reply_bound.h"
 #include "net/execute.h"
 
 enum { FREE_REPLY_BYTES = 256 << 20 }; /* beyond it, node/engine/reply_budget.py decides which commands run */
@@ -10,10 +9,11 @@ enum { FREE_REPLY_BYTES = 256 << 20 }; /* beyond it, node/engine/reply_budget.py
 int can_queue(const Engine *engine, const Request *r) {
     int traits = r->command->traits;
     if (!(traits & IS_QUEUEABLE) || (traits & HAS_UNKNOWN_KEYS && engine->call.slots->count > 1)) return 0;
-    /* Python checks a command without a handler from the primary against what this node's own replicas support. */
-    if (!engine->link && !r->command->handler) return 0;
-    /* It also checks that the database of COPY ... DB exists, before any of the transaction is applied. */
-    if (!engine->link && traits & IS_COPY && r->argc > 4) return 0;
+    /* Before any of a transaction from the primary is applied, Python checks that this node's own replicas support its
+     * commands, and that its databases exist. */
+    if (!engine->link && (!(r->command->handler || traits & IS_DATA) || traits & NAMES_DATABASE)) return 0;
+    if (!engine->link && r->command->replica_level && engine->must_check_replicas) return 0;
+    if (!engine->link && r->command->replica_level >= LEVEL_HASHSLOT_ONLY) return 0;
     /* Even EVAL_RO is admitted as a write unless its script declares no-writes. */
     if (r->command->flags & CMD_SCRIPT && !engine->writes_allowed) return 0;
     return r->end - r->start < engine->log_threshold.request && is_admitted(engine, r);
@@ -48,7 +48,6 @@ int run_transaction(Engine *engine, Request *requests, int count, const char *ch
     const Table *tables = call->slots->tables;
     size_t reply_start = call->out->size;
     int status = DONE, may_block = call->may_block;
-    reply_bound.out = NULL; /* a transaction cannot decline once it has begun */
     if (!buffer_reserve(call->out, 24)) return DECLINED;
     if (engine->labels) engine->reveals = get_transaction_label(requests, count);
     engine->read_slot = ANY_SLOT; /* a watched key can be in any slot */
@@ -64,8 +63,7 @@ int run_transaction(Engine *engine, Request *requests, int count, const char *ch
         size_t reply_size = call->out->size - reply_start;
         uint64_t start_ticks = engine->costs.ns ? ticks_now() : 0;
         status = reply_size > FREE_REPLY_BYTES || needs_slow_path(engine, r) ? DECLINED : execute_nested(engine, r, chunk);
-        transaction_reply_size = reply_size;
-        if (status == DECLINED) status = engine->hooks.run_queued_in_python(engine, r);
+        if (status == DECLINED) status = engine->hooks.run_queued_in_python(engine, r, reply_size);
         if (status == DECLINED) engine->has_lost_reply = engine->must_return = 1;
         if (engine->has_lost_reply) call->out->size = reply_start;
         if (engine->costs.ns && r->table && call->slots->tables == tables) {

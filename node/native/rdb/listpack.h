@@ -2,7 +2,7 @@
  * format. */
 #ifndef HASHSLOT_RDB_LISTPACK_H
 #define HASHSLOT_RDB_LISTPACK_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 #define LISTPACK_OVERHEAD 7 /* bytes of the header and the terminator */
 
@@ -98,5 +98,17 @@ void listpack_limits(int64_t setting, int64_t *size, int64_t *count);
 /* Like listpack_limits, but for adding elements: a limit by count also implies at most 8 KiB. */
 void listpack_insert_limits(int64_t setting, int64_t *size, int64_t *count);
 #define LISTPACK_NO_LIMIT (1ll << 62)
+
+/* Read an integer element that has been validated, and advance *ptr past it. */
+static inline int64_t listpack_read_trusted_int(const uint8_t **ptr) {
+    const uint8_t *p = *ptr;
+    if (*p < 0x80) return *ptr += 2, *p;
+    if (*p < 0xe0) return *ptr += 3, (((*p & 31) << 8 | p[1]) ^ 4096) - 4096;
+    size_t size = *p == 0xf4 ? 8 : (size_t)*p - 0xef;
+    int64_t number = 0;
+    memcpy((char *)&number + 8 - size, p + 1, size); /* into the high bytes, so that the shift extends the sign */
+    *ptr += size + 2;
+    return number >> 8 * (8 - size);
+}
 
 #endif

@@ -4,7 +4,7 @@
  * tables are handled here; all other keys are left to Python, which passes the nodes of long lists and streams back. */
 #ifndef HASHSLOT_RDB_RDB_H
 #define HASHSLOT_RDB_RDB_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 enum {
     RDB_STRING = 0,
@@ -111,13 +111,20 @@ uint64_t rdb_read_elements(RdbInput *in, unsigned tag, PyObject *table, uint64_t
  * read the node, or NULL with MemoryError set. */
 PyObject *rdb_read_list_node(Slice listpack);
 
-/* Read a node of a stream into a new StreamNode, which may share the fields of the node `previous`, or NULL. Its IDs must be
- * above `last_id` {sequence, ms}, which is advanced. Return NULL, without an exception, if Python must read it. */
-PyObject *rdb_read_stream_node(RdbInput *in, PyObject *previous, uint64_t last_id[2]);
+/* The attributes of a `StreamNode` (node/types/streams/nodes.py). `first` is {sequence, ms}. */
+typedef struct {
+    uint64_t first[2];
+    Slice head, body, offsets;
+    int64_t count, deleted, start;
+} StreamNodeParts;
+
+/* Read a node of a stream into *node, which is valid until the next call. Its IDs must be above `last_id` {sequence, ms},
+ * which is advanced. Return false if Python must read it. */
+bool rdb_read_stream_node(RdbInput *in, uint64_t last_id[2], StreamNodeParts *node);
 
 /* Append a node, given the `packed` bytes of a sealed ListBlock, or a StreamNode. Return false if out of memory. */
 bool rdb_write_list_node(Buffer *out, Slice packed, size_t compress_max);
-bool rdb_write_stream_node(Buffer *out, PyObject *node, size_t compress_max);
+bool rdb_write_stream_node(Buffer *out, const StreamNodeParts *node, size_t compress_max);
 
 /* The building blocks of the functions above. Writers return false if out of memory. Readers return false if the input ends
  * early or holds something else; `scratch` receives a string that has to be decoded. */

@@ -31,9 +31,13 @@ cdef extern from "rdb/rdb.h":
     int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *source, int64_t now_ms)
     uint64_t rdb_read_elements(RdbInput *source, unsigned tag, PyObject *table, uint64_t count, ElementSummary *summary)
     object rdb_read_list_node(Slice listpack)
-    PyObject *rdb_read_stream_node(RdbInput *source, PyObject *previous, uint64_t *last_id)
+    ctypedef struct StreamNodeParts:
+        uint64_t[2] first
+        Slice head, body, offsets
+        int64_t count, deleted, start
+    bint rdb_read_stream_node(RdbInput *source, uint64_t *last_id, StreamNodeParts *node)
     bint rdb_write_list_node(Buffer *out, Slice packed, size_t compress_max)
-    bint rdb_write_stream_node(Buffer *out, object node, size_t compress_max)
+    bint rdb_write_stream_node(Buffer *out, const StreamNodeParts *node, size_t compress_max)
 
 cdef extern from "rdb/listpack.h":
     object listpack_to_list(Slice listpack)
@@ -168,8 +172,13 @@ def encode_list_node(bytes packed not None, bint compress):
 
 def encode_stream_node(node, bint compress):
     """Return the RDB encoding of a StreamNode."""
+    cdef StreamNodeParts parts
+    cdef bytes head = node.head, body = bytes(node.body), offsets = bytes(node.offsets)
+    parts.first[0], parts.first[1] = node.first & UINT64_MAX, node.first >> 64
+    parts.head, parts.body, parts.offsets = slice_from_bytes(head), slice_from_bytes(body), slice_from_bytes(offsets)
+    parts.count, parts.deleted = node.count, node.deleted
     rdb_scratch.size = 0
-    if not rdb_write_stream_node(&rdb_scratch, node, SIZE_MAX if compress else 0):
+    if not rdb_write_stream_node(&rdb_scratch, &parts, SIZE_MAX if compress else 0):
         raise MemoryError
     return PyBytes_FromStringAndSize(rdb_scratch.data, rdb_scratch.size)
 
@@ -181,14 +190,15 @@ def load_stream_nodes(bytes data not None, Py_ssize_t start, Py_ssize_t end, uin
     """
     cdef RdbInput source = open_rdb_input(data, start, end, False)
     cdef uint64_t[2] last_id = [after_id & UINT64_MAX, after_id >> 64]
-    cdef PyObject *node = NULL
+    cdef StreamNodeParts parts
     cdef list nodes = []
-    while <uint64_t>len(nodes) < count:
-        node = rdb_read_stream_node(&source, node, last_id)
-        if node == NULL:
-            break
-        owned = <object>node
-        Py_DECREF(owned)
-        nodes.append(owned)
+    from hashslot.node.types.streams.nodes import StreamNode
+    node = None
+    while <uint64_t>len(nodes) < count and rdb_read_stream_node(&source, last_id, &parts):
+        first = <object>parts.first[1] << 64 | <object>parts.first[0]
+        head, body = parts.head.data[: parts.head.size], parts.body.data[: parts.body.size]
+        node = StreamNode.from_parts(first, head, body, parts.offsets.data[: parts.offsets.size], node)
+        node.count, node.deleted, node.start = parts.count, parts.deleted, parts.start
+        nodes.append(node)
         start = end - (source.end - source.pos)
     return nodes, start

@@ -1,7 +1,7 @@
 /* Loads RDB records into tables: see rdb/rdb.h. Anything unsupported, invalid or truncated is left to Python, which
  * reports errors. */
 #include "rdb/rdb.h"
-#include "commands/doubles.h"
+#include "algorithms/doubles.h"
 #include "rdb/listpack.h"
 #include "store/packed.h"
 #include "store/packed_sequence.h"

@@ -113,9 +113,11 @@ cdef class KeyspaceSnapshot:
                 break
             bucket = table_find(self.keyspace.slots.tables + slot, hash_bytes(key, len(key)), key, len(key))
             e = NULL if bucket == NULL else bucket_entry(bucket[0])
-            if e == NULL or entry_kind(e) > INTEGER or entry_value_size(e) > size_max:
+            if e == NULL or (entry_kind(e) > INTEGER and not is_shared_string(e)):
                 continue
-            value = entry_to_value(e) if entry_kind(e) == STRING else digits[: format_int64(digits, entry_to_value(e))]
+            value = digits[: format_int64(digits, entry_to_value(e))] if entry_kind(e) == INTEGER else entry_to_value(e)
+            if <size_t>len(value) > size_max:
+                continue
             if e.meta & HAS_EXPIRY:
                 requests.append(encode_request([b"SET", key, value, b"PXAT", digits[: format_int64(digits, entry_expiry(e))]]))
             else:

@@ -1,7 +1,6 @@
 /* Small streams, and the nodes of large ones, in RDB. rdb/rdb.h declares the functions, and
  * node/persistence/encodings/streams.py defines the format. */
 #include "rdb/rdb.h"
-#include "commands/stream_value.h"
 #include "rdb/listpack.h"
 #include "store/packed_stream.h"
 
@@ -14,41 +13,60 @@ static bool write_id(Buffer *out, const uint64_t id[2]) {
     return rdb_write_length(out, id[1]) && rdb_write_length(out, id[0]);
 }
 
-/* Append a node: its first ID in big-endian order, and its listpack. Return false if out of memory. */
-static bool write_node(Buffer *out, const StreamNode *node, size_t compress_max) {
+/* Return the number of elements in the listpack of a node. */
+static int64_t count_node_elements(const StreamNodeParts *node) {
+    const uint8_t *head = (const uint8_t *)node->head.data;
+    int64_t fields = listpack_read_trusted_int(&head), count = fields + ENTRY_OVERHEAD;
+    for (size_t pos = 0; pos < node->offsets.size; pos += 4) {
+        const uint8_t *ptr = (const uint8_t *)node->body.data + load4(node->offsets.data + pos);
+        if (listpack_read_trusted_int(&ptr) & STREAM_ENTRY_SAME_FIELDS) {
+            count += fields + ENTRY_OVERHEAD;
+            continue;
+        }
+        listpack_read_trusted_int(&ptr); /* the two parts of the ID */
+        listpack_read_trusted_int(&ptr);
+        count += 1 + 2 * listpack_read_trusted_int(&ptr) + ENTRY_OVERHEAD;
+    }
+    return count;
+}
+
+/* Describe the node of the packed stream `p`, whose head and body are at `head`. */
+static StreamNodeParts describe_node(const PackedStream *p, const char *head, const char *offsets) {
+    return (StreamNodeParts){{p->node_first[0], p->node_first[1]},
+                             {head, p->head},
+                             {head + p->head, p->body},
+                             {offsets, 4 * (size_t)p->entries},
+                             p->count,
+                             p->deleted,
+                             p->start};
+}
+
+bool rdb_write_stream_node(Buffer *out, const StreamNodeParts *node, size_t compress_max) {
     static Buffer scratch = SCRATCH_BUFFER;
-    char *from = buffer_reserve(&scratch, LISTPACK_OVERHEAD + COUNTERS_MAX + node->head.size + (size_t)node->body_size);
+    char *from = buffer_reserve(&scratch, LISTPACK_OVERHEAD + COUNTERS_MAX + node->head.size + node->body.size);
     if (!from) return false;
     char *to = listpack_write_int(listpack_write_int(from + 6, node->count), node->deleted);
     memcpy(to, node->head.data, node->head.size);
     to += node->head.size;
-    memcpy(to, node->body, (size_t)node->body_size);
-    to += node->body_size;
+    memcpy(to, node->body.data, node->body.size);
+    to += node->body.size;
     *to++ = (char)0xff;
     uint32_t size = (uint32_t)(to - from);
     int64_t count = count_node_elements(node);
     memcpy(from, &size, 4);
     memcpy(from + 4, &(uint16_t){(uint16_t)(count < 0xffff ? count : 0xffff)}, 2);
     char key[ID_BYTES];
-    for (int byte = 0; byte < ID_BYTES; byte++) key[byte] = (char)(node->first >> 8 * (ID_BYTES - 1 - byte));
+    for (int byte = 0; byte < ID_BYTES; byte++) key[byte] = (char)(node->first[byte < 8] >> 8 * (7 - byte % 8));
     return rdb_write_string(out, key, sizeof key, 0) && rdb_write_string(out, from, size, compress_max);
-}
-
-bool rdb_write_stream_node(Buffer *out, PyObject *object, size_t compress_max) {
-    StreamNode node;
-    if (!is_instance_of(&NODE_CLASS, object)) return false;
-    describe_node_object(object, &node);
-    return write_node(out, &node, compress_max);
 }
 
 int rdb_write_stream(Buffer *out, const char *packed, const RdbOptions *options) {
     PackedStream p;
-    StreamNode node;
     memcpy(&p, packed, sizeof p);
-    describe_packed_node(&p, (char *)packed + sizeof p, &node);
+    StreamNodeParts node = describe_node(&p, packed + sizeof p, packed + sizeof p + p.head + p.body);
     int node_count = p.count ? 1 : 0; /* see `_list_saved_nodes` */
     int failed = !rdb_write_length(out, (uint64_t)node_count)
-                 || (node_count && !write_node(out, &node, options->compress_max)) || !rdb_write_length(out, p.count)
+                 || (node_count && !rdb_write_stream_node(out, &node, options->compress_max)) || !rdb_write_length(out, p.count)
                  || !write_id(out, p.last) || !write_id(out, p.first) || !write_id(out, p.deleted_max)
                  || !rdb_write_length(out, p.added) || !rdb_write_length(out, 0);
     return failed ? -1 : 1;
@@ -143,18 +161,14 @@ static int read_node(RdbInput *in, PackedStream *p, const uint8_t **head, uint64
     return listpack_is_complete(&reader) && p->count && count == p->count && deleted == p->deleted;
 }
 
-PyObject *rdb_read_stream_node(RdbInput *in, PyObject *previous, uint64_t last_id[2]) {
+bool rdb_read_stream_node(RdbInput *in, uint64_t last_id[2], StreamNodeParts *node) {
     PackedStream p = {.head = 0};
-    StreamNode node;
     const uint8_t *head;
     uint64_t last_stored[2] = {0, 0};
-    if (!read_node(in, &p, &head, last_stored) || !is_id_greater(p.node_first, last_id)) return NULL;
+    if (!read_node(in, &p, &head, last_stored) || !is_id_greater(p.node_first, last_id)) return false;
     memcpy(last_id, last_stored, sizeof last_stored);
-    describe_packed_node(&p, (char *)head, &node);
-    node.offsets = offsets.data;
-    PyObject *object = new_node_object(&node, previous, 0);
-    if (!object) PyErr_Clear();
-    return object;
+    *node = describe_node(&p, (const char *)head, offsets.data);
+    return true;
 }
 
 /* Read the record of idempotent producers. Return false unless it has the default limits and has never been used. */

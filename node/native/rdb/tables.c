@@ -1,26 +1,16 @@
 /* Hashes, sets and sorted sets in the hashtable and skiplist encodings, in RDB. rdb/rdb.h declares the functions. hashes.py,
  * sets.py and zsets.py in node/persistence/encodings/ define the formats. */
 #include "rdb/rdb.h"
-#include "commands/hash_value.h"
-#include "commands/set_value.h"
-#include "commands/sorted_set_value.h"
+#include "bridge/pyvalue.h"
+#include "store/fields.h"
+#include "store/zset_table.h"
 
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
 int rdb_choose_table_type(const Entry *e) {
-    PyObject *object = entry_instance(e, &ZSET_CLASS);
-    if (object)
-        return attr_get(object, &ZSET_CLASS, ZSET_SKIPLIST) == Py_True
-                       && is_instance_of(&SCORE_TABLE_CLASS, attr_get(object, &ZSET_CLASS, ZSET_TABLE))
-                   ? RDB_ZSET_TABLE
-                   : -1;
-    if (!entry_field_table(e)) return -1;
-    if ((object = entry_instance(e, &HASH_CLASS)))
-        return attr_get(object, &HASH_CLASS, HASH_TABLE) == Py_True && !has_field_expiries(e) ? RDB_HASH_TABLE : -1;
-    object = entry_object(e);
-    return attr_get(object, &SET_CLASS, SET_TABLE) == Py_True && attr_get(object, &SET_CLASS, SET_LOADED) == Py_False
-               ? RDB_SET_TABLE
-               : -1;
+    const PyTypeObject *type = Py_TYPE(entry_object(e));
+    if (!get_value_table(entry_object(e))) return -1;
+    return type == packed_classes[HASH] ? RDB_HASH_TABLE : type == packed_classes[SET] ? RDB_SET_TABLE : RDB_ZSET_TABLE;
 }
 
 /* Write the members of a sorted set with their scores, from the highest score down. */
@@ -38,9 +28,10 @@ static bool write_skiplist(Buffer *out, const ZsetTable *table, size_t compress_
 }
 
 bool rdb_write_table(Buffer *out, const Entry *e, unsigned tag, size_t compress_max) {
-    if (tag == RDB_ZSET_TABLE)
-        return write_skiplist(out, object_zset_table(attr_get(entry_object(e), &ZSET_CLASS, ZSET_TABLE)), compress_max);
-    SlotTables *fields = entry_field_table(e);
+    PyObject *table = get_value_table(entry_object(e));
+    if (!table) return false;
+    if (tag == RDB_ZSET_TABLE) return write_skiplist(out, object_zset_table(table), compress_max);
+    SlotTables *fields = as_field_table(table);
     TableIterator it = iterator_at(fields, 0, 1, 0);
     bool ok = rdb_write_length(out, fields->key_count);
     for (const uint64_t *bucket; ok && (bucket = iterator_next(&it));) {
@@ -60,7 +51,7 @@ static int read_score(RdbInput *in, ZsetTable *table, const Slice *member) {
     memcpy(&score, in->pos, sizeof score);
     in->pos += sizeof score;
     if (isnan(score) || zset_table_find(table, member)) return 0;
-    return journal_end(zset_table_stage_put(table, member, score, 0) != NULL);
+    return zset_table_put(table, member, score, 0) != NULL;
 }
 
 /* Read one element for rdb_read_elements. If that fails, the table is unchanged. */
@@ -99,13 +90,13 @@ PyObject *rdb_read_table(RdbInput *in, unsigned tag, const Limits *limits) {
     ElementSummary summary = {0, 0};
     uint64_t count;
     if (!rdb_read_length(in, &count) || !count || !input_has(in, count)) return NULL;
-    PyObject *table = tag == RDB_ZSET_TABLE ? new_instance(&SCORE_TABLE_CLASS) : new_field_table(), *value = NULL;
+    PyTypeObject *class = packed_classes[tag == RDB_ZSET_TABLE ? ZSET : tag == RDB_HASH_TABLE ? HASH : SET];
+    PyObject *value = PyObject_CallOneArg(python_create_large_value, (PyObject *)class);
+    PyObject *table = value ? get_value_table(value) : NULL;
     if (table) table_reserve(tag == RDB_ZSET_TABLE ? object_zset_table(table)->members : as_field_table(table), count);
     if (!table || rdb_read_elements(in, tag, table, count, &summary) < count
         || !needs_table(tag, limits, (int64_t)count, &summary))
-        Py_XDECREF(table);
-    else if (tag == RDB_ZSET_TABLE) value = new_zset_object(table, 1);
-    else value = tag == RDB_HASH_TABLE ? new_hash_object(table, 1) : new_set_object(table, 1);
+        Py_CLEAR(value);
     if (!value) PyErr_Clear();
     return value;
 }

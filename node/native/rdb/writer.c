@@ -1,7 +1,7 @@
 /* Writes entries as RDB records. rdb/rdb.h documents the public functions. */
 #include "rdb/rdb.h"
 #include "bridge/pyvalue.h"
-#include "commands/doubles.h"
+#include "algorithms/doubles.h"
 #include <stdlib.h>
 #include "rdb/listpack.h"
 #include "store/packed.h"
@@ -167,11 +167,14 @@ static int write_zset(Buffer *out, const char *ptr, size_t size, const RdbOption
     return write_status(write_listpack(out, 2 * (int64_t)count, options->compress_max));
 }
 
-/* Write the value of an entry. */
+/* Write a value for which choose_type has found a type. */
 static int write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
     const char *ptr = entry_value(e);
     size_t size = entry_value_size(e);
     switch (entry_kind(e)) {
+    case OBJECT:
+        return write_status(rdb_write_string(out, PyBytes_AS_STRING(entry_object(e)), (size_t)PyBytes_GET_SIZE(entry_object(e)),
+                                             options->compress_max));
     case STRING: return write_status(rdb_write_string(out, ptr, size, options->compress_max));
     case INTEGER: return write_status(rdb_write_integer(out, (int64_t)load8(ptr)));
     case HASH: return write_hash(out, ptr, size, options);
@@ -193,22 +196,24 @@ static bool write_access_info(Buffer *out, const Entry *e, const SlotTables *slo
     return buffer_append(out, mark, 1) && rdb_write_length(out, clock ? (slots->clock - clock) & 0xffffff : 0);
 }
 
-/* Return the RDB type of a value that is stored in its entry, or -1 for any other. */
+/* Return the RDB type of a value that is stored in its entry or is a shared string, or -1 for any other. */
 static int choose_type(const Entry *e, const RdbOptions *options) {
     static const char tags[] = {
         [STRING] = RDB_STRING, [INTEGER] = RDB_STRING, [HASH] = RDB_HASH, [SET] = RDB_SET,
         [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,      [ZSET] = RDB_ZSET, [STREAM] = RDB_STREAM,
     };
     unsigned kind = entry_kind(e);
+    if (is_shared_string(e)) return RDB_STRING;
     if (kind == OBJECT || kind == JSON) return -1;
     return kind == SET && !has_set_listpacks(options) ? RDB_SET_TABLE : tags[kind];
 }
 
 int rdb_write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
-    int tag = entry_kind(e) != OBJECT ? choose_type(e, options) : is_bytearray(e) ? RDB_STRING : rdb_choose_table_type(e);
+    int is_plain = entry_kind(e) != OBJECT || is_shared_string(e);
+    int tag = is_plain ? choose_type(e, options) : is_bytearray(e) ? RDB_STRING : rdb_choose_table_type(e);
     if (tag < 0) return 0;
     if (!buffer_append(out, &(char){(char)tag}, 1) || !begin_listpack()) return -1;
-    if (entry_kind(e) != OBJECT) return write_value(out, e, options);
+    if (is_plain) return write_value(out, e, options);
     if (tag != RDB_STRING) return write_status(rdb_write_table(out, e, (unsigned)tag, options->compress_max));
     PyObject *text = entry_object(e);
     return write_status(

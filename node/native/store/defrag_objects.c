@@ -1,11 +1,12 @@
 /* Defragmentation of Python objects. store/defrag_objects.h documents the public functions. */
 #include "store/defrag_objects.h"
 #include <structmember.h>
+#include "bridge/pyclass.h"
 #include "store/fields.h"
 #include "store/heap.h"
 #include "store/zset_table.h"
 
-enum { OBJECT_COST = 2, TREE_LEAF_COST = 4, BYTES_PER_COST = 256 };
+enum { OBJECT_COST = 2, TREE_LEAF_COST = 4, BYTES_PER_COST = 256, COMPILED_CLASSES_MAX = 32 };
 
 /* Moving an object depends on CPython's layout. Before raising this, check that in the new version's source. */
 enum { FIRST_UNCHECKED_PYTHON = 0x030f0000 };
@@ -23,10 +24,37 @@ void defrag_register_graph(PyTypeObject *type, ChildVisitor visit) {
 /* Return the nearest class of an object that is not defined in Python. Return NULL if out of memory. */
 static PyTypeObject *get_native_base(PyObject *object) {
     PyTypeObject *type = Py_TYPE(object);
-    if (!HASH_CLASS.type && !class_resolve(&HASH_CLASS)) return NULL;
-    while (type->tp_dealloc == HASH_CLASS.type->tp_dealloc)
+    if (!VERBATIM_CLASS.type && !class_resolve(&VERBATIM_CLASS)) return NULL;
+    while (type->tp_dealloc == VERBATIM_CLASS.type->tp_dealloc)
         type = type->tp_base; /* all Python classes share this function */
     return type;
+}
+
+/* The offsets of the attributes of a compiled class that are objects. The list ends with 0. */
+typedef struct {
+    const PyTypeObject *type;
+    Py_ssize_t offsets[CLASS_ATTRS_MAX + 1];
+} CompiledLayout;
+
+/* Return the layout of a class that Cython has compiled from node/types/, or NULL for any other, or if out of memory.
+ *
+ * Cython begins an instance with None in each attribute that is an object, and with zero in all others. */
+static const CompiledLayout *find_compiled_layout(PyTypeObject *type) {
+    static const char PACKAGE[] = "hashslot.node.types.";
+    static CompiledLayout layouts[COMPILED_CLASSES_MAX];
+    CompiledLayout *layout = layouts, *end = layouts + COMPILED_CLASSES_MAX;
+    if (strncmp(type->tp_name, PACKAGE, strlen(PACKAGE))) return NULL;
+    while (layout < end && layout->type && layout->type != type) layout++;
+    if (layout == end || layout->type) return layout == end ? NULL : layout;
+    PyObject *blank = PyObject_CallMethod((PyObject *)type, "__new__", "O", type);
+    int count = 0;
+    for (size_t offset = sizeof(PyObject); blank && offset < (size_t)type->tp_basicsize; offset += sizeof(PyObject *))
+        if (*(PyObject **)(void *)((char *)blank + offset) == Py_None && count < CLASS_ATTRS_MAX)
+            layout->offsets[count++] = (Py_ssize_t)offset;
+    if (blank) layout->type = type;
+    else PyErr_Clear();
+    Py_XDECREF(blank);
+    return layout->type ? layout : NULL;
 }
 
 static bool is_array_type(const PyTypeObject *type) { return !strcmp(type->tp_name, "array.array"); }
@@ -213,11 +241,19 @@ static bool visit_attributes(ObjectWalk *walk, PyObject *object, const PyTypeObj
     return true;
 }
 
+/* Visit the attributes of an instance of a compiled class. */
+static bool visit_compiled(ObjectWalk *walk, PyObject *object, const CompiledLayout *layout, Py_ssize_t *position, int depth) {
+    for (; *position < CLASS_ATTRS_MAX && layout->offsets[*position]; ++*position)
+        if (!defrag_child(walk, (PyObject **)(void *)((char *)object + layout->offsets[*position]), depth + 1)) return false;
+    return true;
+}
+
 bool defrag_child(ObjectWalk *walk, PyObject **reference, int depth) {
     walk->budget -= OBJECT_COST;
     if (depth == WALK_DEPTH_MAX) return true;
-    const PyTypeObject *base = get_native_base(*reference);
-    if (!base || !is_movable_type(base)) return true;
+    PyTypeObject *base = get_native_base(*reference);
+    const CompiledLayout *layout = NULL;
+    if (!base || !(is_movable_type(base) || (layout = find_compiled_layout(base)))) return true;
     bool is_movable = Py_REFCNT(*reference) == 1 && !has_hidden_pointers(*reference);
     PyObject *copy = is_movable && !is_replacing ? NULL : meet_shared(*reference);
     if (copy) Py_SETREF(*reference, Py_NewRef(copy));
@@ -228,6 +264,7 @@ bool defrag_child(ObjectWalk *walk, PyObject **reference, int depth) {
     else if (base == &PyDict_Type) is_done = visit_values(walk, *reference, position, depth);
     else if (base == zset_table_type) is_done = visit_tree(walk, object_zset_table(*reference), position);
     else if (base == graph_type) is_done = !is_movable || visit_graph(walk, *reference, position, depth);
+    else if (layout && base == Py_TYPE(*reference)) is_done = visit_compiled(walk, *reference, layout, position, depth);
     else is_done = visit_attributes(walk, *reference, base, position, depth);
     if (is_done) *position = 0;
     return is_done;

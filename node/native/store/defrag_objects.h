@@ -2,8 +2,8 @@
  *
  * An object whose reference count is 1 has only one pointer to it, so it can be moved like an entry: the walk copies its
  * block and updates that pointer. It starts at the object of an entry, and descends through lists, tuples, the values of
- * dicts and the attributes in `__slots__`, so a new type of value needs no support here. An object stays where it is if
- * anything else refers to it, such as a snapshot, or if its type may have pointers into itself.
+ * dicts, and the attributes in `__slots__` or of a compiled class, so a new type of value needs no support here. An object
+ * stays where it is if anything else refers to it, such as a snapshot, or if its type may have pointers into itself.
  *
  * So between event-loop iterations, nothing may keep the address of a part of a value without owning a reference to it. */
 #ifndef HASHSLOT_STORE_DEFRAG_OBJECTS_H

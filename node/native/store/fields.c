@@ -1,23 +1,18 @@
 /* Fields of large hashes and members of large sets. store/fields.h documents the public functions. */
-#include "bridge/pyclass.h"
 #include "store/fields.h"
 #include "rdb/rdb.h"
 
 PyTypeObject *field_table_type;
 Py_ssize_t field_table_offset;
 
-SlotTables *entry_field_table(const Entry *e) {
-    PyObject *owner = entry_instance(e, &HASH_CLASS);
-    if (owner) return as_field_table(attr_get(owner, &HASH_CLASS, HASH_STORE));
-    owner = entry_instance(e, &SET_CLASS);
-    return owner ? as_field_table(attr_get(owner, &SET_CLASS, SET_STORE)) : NULL;
-}
+PyTypeObject *packed_classes[KIND_MASK + 1];
+PyObject *python_get_table, *python_create_large_value;
 
-PyObject *new_field_table(void) {
-    PyObject *no_arguments = PyTuple_New(0);
-    PyObject *table = no_arguments ? field_table_type->tp_new(field_table_type, no_arguments, NULL) : NULL;
-    Py_XDECREF(no_arguments);
-    return table;
+PyObject *get_value_table(PyObject *value) {
+    PyObject *table = PyObject_CallOneArg(python_get_table, value);
+    if (!table) PyErr_Clear();
+    Py_XDECREF(table); /* the value keeps it alive */
+    return table == Py_None ? NULL : table;
 }
 
 Entry *field_find(const SlotTables *fields, const Slice *name) {
@@ -57,27 +52,6 @@ int field_set(SlotTables *fields, const Slice *name, const Slice *value) {
     if (table_insert(fields, fields->tables, hash, new_entry)) return 1;
     entry_free_memory(new_entry);
     return -1;
-}
-
-/* Look up a field for stage_value. The caller sets `entry` if it has a bucket. */
-static inline KeyRef open_field(SlotTables *fields, const Slice *name) {
-    uint64_t hash = hash_bytes(name->data, name->size);
-    return (KeyRef){fields, fields->tables, hash, name, NULL, table_find(fields->tables, hash, name->data, name->size), -1};
-}
-
-int stage_member(SlotTables *members, const Slice *member) {
-    KeyRef field = open_field(members, member);
-    return field.bucket ? 0 : stage_value(&field, STRING, 0) ? 1 : -1;
-}
-
-int stage_field(SlotTables *fields, const Slice *name, const Slice *value) {
-    KeyRef field = open_field(fields, name);
-    int is_new = !field.bucket;
-    if (!is_new) {
-        if (fields->snapshot_bits) save_for_snapshots(fields, field.bucket);
-        field.entry = bucket_entry(*field.bucket);
-    }
-    return stage_copy(&field, STRING, value) ? is_new : -1;
 }
 
 int field_remove(SlotTables *fields, const Slice *name) {

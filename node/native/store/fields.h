@@ -3,7 +3,7 @@
  * values. */
 #ifndef HASHSLOT_STORE_FIELDS_H
 #define HASHSLOT_STORE_FIELDS_H
-#include "commands/key_changes.h"
+#include "bridge/call.h"
 
 /* The FieldTable type and the offset of SlotTables in its instances. store/fields.pxi sets both at import. */
 extern PyTypeObject *field_table_type;
@@ -14,23 +14,20 @@ static inline SlotTables *as_field_table(PyObject *store) {
     return Py_TYPE(store) == field_table_type ? (SlotTables *)(void *)((char *)store + field_table_offset) : NULL;
 }
 
-/* Return the table of the large hash or set in an entry, or NULL if the entry holds anything else. */
-SlotTables *entry_field_table(const Entry *e);
+/* The class of the values of each packed kind, and two functions of node/types/native_entries.py. store/keyspace.pxi sets
+ * them when the first keyspace is created. */
+extern PyTypeObject *packed_classes[KIND_MASK + 1];
+extern PyObject *python_get_table, *python_create_large_value;
 
-/* Return a new, empty FieldTable, or NULL if out of memory. */
-PyObject *new_field_table(void);
+/* Return the FieldTable or ZsetTable that holds all of a hash, set or sorted set (a borrowed reference). Return NULL for any
+ * other value. */
+PyObject *get_value_table(PyObject *value);
 
 /* Return the entry of a field, or NULL if the field does not exist. */
 Entry *field_find(const SlotTables *fields, const Slice *name);
 
 /* Set a field. Return 1 if it is new, 0 if it existed, or -1 if out of memory (nothing is changed). */
 int field_set(SlotTables *fields, const Slice *name, const Slice *value);
-
-/* Like field_set, but as a change in the journal. */
-int stage_field(SlotTables *fields, const Slice *name, const Slice *value);
-
-/* Add a member to a set's table, as a change in the journal. Returns like field_set. */
-int stage_member(SlotTables *members, const Slice *member);
 
 /* Remove a field. Return 1 if it existed, otherwise 0. */
 int field_remove(SlotTables *fields, const Slice *name);

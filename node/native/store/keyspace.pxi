@@ -31,16 +31,22 @@ cdef dict packers = {}  # class -> (entry kind, function that packs a value)
 cdef list unpackers = [None] * 16  # entry kind -> function that unpacks bytes into a value
 
 
-def register_packed_type(int kind, type cls, reader, unpack):
+def register_packed_type(int kind, type cls, pack, unpack):
     """Let small values of class `cls` be stored packed in their entries, with entry kind `kind`.
 
     `pack(value, limits)` returns the packed bytes, or None if the value cannot be packed. `unpack(data)` returns the
     value. Registering sets also covers intsets, which are recognized by their first byte.
     """
-    packers[cls] = kind, reader
-    unpackers[kind] = unpack
+    packers[cls] = kind, pack
+    unpackers[kind], packed_classes[kind] = unpack, <PyTypeObject *>cls
     if kind == SET:
-        unpackers[INTSET] = unpack
+        unpackers[INTSET], packed_classes[INTSET] = unpack, <PyTypeObject *>cls
+
+
+def register_large_values(get_table, create_large_value):
+    """Give C code these two functions of node/types/native_entries.py, which keeps them alive."""
+    global python_get_table, python_create_large_value
+    python_get_table, python_create_large_value = <PyObject *>get_table, <PyObject *>create_large_value
 
 
 cdef inline object entry_to_object(const Entry *e):
@@ -62,6 +68,14 @@ cdef object entry_to_value(const Entry *e):
         memcpy(&number, entry_value(e), 8)
         return number
     return unpackers[kind](PyBytes_FromStringAndSize(entry_value(e), entry_value_size(e)))
+
+
+cdef object entry_to_class(const Entry *e):
+    """Return the class of the value of an entry."""
+    cdef unsigned kind = entry_kind(e)
+    if kind == OBJECT:
+        return type(entry_to_object(e))
+    return bytes if kind == STRING else int if kind == INTEGER else <object>packed_classes[kind]
 
 
 cdef bytes entry_to_key(const Entry *e):
@@ -245,11 +259,14 @@ cdef class KeyTables:
 # All keys of a database ----------------------------------------------------------------------------------------------------
 
 cdef enum:
+    NO_EXPIRY = -1
+    MISSING_KEY = -2
+    KEEP_EXPIRY = -2
     UNPACKED_MAX = 64  # this many small collections may stay unpacked as Python objects
     EXPIRE_BUCKETS_MAX = 1 << 15  # buckets examined per active expiry call: a few tenths of a millisecond
 
 
-cdef extern from "commands/scan.h":
+cdef extern from "store/matching.h":
     list c_match_keys "match_keys"(SlotTables *slots, uint32_t slot, uint32_t end, Slice pattern, int64_t cutoff_ms)
 
 
@@ -258,6 +275,7 @@ def match_keys(Keyspace keyspace not None, uint32_t slot, uint32_t end, bytes pa
     return c_match_keys(&keyspace.slots, slot, min(end, keyspace.slots.count), slice_from_bytes(pattern), cutoff_ms)
 
 
+@final
 cdef class Keyspace(KeyTables):
     """All keys of one database.
 
@@ -423,58 +441,91 @@ cdef class Keyspace(KeyTables):
         return table_find(table_for_key(&self.slots, text, size), hash_bytes(text, size), text, size)
 
     cdef int put(self, Table *table, bytes key, value, int64_t expire_at, bint keep_ttl) except -1:
-        """Set `key` to `value`.
+        """Set `key` to `value`. An existing key keeps its expiry time if `keep_ttl`; otherwise it gets `expire_at`."""
+        self.seek(table - self.slots.tables, key, False)
+        self.replace_found(table - self.slots.tables, key, value, KEEP_EXPIRY if keep_ttl else expire_at)
+        return 0
 
-        An existing key keeps its expiry time if `keep_ttl`; otherwise it gets `expire_at` (-1: none).
-        """
+    # The methods that `Context` uses. `DictKeyspace` documents them --------------------------------------------------------
+
+    cdef int64_t seek(self, int64_t slot, bytes key, bint is_access) except? -3:
         cdef const char *text = PyBytes_AS_STRING(key)
-        cdef size_t size = PyBytes_GET_SIZE(key), length = 8
+        cdef size_t size = len(key)
+        self.found_hash = hash_bytes(text, size)
+        self.found = table_find(self.slots.tables + slot, self.found_hash, text, size)
+        if self.found == NULL:
+            return MISSING_KEY
+        if is_access and self.slots.touch_on_lookup:
+            entry_set_clock(bucket_entry(self.found[0]), self.slots.clock)
+        return entry_expiry(bucket_entry(self.found[0]))
+
+    cdef object get_found(self, int64_t slot, bytes key):
+        cdef Entry *e = bucket_entry(self.found[0])
+        return self.unpack_value(self.found, key) if entry_kind(e) > OBJECT else entry_to_value(e)
+
+    cdef object read_found(self, int64_t slot, bytes key):
+        cdef Entry *e = bucket_entry(self.found[0])
+        # Streams and documents cache what readers have decoded.
+        return self.unpack_value(self.found, key) if entry_kind(e) >= STREAM else entry_to_value(e)
+
+    cdef object get_found_class(self, int64_t slot, bytes key):
+        return entry_to_class(bucket_entry(self.found[0]))
+
+    cdef object remove_found(self, int64_t slot, bytes key):
+        cdef Entry *e = bucket_entry(self.found[0])
+        value = entry_to_object(e) if entry_kind(e) == OBJECT else None
+        table_remove(&self.slots, self.slots.tables + slot, self.found_hash, self.found)
+        entry_free(e)
+        return value
+
+    cdef object set_found_expiry(self, int64_t slot, bytes key, int64_t expiry_ms):
+        if expiry_ms >= 0 or self.found[0] & BUCKET_HAS_EXPIRY:
+            self.set_expiry(self.found, expiry_ms)
+
+    cdef object replace_found(self, int64_t slot, bytes key, value, int64_t expiry_ms):
+        cdef uint64_t *bucket = self.found
+        cdef Entry *old = NULL if bucket == NULL else bucket_entry(bucket[0])
+        cdef Entry *e = old
         cdef int64_t number
         cdef int overflow = 0
         if type(value) is bytes and PyBytes_GET_SIZE(value) > INLINE_STRING_MAX:
             value = bytearray(value)
         cdef PyObject *reference = <PyObject *>value
-        cdef const char *data = <const char *>&reference
+        cdef Slice data = Slice(<const char *>&reference, sizeof(reference))
         cdef unsigned kind = OBJECT
-        if type(value) is bytes:
-            kind, data, length = STRING, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)
+        if type(value) is bytes and PyBytes_GET_SIZE(value) < SHARED_STRING_MIN:
+            kind, data = STRING, Slice(PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
         elif type(value) is int:
             number = PyLong_AsLongLongAndOverflow(value, &overflow)
             if not overflow:
-                kind, data = INTEGER, <const char *>&number
-        cdef uint64_t hash = hash_bytes(text, size)
-        cdef uint64_t *bucket = table_find(table, hash, text, size)
-        cdef Entry *old
-        cdef Entry *new_entry
-        if bucket != NULL:
-            old = bucket_entry(bucket[0])
-            if keep_ttl:
-                expire_at = entry_expiry(old)
-            if entry_kind(old) == kind and entry_value_size(old) == length and entry_expiry(old) == expire_at:
-                if kind == OBJECT:
-                    old_value = entry_to_object(old)  # delays freeing the old value until the entry is consistent
-                    Py_DECREF(old_value)
-                    Py_INCREF(value)
-                memcpy(entry_value(old), data, length)
-                return self.queue_for_packing(key) if kind == OBJECT and type(value) in packers else 0
-            new_entry = new_entry_like(old, kind, length, expire_at)
-        else:
-            new_entry = entry_new(text, size, kind, length, expire_at)
-            if new_entry == NULL:
+                kind, data = INTEGER, Slice(<const char *>&number, sizeof(number))
+        cdef int64_t old_expiry_ms = NO_EXPIRY if old == NULL else entry_expiry(old)
+        if expiry_ms == KEEP_EXPIRY:
+            expiry_ms = old_expiry_ms
+        old_value = entry_to_object(old) if old != NULL and entry_kind(old) == OBJECT else None
+        if old == NULL:
+            e = entry_new(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), kind, data.size, expiry_ms)
+            if e == NULL:
                 raise MemoryError
-        memcpy(entry_value(new_entry), data, length)
-        if bucket != NULL:
-            table_replace(&self.slots, bucket, new_entry)
-        elif not table_insert(&self.slots, table, hash, new_entry):
-            entry_free_memory(new_entry)
-            raise MemoryError
+            if not table_insert(&self.slots, self.slots.tables + slot, self.found_hash, e):
+                entry_free_memory(e)
+                raise MemoryError
+        elif entry_kind(old) != kind or entry_value_size(old) != data.size or (old_expiry_ms < 0) != (expiry_ms < 0):
+            e = new_entry_like(old, kind, data.size, expiry_ms)
+            table_replace(&self.slots, bucket, e)
+            entry_free_memory(old)
+        elif expiry_ms >= 0:
+            entry_overwrite_expiry(&self.slots, e, expiry_ms)
+        memcpy(entry_value(e), data.data, data.size)
+        if old_value is not None:
+            Py_DECREF(old_value)
         if kind == OBJECT:
             Py_INCREF(value)
             if type(value) in packers:
                 self.queue_for_packing(key)
-        if bucket != NULL:
-            entry_free(old)
-        return 0
+        return old_value
+
+    # Other access to single keys -------------------------------------------------------------------------------------------
 
     def store(self, bytes key not None, uint32_t slot, value, deadline_ms):
         """Set `key` in `slot` to `value`, with an expiry time in Unix ms or None."""

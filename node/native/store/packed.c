@@ -1,8 +1,6 @@
 /* Helpers for packed collections. store/packed.h documents the public functions. */
 #include "store/packed.h"
 
-/* Searching ------------------------------------------------------------------------------------------------------------- */
-
 /* Sixteen bytes that are compared in one SIMD instruction where the CPU has one. Equal bytes give FF. */
 typedef char ByteVector __attribute__((vector_size(16)));
 
@@ -59,22 +57,4 @@ size_t count_byte(const char *ptr, size_t size, char byte) {
     }
     for (; size; size--) count += *ptr++ == byte;
     return count;
-}
-
-/* Modifying ------------------------------------------------------------------------------------------------------------- */
-
-Buffer draft = SCRATCH_BUFFER;
-
-bool draft_begin(const char *from, size_t size) {
-    draft.size = 0;
-    return buffer_append(&draft, from, size);
-}
-
-bool draft_splice(size_t offset, size_t size, const char *text, size_t text_size) {
-    if (text_size > size && !buffer_reserve(&draft, text_size - size)) return false;
-    char *ptr = draft.data + offset;
-    memmove(ptr + text_size, ptr + size, draft.size - offset - size);
-    memcpy(ptr, text, text_size);
-    draft.size += text_size - size;
-    return true;
 }

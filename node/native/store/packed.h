@@ -14,9 +14,7 @@
  * a hash while any of its fields has an expiry time. */
 #ifndef HASHSLOT_STORE_PACKED_H
 #define HASHSLOT_STORE_PACKED_H
-#include "commands/handler.h"
-
-/* Searching ------------------------------------------------------------------------------------------------------------- */
+#include "bridge/call.h"
 
 /* Find `text` between the delimiter bytes `first` and `last` in the `size` bytes at `ptr`, testing 16 positions per step.
  * Return the address of `first`, or NULL if there is no match. */
@@ -24,17 +22,5 @@ const char *find_delimited(const char *ptr, size_t size, char first, const Slice
 
 /* Return how often `byte` occurs in the `size` bytes at `ptr`. */
 size_t count_byte(const char *ptr, size_t size, char byte);
-
-/* Modifying ------------------------------------------------------------------------------------------------------------- */
-
-/* A scratch buffer, reused between requests, in which a packed collection is modified. The result is then stored in an
- * entry, or discarded if the handler declines. */
-extern Buffer draft;
-
-/* Start the draft as a copy of `size` bytes. Return false if out of memory. */
-bool draft_begin(const char *from, size_t size);
-
-/* Replace `size` bytes at `offset` in the draft with `text`. Return false if out of memory. */
-bool draft_splice(size_t offset, size_t size, const char *text, size_t text_size);
 
 #endif

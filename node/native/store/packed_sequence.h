@@ -18,22 +18,4 @@ const char *elements_skip(const char *ptr, int64_t count);
 /* Return the zero byte before the element that is `count` elements before `ptr`. */
 const char *elements_back(const char *ptr, int64_t count);
 
-/* An inline version of reply_bulk for the elements of a long reply. */
-static inline int reply_element(Call *call, const char *text, size_t size) {
-    char *to = buffer_reserve(call->out, size + 26);
-    if (!to) return DECLINED;
-    char *from = to;
-    *to++ = '$';
-    if (size < 10) *to++ = (char)('0' + size);
-    else if (size < 100) {
-        *to++ = (char)('0' + size / 10);
-        *to++ = (char)('0' + size % 10);
-    } else to += format_int64(to, (int64_t)size);
-    memcpy(to, "\r\n", 2);
-    memcpy(to + 2, text, size);
-    memcpy(to + 2 + size, "\r\n", 2);
-    call->out->size += (size_t)(to - from) + size + 4;
-    return DONE;
-}
-
 #endif

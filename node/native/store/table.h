@@ -47,6 +47,9 @@ enum Kind {
     CLOCK_SHIFT = 8,
 };
 
+/* A string of this size is stored as the bytes object (kind OBJECT) that a handler passes in, and is sent from there. */
+enum { SHARED_STRING_MIN = 4096 };
+
 /* Longer strings are stored as bytearrays (kind OBJECT). They can be modified in place and read in chunks, and no
  * operation on their key copies them. */
 enum { INLINE_STRING_MAX = 1 << 19 };

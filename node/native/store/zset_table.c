@@ -4,8 +4,6 @@
 
 #define GENERATION_RESET (1u << 23) /* half of the range of an access clock */
 
-enum { STAGED_FOR_REMOVAL = 1 }; /* a flag in the bits for the kind of an entry, which are otherwise 0 here */
-
 PyTypeObject *zset_table_type;
 Py_ssize_t zset_table_offset;
 static ptrdiff_t offset_from_members; /* from the SlotTables of a core.ZsetTable object to its ZsetTable */
@@ -24,7 +22,7 @@ void zset_table_init(ZsetTable *t, SlotTables *members, PyObject *owner, PyTypeO
 
 Entry *zset_table_find(const ZsetTable *t, const Slice *member) {
     uint64_t *bucket = table_find(t->members->tables, hash_bytes(member->data, member->size), member->data, member->size);
-    return bucket && !(bucket_entry(*bucket)->meta & STAGED_FOR_REMOVAL) ? bucket_entry(*bucket) : NULL;
+    return bucket ? bucket_entry(*bucket) : NULL;
 }
 
 int64_t zset_table_count_below_member(const ZsetTable *t, const Slice *member, int or_equal) {
@@ -128,11 +126,11 @@ void zset_snapshot_end(ZsetSnapshot *snapshot) {
 /* Changes --------------------------------------------------------------------------------------------------------------- */
 
 #ifndef NDEBUG
-/* Assert that the tree is valid and, unless changes are staged, has the same entries as the hash table. */
+/* Assert that the tree is valid and has the same entries as the hash table. */
 static void check_zset(const ZsetTable *t) {
     int64_t count = tree_check(&t->tree);
-    assert(journal.size || count == zset_table_count(t));
-    if (journal.size || !count) return;
+    assert(count == zset_table_count(t));
+    if (!count) return;
     TreeCursor cursor;
     tree_seek(&t->tree, 0, &cursor);
     do {
@@ -148,27 +146,15 @@ static void remove_from_tree(ZsetTable *t, const Entry *e) {
     tree_remove(&t->tree, &cursor, 1);
 }
 
-/* Make the hash table refer to `replacement` instead of `e`, or remove the member if that is NULL. */
-static void replace_in_members(ZsetTable *t, const Entry *e, Entry *replacement) {
+static void remove_from_members(ZsetTable *t, const Entry *e) {
     uint64_t hash = hash_bytes(entry_key(e), entry_key_size(e));
-    uint64_t *bucket = table_find(t->members->tables, hash, entry_key(e), entry_key_size(e));
-    if (replacement) table_replace(t->members, bucket, replacement);
-    else table_remove(t->members, t->members->tables, hash, bucket);
+    table_remove(t->members, t->members->tables, hash, table_find(t->members->tables, hash, entry_key(e), entry_key_size(e)));
 }
 
-static void finish_put(const Change *change, int keep) {
-    ZsetTable *t = change->target;
-    Entry *obsolete = keep ? change->before : change->after;
-    if (!obsolete) return;
-    if (!keep) replace_in_members(t, obsolete, change->before);
-    remove_from_tree(t, obsolete);
-    release_entry(t, obsolete);
-}
-
-Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, size_t payload_size) {
+Entry *zset_table_put(ZsetTable *t, const Slice *member, double score, size_t payload_size) {
     CHECK_STRUCTURE(check_zset(t), zset_table_count(t));
     SlotTables *members = t->members;
-    Entry *e = journal_reserve() ? entry_new(member->data, member->size, STRING, sizeof score + payload_size, -1) : NULL;
+    Entry *e = entry_new(member->data, member->size, STRING, sizeof score + payload_size, -1);
     if (!e) return NULL;
     if (t->snapshots && t->snapshots->generation == members->clock) members->clock++;
     entry_set_clock(e, members->clock);
@@ -177,11 +163,12 @@ Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, siz
     uint64_t *bucket = table_find(members->tables, hash, member->data, member->size);
     Entry *before = bucket ? bucket_entry(*bucket) : NULL;
     if (tree_insert(&t->tree, e)) {
-        if (bucket) table_replace(members, bucket, e);
-        if (bucket || table_insert(members, members->tables, hash, e)) {
-            journal_add((Change){finish_put, t, before, e});
-            return e;
+        if (before) {
+            table_replace(members, bucket, e);
+            remove_from_tree(t, before);
+            release_entry(t, before);
         }
+        if (before || table_insert(members, members->tables, hash, e)) return e;
         remove_from_tree(t, e);
     }
     entry_free_memory(e);
@@ -189,22 +176,10 @@ Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, siz
 }
 
 void zset_table_remove(ZsetTable *t, Entry *e) {
-    replace_in_members(t, e, NULL);
+    remove_from_members(t, e);
     remove_from_tree(t, e);
     release_entry(t, e);
     CHECK_STRUCTURE(check_zset(t), zset_table_count(t));
-}
-
-static void finish_removal(const Change *change, int keep) {
-    ((Entry *)change->before)->meta &= ~(uint32_t)STAGED_FOR_REMOVAL;
-    if (keep) zset_table_remove(change->target, change->before);
-}
-
-int zset_table_stage_removal(ZsetTable *t, Entry *e) {
-    if (!journal_reserve()) return 0;
-    e->meta |= STAGED_FOR_REMOVAL;
-    journal_add((Change){finish_removal, t, e, NULL});
-    return 1;
 }
 
 void zset_table_remove_ranks(ZsetTable *t, int64_t rank, int64_t count) {
@@ -219,7 +194,7 @@ void zset_table_remove_ranks(ZsetTable *t, int64_t rank, int64_t count) {
         for (int i = 0; size > 1 && i < size; i++)
             table_prefetch_bucket(t->members->tables, hash_bytes(entry_key(entries[i]), entry_key_size(entries[i])));
         for (int i = 0; i < size; i++) {
-            replace_in_members(t, entries[i], NULL);
+            remove_from_members(t, entries[i]);
             release_entry(t, entries[i]);
         }
         tree_remove(&t->tree, &cursor, size);

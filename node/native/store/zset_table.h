@@ -7,7 +7,6 @@
  * which it was created, so a snapshot can tell which entries are newer than itself. */
 #ifndef HASHSLOT_STORE_ZSET_TABLE_H
 #define HASHSLOT_STORE_ZSET_TABLE_H
-#include "commands/journal.h"
 #include "store/zset_tree.h"
 
 typedef struct {
@@ -37,16 +36,9 @@ static inline Slice entry_payload(const Entry *e) {
 /* Return the entry of a member, or NULL if it does not exist. */
 Entry *zset_table_find(const ZsetTable *t, const Slice *member);
 
-/* Add a member or replace its entry, as a change in the journal. Return the new entry, whose payload of `payload_size`
- * bytes the caller fills in, or NULL if out of memory.
- *
- * A replaced entry stays in the tree until journal_end, so ranks are not meaningful before then. */
-Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, size_t payload_size);
-
-/* Remove an entry, as a change in the journal. Return false if out of memory.
- *
- * Only zset_table_find sees the removal before journal_end, and the member must not be added again until then. */
-int zset_table_stage_removal(ZsetTable *t, Entry *e);
+/* Add a member or replace its entry. Return the new entry, whose payload of `payload_size` bytes the caller fills in, or
+ * NULL if out of memory (nothing is changed). */
+Entry *zset_table_put(ZsetTable *t, const Slice *member, double score, size_t payload_size);
 
 /* Remove and free an entry. This cannot fail. */
 void zset_table_remove(ZsetTable *t, Entry *e);

@@ -29,8 +29,8 @@ cdef class ZsetTable(KeyTables):
 
     cdef int store(self, Slice member, double score, Slice payload) except -1:
         """Add a member or replace it."""
-        cdef Entry *e = zset_table_stage_put(&self.table, &member, score, payload.size)
-        if not journal_end(e != NULL):
+        cdef Entry *e = zset_table_put(&self.table, &member, score, payload.size)
+        if e == NULL:
             raise MemoryError
         memcpy(<char *>entry_payload(e).data, payload.data, payload.size)
         return 0

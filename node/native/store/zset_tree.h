@@ -5,7 +5,7 @@
  * only while a change is staged (store/zset_table.h), are ordered by address. */
 #ifndef HASHSLOT_STORE_ZSET_TREE_H
 #define HASHSLOT_STORE_ZSET_TREE_H
-#include "commands/handler.h"
+#include "bridge/call.h"
 
 /* A level is added only after at least 15 splits of the level below, so this height cannot be reached. */
 #define TREE_HEIGHT_MAX 16

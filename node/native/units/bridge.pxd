@@ -6,6 +6,8 @@ from c_engine cimport *
 from c_counters cimport *
 from c_requests cimport *
 
+from .shared_fields cimport ContextFields
+
 cdef extern from "generated/constants.h":
     enum: ENTRY_REQUEST, ENTRY_STREAM, ENTRY_AOF, ENTRY_REPLIES, ENTRY_ACKNOWLEDGEMENT, ENTRY_PRIMARY
 
@@ -24,6 +26,7 @@ cdef class NativeSettings:
 @cython.final
 cdef class NativeCounters:
     cdef object node, stats
+    cdef ContextFields context
     cdef object on_change  # called once, when the next change of the data is flushed; may be None
     cdef int64_t[16] pending
     cdef int64_t *entries  # `PythonEntries.counts`
@@ -40,7 +43,6 @@ cdef int load_limits(Limits *limits, config) except -1
 cdef list request_to_list(const Request *request)
 cdef list request_to_views(const Request *request)
 cdef int list_to_request(args, Request *request, Slice *argv) except -1
-cdef void free_call_buffers(Call *call) noexcept
 cdef int load_command_metadata(commands) except -1
 cdef int register_handler(const char *name, Handler handler) except -1
 cpdef bytes encode_request(args)

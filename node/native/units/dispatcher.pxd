@@ -7,7 +7,7 @@ from c_counters cimport *
 from c_requests cimport *
 
 from .service cimport NativeService, NativeTransport
-from .shared_fields cimport ReplicationFields
+from .shared_fields cimport ContextFields, DatabaseFields, ReplicationFields
 
 cdef enum:
     CACHED_EVENTS = 61
@@ -18,8 +18,9 @@ cdef enum:
 cdef class Dispatcher:
     cdef NativeService service
     cdef Engine *engine
-    cdef object node, context, observers, search, transactions
-    cdef readonly object expiry  # commands/hash_expiry.c reads it
+    cdef object node, observers, search, transactions
+    cdef ContextFields context
+    cdef HandlerAdapter adapter
     cdef dict watchers  # `TransactionManager.observed_keys`
     cdef object indexer, changed_keys  # the node's `Indexer` and its changed keys; None unless it observes keys
     cdef object indexed_prefixes  # a LiteralIndex
@@ -32,11 +33,10 @@ cdef class Dispatcher:
     cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
     cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
-    cdef tuple python_objects  # owns the references in `Engine.python`
+    cdef tuple python_objects  # owns the references that the engine borrows
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
     cdef list postponed  # its remaining requests, as (Command, arguments)
 
-    cdef int share_python_objects(self, node) except -1
     cdef bint can_notify_observers(self) except -1
     cdef int reload_indexer(self) except -1
     cdef int note_indexed_key(self, const Slice *key) except -1
@@ -71,20 +71,45 @@ cdef class NativeRedirects:
     cdef int append_redirect(self, Engine *engine, bytes prefix, Py_ssize_t slot, node_id) except -1
 
 
+# net/adapter.pxi
+@cython.final
+cdef class HandlerAdapter:
+    cdef Dispatcher dispatcher
+    cdef NativeService service
+    cdef Engine *engine
+    cdef ContextFields context
+    cdef object executor, encode2, encode3, still_blocked, deferred_class, error_class
+    cdef object retry_with_trimmed_tokens, required_level
+    cdef dict event_names  # keeps each name alive, because its address identifies it
+    cdef int traits  # those of the running request's command
+    cdef int64_t flags_before  # the node's `SlowPathFlags` when the handler left the fast path
+
+    cdef int run(self, const Request *r, const char *chunk, list args) except -1
+    cdef bint must_decline(self, const Request *r, list args) except -1
+    cdef bint may_replica_lack(self, const Command *command, args, bint is_in_transaction) except -1
+    cdef inline object bind_context(self, const Request *r)
+    cdef inline int finish(self, const Request *r, const char *chunk, list args, reply) except -1
+    cdef int append_encoded(self, bytes data) except -1
+    cdef inline int propagate(self, const Request *r, const char *chunk, list args) except -1
+    cdef inline bint needs_replica_check(self, const Request *r, list args) except -1
+    cdef int deliver_events(self) except -1
+    cdef int fail(self, const Request *r, const char *chunk, list args, error) except -1
+    cdef int return_from_python(self, const Request *r) except -1
+    cdef int reload_own_client(self) except -1
+
+
 # net/blocking.pxi
 @cython.final
 cdef class NativeBlocking:
     cdef Dispatcher dispatcher
-    cdef object registry, null_array
-    cdef tuple value_types  # indexed by WaitKind
-    cdef dict type_names  # what TYPE calls each of them
+    cdef object registry
     cdef dict waiters  # `BlockedClients.observed_keys`
     cdef object ready_keys, databases
     cdef set replaced_keys
     cdef object add_waiter, mark_ready, visit_ready_waiters, remove_client, visitor  # bound methods, to save their lookup
     cdef bint is_serving  # whether the changes being reported are those of woken clients
 
-    cdef int block(self, NativeTransport link, const Request *r) except -1
+    cdef int block(self, NativeTransport link, const Command *command) except -1
     cdef int on_key_changed(self, tuple key, const char *event) except -1
     cdef int serve_ready_keys(self) except -1
     cdef int set_serving(self, bint is_serving) except -1

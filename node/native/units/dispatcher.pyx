@@ -17,10 +17,12 @@ from c_system cimport *
 
 from .bridge cimport ENTRY_ACKNOWLEDGEMENT, list_to_request, read_length, register_handler, request_to_list
 from .service cimport HIGH_WATER, NO_LIMIT, NativeService, NativeTransport, database_tables
+from .store cimport entry_to_class
 
 cdef object log = logging.getLogger("hashslot")
 
 include "net/dispatcher.pxi"
+include "net/adapter.pxi"
 include "net/transactions.pxi"
 include "net/redirects.pxi"
 include "net/blocking.pxi"

@@ -75,7 +75,7 @@ cdef class ReplicationFeed:
     cdef bint needs_python  # `send_directly` has passed the stream on, but `NodeServer.send_stream` must follow
 
     cdef int refresh(self) except -1
-    cdef bint must_check_modules(self) except -1
+    cdef bint must_check_replicas(self) except -1
     cdef bint is_flushed(self) except -1
     cdef bint has_unsent_in_python(self) except -1
     cdef int record_writer(self, Engine *engine, NativeTransport link) except -1
@@ -184,7 +184,6 @@ cdef class NativeService:
     cdef size_t serve_batch(self, NativeTransport link, const char *chunk) except 0
     cdef int execute_requests(self, NativeTransport link, int first, const char *chunk) except -1
     cdef inline int record_writes(self) except -1
-    cdef bint save_key_for_snapshots(self, NativeTransport link) except -1
     cdef int record_replies(self, NativeTransport link, size_t reply_start) except -1
     cdef int pass_requests_to_python(self, NativeTransport link, int index) except -1
     cdef size_t pass_bytes_to_python(self, NativeTransport link, const char *data, size_t size) except 0

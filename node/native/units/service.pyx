@@ -21,7 +21,7 @@ from c_system cimport *
 
 from .store cimport Keyspace
 from .bridge cimport ENTRY_AOF, ENTRY_REPLIES, ENTRY_REQUEST, ENTRY_STREAM
-from .bridge cimport NativeCounters, NativeSettings, free_call_buffers, load_command_metadata, request_to_list, request_to_views
+from .bridge cimport NativeCounters, NativeSettings, load_command_metadata, request_to_list, request_to_views
 from .dispatcher cimport Dispatcher
 from .shared_fields cimport *
 

@@ -2,8 +2,18 @@
 
 from libc.stdint cimport int64_t
 
+from .store cimport Keyspace
+
+cdef class DatabaseFields:
+    cdef public Keyspace data
+    cdef public list walkers
+
 cdef class ContextFields:
-    cdef public int64_t now_ms
+    cdef public int64_t dirty, hits, misses, now_ms, slot
+    cdef public bint is_dispatched, is_on_fast_path, is_retry, may_block
+    cdef public object blocking, client
+    cdef public DatabaseFields database
+    cdef public list effects, events
 
 cdef class ClientFields:
     cdef public int64_t last_seen_ms, sent, write_offset

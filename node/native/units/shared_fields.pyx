@@ -1,5 +1,8 @@
 """The structures that Python objects share with the engine. shared_fields.pxd declares their members."""
 
+cdef class DatabaseFields:
+    pass
+
 cdef class ContextFields:
     pass
 

@@ -1,5 +1,7 @@
 """Declarations of store.pyx for the other units. The definitions document the functions."""
 
+cimport cython
+
 from c_engine cimport *
 
 
@@ -13,6 +15,7 @@ cdef class KeyTables:
 
 
 # store/keyspace.pxi
+@cython.final
 cdef class Keyspace(KeyTables):
     cdef PyObject **ring  # keys (owned references) whose values may be packed again
     cdef uint32_t ring_capacity, ring_start, ring_count
@@ -22,7 +25,16 @@ cdef class Keyspace(KeyTables):
     cdef readonly object limits
     cdef int unmarked_snapshots, marked_snapshots  # running snapshots without and with a bucket bit
     cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
+    cdef uint64_t *found  # the bucket that `seek` has found last, or NULL
+    cdef uint64_t found_hash
 
+    cdef int64_t seek(self, int64_t slot, bytes key, bint is_access) except? -3
+    cdef object get_found(self, int64_t slot, bytes key)
+    cdef object read_found(self, int64_t slot, bytes key)
+    cdef object get_found_class(self, int64_t slot, bytes key)
+    cdef object remove_found(self, int64_t slot, bytes key)
+    cdef object set_found_expiry(self, int64_t slot, bytes key, int64_t expiry_ms)
+    cdef object replace_found(self, int64_t slot, bytes key, value, int64_t expiry_ms)
     cdef object unpack_value(self, uint64_t *bucket, bytes key)
     cdef int queue_for_packing(self, bytes key) except -1
     cdef bytes ring_pop(self)
@@ -51,5 +63,6 @@ cdef class ZsetTable(KeyTables):
 
 
 cdef object entry_to_value(const Entry *e)
+cdef object entry_to_class(const Entry *e)
 cdef bytes entry_to_key(const Entry *e)
 cdef Slice slice_from_bytes(bytes value) noexcept

@@ -22,7 +22,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 from weakref import ref
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 if TYPE_CHECKING:
@@ -83,7 +83,6 @@ class JsonError(Exception):
         self.text = text
 
 
-@shared_slots("DOCUMENT", "text _root _is_in_use")
 class Json:
     """The value of a JSON key.
 

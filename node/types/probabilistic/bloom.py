@@ -16,7 +16,7 @@ import sys
 from collections.abc import Iterator
 from struct import Struct, error
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.probabilistic.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
 DEFAULT_EXPANSION = shared_constant("BLOOM_DEFAULT_EXPANSION", 2)
@@ -61,7 +61,6 @@ class BadDump(Exception):
     """The header or chunk is not part of a valid filter dump."""
 
 
-@shared_slots("BLOOM_LAYER", "bits capacity count error_rate hashes legacy size", is_created_in_c=True)
 class BloomLayer:
     """One fixed-size Bloom filter. `count` is the number of items added, and `size` the number of bits."""
 
@@ -125,7 +124,6 @@ class BloomLayer:
         return clone
 
 
-@shared_slots("BLOOM", "expansion layers legacy", is_created_in_c=True)
 class Bloom:
     """A scalable Bloom filter.
 

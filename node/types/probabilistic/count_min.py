@@ -13,7 +13,6 @@ import sys
 from array import array
 from collections.abc import Sequence
 
-from hashslot.node.native.boundary import shared_slots
 from hashslot.node.types.probabilistic.murmur import compute_legacy_hashes, murmur32
 
 COUNTER_MAX = (1 << 32) - 1
@@ -44,7 +43,6 @@ def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
 
-@shared_slots("COUNT_MIN", "cells depth legacy total width", is_created_in_c=True)
 class CountMin:
     """A count-min sketch. `total` is the sum of all increments.
 

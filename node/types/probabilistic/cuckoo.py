@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from struct import Struct, error
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.probabilistic.bloom import CHUNK_BYTES, BadDump, FilterFull, FilterTooLarge
 from hashslot.node.types.probabilistic.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
@@ -42,7 +42,6 @@ def _round_up_to_power_of_two(number: int) -> int:
     return 1 << max(number - 1, 0).bit_length()
 
 
-@shared_slots("CUCKOO", "bucket_size deleted expansion items layers legacy max_iterations", is_created_in_c=True)
 class Cuckoo:
     """A cuckoo filter. The parameters are those of CF.RESERVE; with an `expansion` of 0 it never grows.
 

@@ -16,7 +16,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 
 DEFAULT_COMPRESSION = 100
 COMPRESSION_MAX = shared_constant("DIGEST_COMPRESSION_MAX", 1 << 22)
@@ -163,7 +163,6 @@ def _compute_quantile_limit(quantile: float, scale: float) -> float:
     return 1.0 if k >= scale * math.pi / 2 else (math.sin(k / scale) + 1) / 2
 
 
-@shared_slots("DIGEST", "_native_view _view compression compressions high low means total unmerged unmerged_weights weights")
 class TDigest:
     """A t-digest.
 

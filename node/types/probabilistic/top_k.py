@@ -17,7 +17,7 @@ import math
 from array import array
 from collections.abc import Iterable
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.probabilistic.murmur import compute_legacy_hashes, murmur32
 
 DEFAULT_WIDTH = 8
@@ -39,7 +39,6 @@ class TopKTooLarge(Exception):
     """A sketch of these dimensions would have too many buckets."""
 
 
-@shared_slots("TOP_K", "counts decay depth fingerprints heap k legacy positions rng_state top width")
 class TopK:
     """A HeavyKeeper sketch and its current top `k` items.
 

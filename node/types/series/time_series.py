@@ -8,7 +8,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.series.labels import LABEL_INDEX, Label
 from hashslot.node.types.series.sample_buckets import (
     COUNT,
@@ -110,7 +110,6 @@ def find_sample(chunks: Sequence[Chunk], start: int, end: int, is_last: bool = F
     return None if found is None else (found[0][0], found[1][0])
 
 
-@shared_slots("RULE", "bucket_start duration totals weighted")
 class Rule:
     """A compaction rule, which aggregates each bucket of its source into one sample of the series at `destination`.
 
@@ -194,7 +193,6 @@ class Rule:
         return clone
 
 
-@shared_slots("TIME_SERIES", "chunk_bytes chunks count ignored_interval_ms is_compressed retention_ms rules")
 class TimeSeries:
     """A time series.
 

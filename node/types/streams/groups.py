@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.streams.pending_entries import Delivery, create_pending_entries
 
 NEVER = shared_constant("NEVER_ACTIVE", -1)
@@ -20,7 +20,6 @@ _STALE_HEAP_ITEMS = 128
 _NACKED_BASE_MS = shared_constant("NACKED_BASE_MS", -(1 << 62))
 
 
-@shared_slots("CONSUMER", "name pending seen_ms active_ms", is_created_in_c=True)
 class Consumer:
     """A consumer in a group. `seen_ms` is the time of its last request, and `active_ms` of its last delivery, or `NEVER`."""
 
@@ -37,7 +36,6 @@ class Consumer:
         self.pending = create_pending_entries()
 
 
-@shared_slots("GROUP", "last_id entries_read pending consumers nack_consumer _nack_count _idle_heap", is_created_in_c=True)
 class ConsumerGroup:
     """A consumer group.
 

@@ -25,7 +25,7 @@ from hashslot.node.binary.listpack import (
     encode_entry,
     encode_int_entry,
 )
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.streams.ids import MS_SHIFT, SEQUENCE_MASK
 
 Render = Callable[[int, list[bytes]], bytes]
@@ -91,9 +91,6 @@ def read_text(data: bytes, pos: int) -> tuple[bytes, int]:
     return b"%d" % number, stop
 
 
-@shared_slots(
-    "NODE", "first fields head body offsets count deleted start generation rendered _entry_head_limit", is_created_in_c=True
-)
 class StreamNode:
     """One node of a stream.
 
@@ -143,18 +140,23 @@ class StreamNode:
         """A cache of each entry's rendered reply, so that many readers decode it only once. b"" marks a deleted entry."""
 
     @classmethod
-    def from_parts(cls, first: int, head: bytes, body: bytes, offsets: bytes) -> StreamNode:
+    def from_parts(
+        cls, first: int, head: bytes, body: bytes, offsets: bytes, previous: StreamNode | None = None
+    ) -> StreamNode:
         """Rebuild a stream's listpack node from its serialized parts. The caller must set `count`, `deleted` and `start`.
 
         `first` is the node's base ID, `head` its encoded shared field names, `body` its encoded entries, and `offsets`
-        the raw 32-bit array of each entry's position in `body`.
+        the raw 32-bit array of each entry's position in `body`. If the node `previous` has the same fields, they share them.
         """
-        fields = []
-        size, pos = read_int(head, 0)
-        for _ in range(size):
-            field, pos = read_text(head, pos)
-            fields.append(field)
-        node = cls(first, fields, head)
+        if previous is not None and previous.head == head:
+            node = cls(first, previous.fields, previous.head)
+        else:
+            fields = []
+            size, pos = read_int(head, 0)
+            for _ in range(size):
+                field, pos = read_text(head, pos)
+                fields.append(field)
+            node = cls(first, fields, head)
         node.body = bytearray(body)
         node.offsets.frombytes(offsets)
         return node

@@ -15,7 +15,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Protocol
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.streams.groups import UNKNOWN, ConsumerGroup
 from hashslot.node.types.streams.ids import ID_MAX, MS_SHIFT, format_id
 from hashslot.node.types.streams.nodes import Render, StreamNode
@@ -60,9 +60,6 @@ def _get_node_bytes_limit(setting: int) -> int:
     return setting if 0 < setting <= NODE_BYTES_MAX else NODE_BYTES_MAX
 
 
-@shared_slots(
-    "STREAM", "_nodes _start length entries_added last_id first_id max_deleted_id groups producers _generation _radix"
-)
 class Stream:
     """The value of a stream key, which may be empty.
 

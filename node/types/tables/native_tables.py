@@ -9,7 +9,6 @@ from collections.abc import ItemsView, Iterator, Mapping
 from struct import Struct
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.native.boundary import shared_slots
 from hashslot.node.native.core import ZsetTable, ZsetTableSnapshot
 from hashslot.node.types.streams import pending_entries
 from hashslot.node.types.streams.ids import ID_MAX, MS_SHIFT
@@ -22,7 +21,6 @@ _DELIVERY_HEAD = Struct("=qq")
 """The payload of a pending entry is its delivery time, its delivery count and the name of its consumer."""
 
 
-@shared_slots("SCORE_TABLE", "")
 class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
     """The `ScoreTable` of the native engine. As a mapping, it iterates in rank order."""
 
@@ -102,7 +100,6 @@ class _NativeScoreSnapshot:
         return self._snapshot.take(False, count)
 
 
-@shared_slots("PENDING", "")
 class NativePendingEntries(ZsetTable):
     """The `PendingEntries` of the native engine, in the format of `node/native/commands/stream_groups.h`.
 

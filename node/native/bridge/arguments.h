@@ -1,0 +1,21 @@
+/* The arguments of a request as the list of bytes that a handler takes.
+ *
+ * Allocating and freeing them would cost as much as a short command. So the list, and each short argument that the handler
+ * has not kept, are filled again for a later request. Only one list may be in use at a time. */
+#ifndef HASHSLOT_BRIDGE_ARGUMENTS_H
+#define HASHSLOT_BRIDGE_ARGUMENTS_H
+#include "bridge/call.h"
+
+/* Return the arguments of `request`, or NULL with MemoryError set. The caller passes its reference to release_arguments.
+ *
+ * If the argument at `stored_index` fills most of `call->chunk`, it is that bytearray, narrowed to it. A handler can thus
+ * store a long string without a copy. It must not change the bytearray. `stored_index` is 0 if there is no such argument. */
+PyObject *make_arguments(const Call *call, const Request *request, int stored_index);
+
+/* Release the result of make_arguments. If the handler has kept the bytearray, the request's bytes are invalid afterwards. */
+void release_arguments(PyObject *args);
+
+/* Free the objects that are kept for reuse. */
+void free_spare_arguments(void);
+
+#endif
