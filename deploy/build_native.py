@@ -77,7 +77,8 @@ OPTIMIZATION_LEVELS = (
     # These run on every wake-up or request. This level moves error handling out of the way.
     ("-O2", ("native/units_service", "native/units_sockets", "native/state_context", "native/kernels_*")),
     ("-O1", ("native/units_dispatcher", "native/units_shared_fields", "native/units_store", "native/types_*")),
-    ("-O1", ("native/clients_blocking", "native/clients_transactions")),
+    ("-O1", ("native/clients_blocking", "native/clients_transactions", "native/strings_*", "native/commands_arguments")),
+    ("-O1", ("native/hashes_*", "native/generic_expiry")),
     ("-Og", ("native/*",)),  # Cython's other output, which mostly calls Python or our C code.
     ("-O1", ("commands/*", "lua/*")),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
     ("-O2", ("*",)),

@@ -14,11 +14,12 @@ from hashslot.node.commands.cluster import discarded, scan, slot_stats, trimslot
 from hashslot.node.commands.connection import commands as connection_commands
 from hashslot.node.commands.connection import maint_notifications
 from hashslot.node.commands.generic import commands as generic_commands
-from hashslot.node.commands.generic import expiry, migrate, objects, sorting, transfer
+from hashslot.node.commands.generic import expiry, listing, migrate, objects, sorting, transfer
 from hashslot.node.commands.geo import commands as geo_commands
 from hashslot.node.commands.geo import search as geo_search
 from hashslot.node.commands.hashes import commands as hash_commands
 from hashslot.node.commands.hashes import field_expiry
+from hashslot.node.commands.hashes import sampling as hash_sampling
 from hashslot.node.commands.hyperloglog import commands as hyperloglog_commands
 from hashslot.node.commands.json import arrays as json_arrays
 from hashslot.node.commands.json import commands as json_commands
@@ -80,6 +81,7 @@ GROUPS = [
     substrings.group,
     counters.group,
     hash_commands.group,
+    hash_sampling.group,
     field_expiry.group,
     bitmap_commands.group,
     bitfields.group,
@@ -119,6 +121,7 @@ GROUPS = [
     stream_info.group,
     stream_idempotency.group,
     generic_commands.group,
+    listing.group,
     sorting.group,
     expiry.group,
     transfer.group,

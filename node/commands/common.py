@@ -48,9 +48,7 @@ def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -
     """Store `value` at `key` in the context's current database and slot, with an optional absolute expiry time."""
     if type(value) is TimeSeries:
         value.adopt_key(key)
-    ctx.set(key, value)
-    if expiry_ms is not None:
-        ctx.set_expiry(key, expiry_ms)
+    ctx.set(key, value, expiry_ms)
     if type(value) is Hash and value.expiries is not None:
         ctx.schedule_field_expiry(key, value)
 

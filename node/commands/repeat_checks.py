@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from functools import wraps
+from functools import partial
 from typing import Any
 
+from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.memory.sizes import estimate_key_size
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Command, CommandGroup
-from hashslot.node.protocol.repeats import FREE_USES, REPEATED_BYTES_MAX, check_repeats
-from hashslot.node.protocol.resp import Reply
+from hashslot.node.protocol.repeats import FREE_USES, REPEATED_BYTES_MAX, check_repeats, has_many_repeats
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
 from hashslot.node.types.vector_set import VectorSet
@@ -26,40 +25,43 @@ _COMMAND_ENTRY_BYTES = 8192
 """About the longest description of a command."""
 _NUMBER_PADDING = re.compile(rb"(?<![0-9])[\s+]*0*")
 
-Check = Callable[[Context, Command, Args], None]
+Check = Callable[[Command, Context, Args], None]
 
 
-def _check_keys(ctx: Context, command: Command, args: Args) -> None:
+def _get_value(ctx: Context, key: bytes) -> Any:
+    """Return the value at `key`, expired or not, or None. This does not count as a lookup."""
+    return ctx.database.data.peek(key)[0]
+
+
+def _check_keys(command: Command, ctx: Context, args: Args) -> None:
     """Raise CommandError if a request such as MGET repeats keys so often that it would read too much data."""
-    if len(args) > FREE_USES:
-        check_repeats(command.get_keys(args), lambda key: estimate_key_size(ctx.database, key, 0))
+    check_repeats(command.get_keys(args), lambda key: estimate_key_size(ctx.database, key, 0))
 
 
-def _check_fields(ctx: Context, command: Command, args: Args) -> None:
+def _check_fields(command: Command, ctx: Context, args: Args) -> None:
     """Raise CommandError if a request such as HMGET repeats hash fields so often that its reply would be too large."""
-    if len(args) > FREE_USES and type(value := ctx.keys.get(args[1])) is Hash:
+    if has_many_repeats(args) and type(value := _get_value(ctx, args[1])) is Hash:
         check_repeats(args[2:], lambda field: len(value.get(field) or b""))
 
 
-def _check_entry_ids(ctx: Context, command: Command, args: Args) -> None:
+def _check_entry_ids(command: Command, ctx: Context, args: Args) -> None:
     """Raise CommandError if XCLAIM repeats entry IDs so often that its reply could be too large.
 
     Each entry is assumed to be as large as the whole stream.
     """
-    if len(args) > FREE_USES:
-        ids = [_NUMBER_PADDING.sub(b"", arg).removesuffix(b"-") for arg in args[5:]]
-        check_repeats(ids, lambda _: estimate_key_size(ctx.database, args[1]))
+    ids = [_NUMBER_PADDING.sub(b"", arg).removesuffix(b"-") for arg in args[5:]]
+    check_repeats(ids, lambda _: estimate_key_size(ctx.database, args[1]))
 
 
-def _check_command_names(ctx: Context, command: Command, args: Args) -> None:
+def _check_command_names(command: Command, ctx: Context, args: Args) -> None:
     """Raise CommandError if a request such as COMMAND INFO repeats names so often that its reply would be too large."""
     check_repeats([name.lower() for name in args[2:]], lambda _: _COMMAND_ENTRY_BYTES)
 
 
-def _check_random_count(ctx: Context, command: Command, args: Args) -> None:
+def _check_random_count(command: Command, ctx: Context, args: Args) -> None:
     """Raise CommandError if a negative count makes SRANDMEMBER or a related command repeat too much data."""
-    count = -(parse_int(args[2]) or 0) if len(args) > 2 else 0
-    value: Any = ctx.keys.get(args[1]) if count > FREE_USES else None
+    count = -(parse_int(args[2]) or 0)
+    value: Any = _get_value(ctx, args[1]) if count > FREE_USES else None
     if type(value) is not _SAMPLED_TYPES[command.name] or count > _COUNT_CHECKED_MAX:
         return
     elements = value.id_by_name if type(value) is VectorSet else value.as_mapping()
@@ -87,22 +89,10 @@ _CHECKS: dict[str, Check] = {
 
 
 def add_repeat_checks(groups: Iterable[CommandGroup]) -> None:
-    """Wrap the handlers in `groups` that `_CHECKS` lists, so that they refuse requests that repeat too much data."""
+    """Give the commands in `groups` that `_CHECKS` lists their check for requests that repeat too much data."""
     for group in groups:
         for parent in group.commands:
             for command in (parent, *parent.subcommands.values()):
                 if command.name in _CHECKS:
-                    _add_check(command, _CHECKS[command.name])
-
-
-def _add_check(command: Command, check: Check) -> None:
-    """Make `command` run `check` first, unless the request comes from this node's primary, which has accepted it."""
-    handler = command.handler
-
-    @wraps(handler)
-    def check_and_handle(ctx: Context, args: Args) -> Reply:
-        if not ctx.client.is_primary:
-            check(ctx, command, args)
-        return handler(ctx, args)
-
-    command.handler = check_and_handle
+                    command.check = partial(_CHECKS[command.name], command)
+                    command.checked_args_min = 3 if command.name in _SAMPLED_TYPES else FREE_USES + 1

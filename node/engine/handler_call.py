@@ -18,6 +18,8 @@ def call_handler(ctx: Context, command: Command, args: Args) -> Reply:
         (_, failed_args, failure), ctx.failure = ctx.failure, None
         if failed_args == args:
             raise failure
+    if len(args) >= command.checked_args_min and command.check is not None and not ctx.client.is_primary:
+        command.check(ctx, args)
     dirty = ctx.dirty
     try:
         return command.handler(ctx, args if type(args) is list else list(args))  # Compiled handlers take no subclass.

@@ -128,9 +128,6 @@ def match_keys(keyspace: Any, slot: int, end: int, pattern: bytes, cutoff_ms: in
 def list_native_commands() -> list[str]:
     """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""
 
-def run_handler(keyspace: Any, args: list[bytes], *more: Any, **options: Any) -> Any:
-    """Run the fast-path handler for one request. Return None if it declines or there is none."""
-
 def heap_usage() -> tuple[int, int]:
     """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
 

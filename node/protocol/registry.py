@@ -207,6 +207,11 @@ class Command:
     is_forwarded: bool = False
     as_of: Version | None = None
 
+    check: Callable[[Any, Args], None] | None = None
+    """Raises CommandError for a request that must not reach the handler (`commands/repeat_checks.py`). A request from this
+    node's primary has been accepted there, and one with fewer than `checked_args_min` arguments needs no check."""
+    checked_args_min: int = 1 << 30
+
     min_args: int = 0
     max_args: int = 0
     key_index: int = 0

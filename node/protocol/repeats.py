@@ -28,12 +28,17 @@ def check_repeated_bytes(size: int) -> None:
         raise CommandError(TOO_REPETITIVE)
 
 
+def has_many_repeats(names: Collection[T]) -> bool:
+    """Return whether any of `names` may occur more than `FREE_USES` times."""
+    return len(names) > FREE_USES and len(names) - len(set(names)) >= FREE_USES
+
+
 def check_repeats(names: Collection[T], measure: Callable[[T], int]) -> None:
     """Raise CommandError if `names` has so many duplicates that a request would process too much data repeatedly.
 
     `measure(name)` returns the size of the named value in bytes. The first `FREE_USES` uses of each name do not count.
     """
-    if len(names) > FREE_USES and len(names) - len(set(names)) >= FREE_USES:
+    if has_many_repeats(names):
         uses = Counter(names)
         check_repeated_bytes(sum([(count - FREE_USES) * measure(name) for name, count in uses.items() if count > FREE_USES]))
 

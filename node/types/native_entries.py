@@ -10,7 +10,8 @@ from __future__ import annotations
 from hashslot.node.native import core
 from hashslot.node.types import vector_set
 from hashslot.node.types.documents.json import Json
-from hashslot.node.types.hash import Hash, pack_hash, set_expiry_table_class, unpack_hash
+from hashslot.node.types.field_expiries import set_expiry_table_class
+from hashslot.node.types.hash import Hash, pack_hash, unpack_hash
 from hashslot.node.types.list import List, pack_list, unpack_list
 from hashslot.node.types.probabilistic import murmur
 from hashslot.node.types.set import Set, pack_set, unpack_set

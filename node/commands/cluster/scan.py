@@ -13,7 +13,7 @@ from functools import cache, lru_cache
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster.commands import require_cluster
-from hashslot.node.commands.generic.commands import filter_scanned_keys, parse_scan_options
+from hashslot.node.commands.generic.listing import filter_scanned_keys, parse_scan_options
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply

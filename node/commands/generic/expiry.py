@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_expiry_delete_command
+from hashslot.node.kernels.scalars import to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewArity
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
+from hashslot.node.text.numbers import LLONG_MAX
 
 group = CommandGroup("generic")
 
@@ -81,16 +83,16 @@ def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative:
     The time argument counts units of `unit_ms` milliseconds. It is a TTL if `relative` is true, otherwise a Unix time.
     A time that has already passed deletes the key. `name` is the lower-case command name.
     """
-    conditions = _parse_conditions(args)
-    amount = parse_integer(args[2])
-    expiry_ms = amount * unit_ms
-    invalid = not LLONG_MIN <= expiry_ms <= LLONG_MAX
-    if relative:
-        expiry_ms += ctx.now_ms
-    if invalid or expiry_ms > LLONG_MAX:
+    conditions = _parse_conditions(args) if len(args) > 3 else None
+    amount: Int64 = parse_integer(args[2])
+    base_ms: Int64 = ctx.now_ms if relative else 0
+    if amount > (LLONG_MAX - base_ms) // unit_ms or (unit_ms > 1 and amount < -(LLONG_MAX // unit_ms)):
         raise CommandError(f"ERR invalid expire time in '{name}' command")
+    expiry_ms: Int64 = amount * unit_ms + base_ms
     key = args[1]
-    if ctx.write(key) is None or not _meets_conditions(conditions, ctx.get_expiry_ms(key), expiry_ms):
+    if not ctx.prepare_write(key):
+        return 0
+    if conditions is not None and not _meets_conditions(conditions, ctx.get_expiry_ms(key), expiry_ms):
         return 0
     if ctx.is_already_expired(expiry_ms):
         ctx.discard(key)
@@ -100,19 +102,20 @@ def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative:
     ctx.set_expiry(key, expiry_ms)
     ctx.modified("expire", key)
     if name != "pexpireat":
-        ctx.propagate(b"PEXPIREAT", key, b"%d" % expiry_ms, *args[3:])
+        ctx.propagate(b"PEXPIREAT", key, expiry_ms, *args[3:])
     return 1
 
 
-def _parse_conditions(args: Args) -> frozenset[bytes]:
+def _parse_conditions(args: Args) -> set[bytes]:
     """Return the NX, XX, GT and LT options of an EXPIRE request, in upper case.
 
     Raises: CommandError for an unknown option or for options that exclude each other.
     """
+    conditions = set()
     for option in args[3:]:
-        if option.upper() not in _CONDITIONS:
+        if to_upper(option) not in _CONDITIONS:
             raise CommandError(f"ERR Unsupported option {option.decode('utf-8', 'surrogateescape')}")
-    conditions = frozenset(option.upper() for option in args[3:])
+        conditions.add(to_upper(option))
     if b"NX" in conditions and len(conditions) > 1:
         raise CommandError("ERR NX and XX, GT or LT options at the same time are not compatible")
     if b"GT" in conditions and b"LT" in conditions:
@@ -120,15 +123,13 @@ def _parse_conditions(args: Args) -> frozenset[bytes]:
     return conditions
 
 
-def _meets_conditions(conditions: frozenset[bytes], current_ms: int | None, new_ms: int) -> bool:
+def _meets_conditions(conditions: set[bytes], current_ms: int | None, new_ms: int) -> bool:
     """Return whether the NX, XX, GT and LT `conditions` allow `new_ms` to replace the expiry time `current_ms`.
 
     A key without an expiry time (None) counts as having an infinite TTL.
     """
-    if not conditions:
-        return True
     if current_ms is None:
-        return not conditions & {b"XX", b"GT"}
+        return b"XX" not in conditions and b"GT" not in conditions
     if b"NX" in conditions or (b"GT" in conditions and new_ms <= current_ms):
         return False
     return b"LT" not in conditions or new_ms < current_ms
@@ -144,7 +145,7 @@ def _meets_conditions(conditions: frozenset[bytes], current_ms: int | None, new_
 )
 def persist(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    if ctx.write(key) is None or ctx.get_expiry_ms(key) is None:
+    if not ctx.prepare_write(key) or ctx.get_expiry_ms(key) is None:
         return 0
     ctx.set_expiry(key, None)
     ctx.modified("persist", key)
@@ -208,7 +209,7 @@ def pexpiretime(ctx: Context, args: Args) -> Reply:
 
 def _get_expiry_ms(ctx: Context, key: bytes) -> int:
     """Return the Unix time in milliseconds at which `key` expires, -1 if it has no TTL, or -2 if it does not exist."""
-    if ctx.read(key) is None:
+    if ctx.read_class(key) is None:
         return -2
     expiry_ms = ctx.get_expiry_ms(key)
     return -1 if expiry_ms is None else expiry_ms

@@ -1,18 +1,17 @@
-"""Hash commands (https://redis.io/docs/data-types/hashes/). Field expiry is in `field_expiry.py`."""
+"""Hash commands (https://redis.io/docs/data-types/hashes/). See also `field_expiry.py` and `sampling.py`."""
 
 from __future__ import annotations
 
-from hashslot.node.base.version import Releases
-from hashslot.node.commands.arguments import parse_integer, parse_integer_between
-from hashslot.node.commands.collection_scan import scan_page, start_scan
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.hashes.lookup import (
     get_or_create_hash,
     get_visible_value,
     lookup_hash_for_write,
     lookup_visible_hash,
+    read_hash,
 )
-from hashslot.node.protocol.changes import NewOptions
-from hashslot.node.protocol.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, arity_error
+from hashslot.node.kernels.scalars import add_decimals, add_int64, format_int, parse_int
+from hashslot.node.protocol.errors import NOT_A_FLOAT, OVERFLOW, CommandError, arity_error
 from hashslot.node.protocol.registry import (
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
@@ -24,20 +23,9 @@ from hashslot.node.protocol.registry import (
     CommandGroup,
     Flag,
 )
-from hashslot.node.protocol.resp import OK, BulkStrings, FlatMap, Pairs, Reply
+from hashslot.node.protocol.resp import OK, BulkStrings, FlatMap, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import (
-    LLONG_MAX,
-    LLONG_MIN,
-    LONG_MAX,
-    ZERO,
-    add_float,
-    format_long_double,
-    parse_float,
-    parse_int,
-)
-from hashslot.node.types.hash import Hash
-from hashslot.node.types.tables.field_tables import AnyFieldTable
+from hashslot.node.text.numbers import parse_float
 
 group = CommandGroup("hash")
 
@@ -45,14 +33,6 @@ _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _ANY_ORDER = ("nondeterministic_output_order",)
-_RANDOM = ("nondeterministic_output",)
-
-_RANDOM_FIELDS_MAX = 1 << 22
-"""The most fields in one HRANDFIELD reply.
-
-With a negative count, HRANDFIELD repeats fields as often as requested. Redis continues until it runs out of memory or
-reaches the client's output buffer limit; we reply with an error instead.
-"""
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -67,10 +47,8 @@ reaches the client's output buffer limit; we reply with an error instead.
     summary="Reads one field of a hash.",
 )
 def hget(ctx: Context, args: Args) -> Reply:
-    hash_value = ctx.read_as(args[1], Hash)
-    if hash_value is None:
-        return None
-    return hash_value.get(args[2]) if hash_value.expiries is None else get_visible_value(ctx, hash_value, args[2])
+    hash_value = read_hash(ctx, args[1])
+    return None if hash_value is None else get_visible_value(ctx, hash_value, args[2])
 
 
 @group.command(
@@ -83,7 +61,7 @@ def hget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N fields.",
 )
 def hmget(ctx: Context, args: Args) -> Reply:
-    hash_value = ctx.read_as(args[1], Hash)
+    hash_value = read_hash(ctx, args[1])
     if hash_value is None:
         return [None] * (len(args) - 2)
     return [get_visible_value(ctx, hash_value, field) for field in args[2:]]
@@ -101,7 +79,9 @@ def hmget(ctx: Context, args: Args) -> Reply:
 )
 def hgetall(ctx: Context, args: Args) -> Reply:
     """Handle HGETALL: reply with all fields and values of a hash."""
-    return FlatMap(lookup_visible_hash(ctx, args[1]).flatten())
+    reply = FlatMap()
+    lookup_visible_hash(ctx, args[1]).flatten_into(reply)
+    return reply
 
 
 @group.command(
@@ -141,7 +121,7 @@ def hvals(ctx: Context, args: Args) -> Reply:
     summary="Counts the fields of a hash.",
 )
 def hlen(ctx: Context, args: Args) -> Reply:
-    hash_value = ctx.read_as(args[1], Hash)
+    hash_value = read_hash(ctx, args[1])
     return 0 if hash_value is None else len(hash_value)
 
 
@@ -154,8 +134,8 @@ def hlen(ctx: Context, args: Args) -> Reply:
     summary="Tests whether a hash has a field.",
 )
 def hexists(ctx: Context, args: Args) -> Reply:
-    hash_value = ctx.read_as(args[1], Hash)
-    return int(hash_value is not None and get_visible_value(ctx, hash_value, args[2]) is not None)
+    hash_value = read_hash(ctx, args[1])
+    return 0 if hash_value is None or get_visible_value(ctx, hash_value, args[2]) is None else 1
 
 
 @group.command(
@@ -167,7 +147,7 @@ def hexists(ctx: Context, args: Args) -> Reply:
     summary="Counts the bytes of a field's value.",
 )
 def hstrlen(ctx: Context, args: Args) -> Reply:
-    hash_value = ctx.read_as(args[1], Hash)
+    hash_value = read_hash(ctx, args[1])
     return 0 if hash_value is None else len(get_visible_value(ctx, hash_value, args[2]) or b"")
 
 
@@ -186,23 +166,6 @@ def hstrlen(ctx: Context, args: Args) -> Reply:
 )
 def hset(ctx: Context, args: Args) -> Reply:
     """Handle HSET: set hash fields, remove their expiry times, and reply with the number of new fields."""
-    key = args[1]
-    hash_value = ctx.keys.get(key)
-    if (
-        len(args) == 4
-        and type(hash_value) is Hash
-        and not (ctx.observers or ctx.database.walkers or key in ctx.expires or hash_value.expiries is not None)
-    ):  # Fast path: `_set_fields` inlined for one field, with no observer, snapshot or expiry to consider.
-        ctx.dirty += 1
-        if not hash_value.table:
-            return int(hash_value.put(args[2], args[3], ctx.config))
-        fields: AnyFieldTable = hash_value.store  # type: ignore[assignment]
-        before = len(fields)
-        fields[args[2]] = args[3]
-        if len(fields) == before:
-            return 0
-        hash_value.on_added(args[2])
-        return 1
     if len(args) & 1:
         raise arity_error("hset")
     return _set_fields(ctx, args)
@@ -232,7 +195,7 @@ def _set_fields(ctx: Context, args: Args) -> int:
     key = args[1]
     hash_value = get_or_create_hash(ctx, args)
     if len(args) == 4:
-        created = int(hash_value.put(args[2], args[3], ctx.config))
+        created = 1 if hash_value.put(args[2], args[3], ctx.config) else 0
     else:
         created = hash_value.put_all(args[2:], ctx.config)
     if hash_value.expiries is not None:
@@ -306,10 +269,10 @@ def hincrby(ctx: Context, args: Args) -> Reply:
     before = 0 if text is None else parse_int(text)
     if before is None:
         raise CommandError("ERR hash value is not an integer")
-    number = before + amount
-    if not LLONG_MIN <= number <= LLONG_MAX:
+    number = add_int64(before, amount)
+    if number is None:
         raise CommandError(OVERFLOW)
-    hash_value.put(field, b"%d" % number, ctx.config)
+    hash_value.put(field, format_int(number), ctx.config)
     ctx.modified("hincrby", key)
     ctx.notify_fields("hincrby", key, [field])
     return number
@@ -329,87 +292,19 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     Propagated as HSET, so that replicas cannot round differently.
     """
     key, field = args[1], args[2]
-    amount = parse_float(args[3])
-    if amount is None:
-        raise CommandError(NOT_A_FLOAT)
-    if amount.is_infinite:
-        raise CommandError("ERR value is NaN or Infinity")
+    if add_decimals(args[3], b"0") is None:
+        raise CommandError(NOT_A_FLOAT if parse_float(args[3]) is None else "ERR value is NaN or Infinity")
     hash_value = get_or_create_hash(ctx, args)
-    text = hash_value.get(field)
-    before = ZERO if text is None else parse_float(text)
-    if before is None:
-        raise CommandError("ERR hash value is not a float")
-    total = add_float(before, amount)
-    if total is None:
-        raise CommandError("ERR increment would produce NaN or Infinity")
-    text = format_long_double(total)
+    before = hash_value.get(field)
+    text = add_decimals(b"0" if before is None else before, args[3])
+    if text is None:
+        is_valid = before is None or parse_float(before) is not None
+        raise CommandError("ERR increment would produce NaN or Infinity" if is_valid else "ERR hash value is not a float")
     hash_value.put(field, text, ctx.config)
     ctx.modified("hincrbyfloat", key)
     ctx.notify_fields("hincrbyfloat", key, [field])
     ctx.propagate(b"HSET", key, field, text)
     deadline_ms = hash_value.get_expiry_ms(field)
     if deadline_ms is not None:
-        ctx.propagate(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field)  # HSET removed the expiry time
+        ctx.propagate(b"HPEXPIREAT", key, deadline_ms, b"FIELDS", b"1", field)  # HSET removed the expiry time
     return text
-
-
-# Random fields and scanning -------------------------------------------------------------------------------------------
-
-
-@group.command(
-    "HRANDFIELD key [count [WITHVALUES]]",
-    arity=-2,
-    flags=_READ,
-    keys=KEY_READ,
-    hints=_RANDOM,
-    since="6.2.0",
-    summary="Picks random fields of a hash. WITHVALUES includes their values.",
-    complexity="O(N) for N returned fields.",
-)
-def hrandfield(ctx: Context, args: Args) -> Reply:
-    """Handle HRANDFIELD: reply with one random field of a hash, or with a list of them if a count is given.
-
-    A positive count gives distinct fields, and a negative count allows repeats. WITHVALUES adds each field's value.
-    """
-    random = ctx.random
-    if len(args) == 2:
-        hash_value = lookup_visible_hash(ctx, args[1])
-        return None if hash_value.is_empty else hash_value.sample_fields(1, random)[0]
-    count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
-    with_values = len(args) == 4 and args[3].upper() == b"WITHVALUES"
-    if len(args) > 4 or (len(args) == 4 and not with_values):
-        raise CommandError(SYNTAX)
-    if with_values and abs(count) > LONG_MAX // 2:
-        raise CommandError("ERR value is out of range")
-    hash_value = lookup_visible_hash(ctx, args[1])
-    if hash_value.is_empty or count == 0:
-        return []
-    if count < -_RANDOM_FIELDS_MAX:
-        raise CommandError("ERR value is out of range")
-    chosen = hash_value.sample_distinct_fields(count, random) if count > 0 else hash_value.sample_fields(-count, random)
-    fields = hash_value.as_mapping()
-    return Pairs([text for field in chosen for text in (field, fields[field])]) if with_values else chosen
-
-
-@group.command(
-    "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
-    arity=-3,
-    flags=_READ,
-    keys=KEY_READ,
-    hints=_RANDOM,
-    since="2.8.0",
-    changes=(NewOptions(Releases("7.4.0", valkey="8.0.0"), "NOVALUES"),),
-    summary="Reads a hash one page at a time, using a cursor.",
-    complexity="O(1) per call, O(N) for a full scan of N elements.",
-)
-def hscan(ctx: Context, args: Args) -> Reply:
-    hash_value, start_cursor = start_scan(ctx, args, Hash)
-    if hash_value is None:
-        return [b"0", []]
-    fields = hash_value.as_mapping()
-    cursor, names, names_only = scan_page(
-        ctx, args, start_cursor, fields if hash_value.is_hashtable(ctx.config) else list(fields)
-    )
-    if hash_value.expiries is not None:
-        names = [name for name in names if not hash_value.is_expired(name, ctx.expiry_cutoff_ms)]
-    return [cursor, names if names_only else [text for name in names for text in (name, fields[name])]]

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.hashes.lookup import lookup_hash_for_write
+from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import (
@@ -26,7 +27,6 @@ from hashslot.node.protocol.registry import (
 )
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.hash import Hash
 
 group = CommandGroup("hash")
@@ -205,7 +205,7 @@ def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[
     ctx.modified("hexpire", key)
     ctx.notify_fields("hexpire", key, fields)
     ctx.dirty += len(fields) - 1
-    ctx.propagate(b"HPEXPIREAT", key, b"%d" % expires_at_ms, b"FIELDS", b"%d" % len(fields), *fields)
+    ctx.propagate(b"HPEXPIREAT", key, expires_at_ms, b"FIELDS", len(fields), *fields)
 
 
 def _persist_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes]) -> None:
@@ -215,7 +215,7 @@ def _persist_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence
         ctx.modified("hpersist", key)
         ctx.notify_fields("hpersist", key, fields)
         ctx.dirty += len(fields) - 1
-        ctx.propagate(b"HPERSIST", key, b"FIELDS", b"%d" % len(fields), *fields)
+        ctx.propagate(b"HPERSIST", key, b"FIELDS", len(fields), *fields)
 
 
 def _delete_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes]) -> None:

@@ -8,7 +8,15 @@ from __future__ import annotations
 
 from hashslot.node.protocol.registry import Args
 from hashslot.node.state.context import Context
-from hashslot.node.types.hash import Hash
+from hashslot.node.types.hash import Hash, create_hash
+
+
+def read_hash(ctx: Context, key: bytes) -> Hash | None:
+    """Return the hash at `key` with all its fields, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
+    return ctx.read_as(key, Hash)
 
 
 def lookup_visible_hash(ctx: Context, key: bytes) -> Hash:
@@ -16,9 +24,9 @@ def lookup_visible_hash(ctx: Context, key: bytes) -> Hash:
 
     Raises: CommandError if the key holds another type.
     """
-    hash_value = ctx.read_as(key, Hash)
+    hash_value = read_hash(ctx, key)
     if hash_value is None:
-        return Hash({})
+        return create_hash()
     return hash_value if hash_value.expiries is None else hash_value.without_expired(ctx.expiry_cutoff_ms)
 
 
@@ -37,7 +45,7 @@ def lookup_hash_for_write(ctx: Context, args: Args) -> Hash | None:
     Raises: CommandError if the key holds another type.
     """
     key = args[1]
-    hash_value = ctx.write_as(key, Hash)
+    hash_value: Hash | None = ctx.write_as(key, Hash)
     if hash_value is None or hash_value.expiries is None:
         return hash_value
     cutoff_ms = ctx.expiry_cutoff_ms
@@ -57,6 +65,6 @@ def get_or_create_hash(ctx: Context, args: Args) -> Hash:
     """
     hash_value = lookup_hash_for_write(ctx, args)
     if hash_value is None:
-        hash_value = Hash({})
+        hash_value = create_hash()
         ctx.set(args[1], hash_value)
     return hash_value

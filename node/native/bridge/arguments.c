@@ -11,9 +11,8 @@ static struct {
 
 static PyObject *spare_list; /* empty, with space for SPARES_MAX items */
 
-/* The arguments that are in use, if they may be reused. These references show which items are still ours. */
-static PyObject *made[SPARES_MAX];
-static int made_count;
+/* The short argument that each position has had last, or NULL. The next request usually has one of the same size class. */
+static PyObject *recent[SPARES_MAX];
 
 /* The input chunk while it is narrowed to one argument: where that begins in it, and the chunk's own size. */
 static struct {
@@ -25,18 +24,29 @@ static inline size_t get_size_class(size_t size) { return (size + BYTES_OVERHEAD
 
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations" /* ob_shash */
 
-/* Return a bytes object with a copy of `text`, or NULL with MemoryError set. */
-static inline PyObject *make_argument(const Slice *text) {
+/* Put an unused bytes object of size `class` in the place of *arg, which may be NULL. Return it, or NULL on failure. */
+static PyObject *exchange_spare(PyObject **arg, size_t class) {
+    size_t old_class = *arg ? get_size_class((size_t)PyBytes_GET_SIZE(*arg)) : 0;
+    if (*arg && Py_REFCNT(*arg) == 1 && spares[old_class].count < SPARES_MAX)
+        spares[old_class].objects[spares[old_class].count++] = *arg;
+    else Py_XDECREF(*arg);
+    return *arg = spares[class].count ? spares[class].objects[--spares[class].count]
+                                      : PyBytes_FromStringAndSize(NULL, CLASS_BYTES * (class + 1) - BYTES_OVERHEAD);
+}
+
+/* Return a bytes object with a copy of `text`, the argument at `index`, or NULL with MemoryError set. */
+static inline PyObject *make_argument(const Slice *text, int index) {
     size_t class = get_size_class(text->size);
-    if (class >= SIZE_CLASSES) return PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
-    PyObject *arg = spares[class].count ? spares[class].objects[--spares[class].count]
-                                        : PyBytes_FromStringAndSize(NULL, CLASS_BYTES * (class + 1) - BYTES_OVERHEAD);
+    if (class >= SIZE_CLASSES || index >= SPARES_MAX) return PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
+    PyObject *arg = recent[index];
+    if (!arg || Py_REFCNT(arg) > 1 || get_size_class((size_t)Py_SIZE(arg)) != class) arg = exchange_spare(&recent[index], class);
     if (!arg) return NULL;
+    PyBytesObject *bytes = (PyBytesObject *)arg;
     Py_SET_SIZE(arg, (Py_ssize_t)text->size);
-    ((PyBytesObject *)arg)->ob_shash = -1;
-    copy_bytes(PyBytes_AS_STRING(arg), text->data, text->size);
-    PyBytes_AS_STRING(arg)[text->size] = 0;
-    return arg;
+    bytes->ob_shash = -1;
+    copy_bytes(bytes->ob_sval, text->data, text->size);
+    bytes->ob_sval[text->size] = 0;
+    return Py_NewRef(arg);
 }
 
 /* Return the input chunk, narrowed to `text`, if `text` is long and fills most of it. Otherwise return a copy of `text`. */
@@ -44,7 +54,7 @@ static PyObject *narrow_chunk(const Call *call, const Request *r, const Slice *t
     Py_ssize_t size = PyByteArray_GET_SIZE(call->chunk), offset = text->data - PyByteArray_AS_STRING(call->chunk);
     if (text->size <= INLINE_STRING_MAX || r->end != (size_t)size || offset < 0 || offset >= size
         || text->size <= (size_t)size / 2)
-        return make_argument(text);
+        return PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
     narrowed.chunk = (PyByteArrayObject *)call->chunk;
     narrowed.offset = offset;
     narrowed.size = size;
@@ -67,42 +77,32 @@ static void restore_chunk(void) {
 }
 
 PyObject *make_arguments(const Call *call, const Request *r, int stored_index) {
-    bool is_reused = r->argc <= SPARES_MAX && !(stored_index && call->chunk);
-    PyObject *args = is_reused && spare_list ? spare_list : PyList_New(is_reused ? SPARES_MAX : r->argc);
-    if (!args) return NULL;
-    if (is_reused) spare_list = NULL;
-    for (int i = 0; i < r->argc; i++) {
-        const Slice *text = &r->argv[i];
-        PyObject *arg = i && i == stored_index && call->chunk ? narrow_chunk(call, r, text) : make_argument(text);
-        if (!arg) {
-            Py_SET_SIZE(args, i);
-            release_arguments(args);
-            return NULL;
-        }
-        if (is_reused) made[made_count++] = Py_NewRef(arg);
-        PySequence_Fast_ITEMS(args)[i] = arg;
-    }
-    Py_SET_SIZE(args, r->argc);
-    return args;
+    PyObject *args = spare_list;
+    if (args && r->argc <= SPARES_MAX) spare_list = NULL;
+    else if (!(args = PyList_New(Py_MAX(r->argc, SPARES_MAX)))) return NULL;
+    PyObject **items = ((PyListObject *)args)->ob_item;
+    int chunk_index = stored_index && call->chunk ? stored_index : -1, count = 0;
+    for (const Slice *text = r->argv, *end = text + r->argc; text < end; text++, count++)
+        if (!(items[count] = count == chunk_index ? narrow_chunk(call, r, text) : make_argument(text, count))) break;
+    Py_SET_SIZE(args, count);
+    if (count == r->argc) return args;
+    release_arguments(args);
+    return NULL;
 }
 
 void release_arguments(PyObject *args) {
     PyListObject *list = (PyListObject *)args;
-    if (made_count && Py_REFCNT(args) == 1 && list->allocated == SPARES_MAX) {
-        for (Py_ssize_t i = 0; i < PyList_GET_SIZE(args); i++) Py_DECREF(list->ob_item[i]);
+    if (Py_REFCNT(args) == 1 && list->allocated == SPARES_MAX && !spare_list) {
+        PyObject **item = list->ob_item, **end = item + Py_SIZE(args);
         Py_SET_SIZE(args, 0);
+        for (; item < end; item++) Py_DECREF(*item);
         spare_list = args;
     } else Py_DECREF(args);
-    while (made_count) {
-        PyObject *arg = made[--made_count];
-        size_t class = get_size_class((size_t)PyBytes_GET_SIZE(arg));
-        if (Py_REFCNT(arg) > 1 || class >= SIZE_CLASSES || spares[class].count == SPARES_MAX) Py_DECREF(arg);
-        else spares[class].objects[spares[class].count++] = arg;
-    }
     if (narrowed.chunk) restore_chunk();
 }
 
 void free_spare_arguments(void) {
+    for (int index = 0; index < SPARES_MAX; index++) Py_CLEAR(recent[index]);
     for (int class = 0; class < SIZE_CLASSES; class++)
         while (spares[class].count) Py_DECREF(spares[class].objects[--spares[class].count]);
 }

@@ -1,7 +1,7 @@
 /* The arguments of a request as the list of bytes that a handler takes.
  *
  * Allocating and freeing them would cost as much as a short command. So the list, and each short argument that the handler
- * has not kept, are filled again for a later request. Only one list may be in use at a time. */
+ * has not kept, are filled again for a later request. */
 #ifndef HASHSLOT_BRIDGE_ARGUMENTS_H
 #define HASHSLOT_BRIDGE_ARGUMENTS_H
 #include "bridge/call.h"

@@ -83,6 +83,8 @@ cdef class HandlerAdapter:
         try:
             if not r.command.traits & (IS_DATA | IS_PLAIN):
                 (<object>context).leave_fast_path()
+            if r.argc >= r.command.checked_args_min and engine.link != NULL:
+                (<object>r.command.python).check(context, args)
             arguments[0], arguments[1] = <PyObject *>context, <PyObject *>args
             handler = get_attribute(<object>r.command.python, &COMMAND_CLASS, COMMAND_HANDLER)
             return self.finish(r, chunk, args, PyObject_Vectorcall(handler, arguments, 2, NULL))

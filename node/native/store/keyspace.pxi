@@ -180,9 +180,10 @@ cdef class KeyTables:
         cdef list found = []
         cdef uint64_t last = 0
         cdef uint32_t slot = 0
+        cdef bint has_hidden = bool(hidden)
         cdef uint64_t *bucket = iterator_next(it)
         while bucket != NULL:
-            if hidden and it.slot in hidden:
+            if has_hidden and it.slot in hidden:
                 it.slot, it.hash, it.leaf = it.slot + 1, 0, NULL
             else:
                 if len(found) >= count and (it.hash >> CURSOR_SHIFT != last or it.slot != slot):

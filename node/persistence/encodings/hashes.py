@@ -22,7 +22,8 @@ from hashslot.node.persistence.encodings.base import (
     snapshot_native_table,
 )
 from hashslot.node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.types.hash import FieldExpiries, Hash, fits_listpack, snapshot_expiry_times
+from hashslot.node.types.field_expiries import FieldExpiries, snapshot_expiry_times
+from hashslot.node.types.hash import Hash, fits_listpack
 from hashslot.node.types.tables.field_tables import create_table
 
 TAG_HASH = 4

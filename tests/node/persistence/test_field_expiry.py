@@ -9,7 +9,8 @@ from hashslot.node.binary.primitives import encode_length, encode_string
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import KeyChunks, RdbReader, RdbWriter
 from hashslot.node.persistence.records import KeyRecord, SlotImport
-from hashslot.node.types.hash import FieldExpiries, Hash
+from hashslot.node.types.field_expiries import FieldExpiries
+from hashslot.node.types.hash import Hash
 
 
 @pytest.mark.parametrize("fields", [1, 3, 5000])

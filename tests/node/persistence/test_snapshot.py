@@ -19,7 +19,8 @@ from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import EndOfFile, KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import sizes, string_snapshot
-from hashslot.node.types.hash import FieldExpiries, Hash
+from hashslot.node.types.field_expiries import FieldExpiries
+from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet

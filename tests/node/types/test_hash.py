@@ -10,7 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.settings.config import Config
-from hashslot.node.types.hash import FieldExpiries, Hash
+from hashslot.node.types.field_expiries import FieldExpiries
+from hashslot.node.types.hash import Hash
 
 TEXTS = st.one_of(
     st.binary(max_size=4),

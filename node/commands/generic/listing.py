@@ -1,0 +1,138 @@
+"""The commands that list keys: KEYS, SCAN and RANDOMKEY."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor
+from hashslot.node.kernels.scalars import filter_by_glob
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import BulkStrings, Reply
+from hashslot.node.state.context import Context
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types import get_type_name
+
+group = CommandGroup("generic")
+
+_SCAN_COUNT = 10
+_RANDOM_TRIES = 100
+
+
+@group.command(
+    "KEYS pattern",
+    arity=2,
+    flags=Flag.READONLY,
+    since="1.0.0",
+    summary="Lists every key that matches a pattern.",
+    complexity="O(N) for N keys in the database, as long as names and pattern are short.",
+    acl=(
+        "dangerous",
+        "keyspace",
+    ),
+    hints=(
+        "request_policy:all_shards",
+        "nondeterministic_output_order",
+    ),
+)
+def keys(ctx: Context, args: Args) -> Reply:
+    return BulkStrings(ctx.database.find_keys(args[1], ctx.expiry_cutoff_ms))
+
+
+@group.command(
+    "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]",
+    arity=-2,
+    flags=Flag.READONLY,
+    since="2.8.0",
+    summary="Iterates over the keys incrementally with a cursor.",
+    complexity="O(1) for each call, O(N) for a full iteration over N keys.",
+    hints=(
+        "nondeterministic_output",
+        "request_policy:special",
+        "response_policy:special",
+    ),
+    history=(("6.0.0", "Takes `TYPE`."),),
+)
+def scan(ctx: Context, args: Args) -> Reply:
+    cursor = parse_scan_cursor(args[1])
+    options = parse_scan_options(ctx, args)
+    cursor, scanned = ctx.database.scan(cursor, options.count)
+    return [b"%d" % cursor, filter_scanned_keys(ctx, scanned, options)]
+
+
+class ScanOptions(Struct):
+    """The MATCH, COUNT, TYPE and SLOT options of SCAN and CLUSTERSCAN."""
+
+    count: int = _SCAN_COUNT
+    type_filter: str | None = None
+    slot: int | None = None
+    pattern: bytes = b"*"
+
+
+def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) -> ScanOptions:
+    """Parse the options after a scan's cursor. `allow_slot` also accepts CLUSTERSCAN's SLOT option.
+
+    Raises: CommandError for an unknown option or an invalid value.
+    """
+    options = ScanOptions()
+    for index in range(2, len(args), 2):
+        option = args[index].lower()
+        if index + 1 == len(args):
+            raise CommandError(errors.SYNTAX)
+        value = args[index + 1]
+        if option == b"count":
+            options.count = parse_scan_count(value)
+        elif option == b"match":
+            options.pattern = value
+        elif option == b"type":
+            options.type_filter = value.lower().decode("latin-1")
+        elif option == b"slot" and allow_slot:
+            options.slot = parse_int(value)
+            if options.slot is None or not 0 <= options.slot < SLOT_COUNT:
+                raise CommandError("ERR Invalid or out of range slot")
+        else:
+            raise CommandError(errors.SYNTAX)
+    return options
+
+
+def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
+    """Return those of `keys` that pass the MATCH and TYPE options and have not expired."""
+    database = ctx.database
+    if options.pattern != b"*":  # This one also includes the empty key.
+        keys = filter_by_glob(keys, options.pattern)
+    if options.type_filter is not None:
+        keys = [key for key in keys if get_type_name(database.get_mapping(key)[key]).lower() == options.type_filter]
+    expires = ctx.expires
+    return [key for key in keys if key not in expires or _is_live_key(ctx, key)] if expires else keys
+
+
+def _is_live_key(ctx: Context, key: bytes) -> bool:
+    """Return whether `key` exists and has not expired. An expired key is deleted.
+
+    As a side effect, the key's slot becomes the current slot of `ctx`.
+    """
+    ctx.select_slot(ctx.database, ctx.database.get_slot(key))
+    return ctx.contains(key)
+
+
+@group.command(
+    "RANDOMKEY",
+    arity=1,
+    flags=Flag.READONLY,
+    since="1.0.0",
+    summary="Returns a randomly chosen key.",
+    hints=(
+        "request_policy:all_shards",
+        "response_policy:special",
+        "nondeterministic_output",
+    ),
+)
+def randomkey(ctx: Context, args: Args) -> Reply:
+    key = None
+    for _ in range(_RANDOM_TRIES):
+        key = ctx.database.random_key(ctx.random)
+        if key is None or _is_live_key(ctx, key):
+            return key
+    return key
