@@ -6,7 +6,7 @@ Every other request is checked in Python.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from hashslot.node.access.permissions import CHANNEL_ARGS, parse_access_flags
@@ -25,11 +25,11 @@ class GrantSpec(NamedTuple):
         patterns: The allowed keys as (access bits, text, whether the text is a prefix). None allows all keys.
     """
 
-    required_access: dict[Command, int]
+    required_access: frozenset[tuple[Command, int]]
     patterns: list[tuple[int, bytes, bool]] | None
 
 
-def build_grant_spec(selector: Selector, commands: Iterable[Command]) -> GrantSpec | None:
+def build_grant_spec(selector: Selector, commands: frozenset[Command]) -> GrantSpec | None:
     """Return the part of the ACL `selector` that the native engine can check without Python, as a `GrantSpec`.
 
     It lists the allowed commands whose keys their key specs describe, and the key patterns that are a literal key or a
@@ -38,16 +38,20 @@ def build_grant_spec(selector: Selector, commands: Iterable[Command]) -> GrantSp
     """
     if selector.databases is not None:
         return None
-    required_access: dict[Command, int] = {}
-    for command in commands if selector.commands is None else selector.commands:
-        if command.name in CHANNEL_ARGS and selector.channels is not None:
-            continue
-        if (access := _get_required_access(command)) is not None:
-            required_access[command] = access
+    required_access = _list_required_access(
+        commands if selector.commands is None else selector.commands, selector.channels is None
+    )
     if selector.keys is None:
         return GrantSpec(required_access, None)
     patterns = [(access, *_split_trailing_star(pattern)) for pattern, access in selector.keys.items()]
     return GrantSpec(required_access, [entry for entry in patterns if _GLOB_CHARACTERS.isdisjoint(entry[1])])
+
+
+@lru_cache(maxsize=64)  # Thousands of users often share a few sets of commands.
+def _list_required_access(commands: frozenset[Command], allows_all_channels: bool) -> frozenset[tuple[Command, int]]:
+    """Return `GrantSpec.required_access` for a selector that allows `commands`."""
+    checkable = [command for command in commands if allows_all_channels or command.name not in CHANNEL_ARGS]
+    return frozenset((command, access) for command in checkable if (access := _get_required_access(command)) is not None)
 
 
 def _split_trailing_star(pattern: bytes) -> tuple[bytes, bool]:

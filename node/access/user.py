@@ -63,12 +63,16 @@ class User:
         return any(selector.allows_everything for selector in self.selectors)
 
     def accepts_password(self, password: bytes) -> bool:
-        """Return whether the user is enabled and `password` is valid for it. The comparison takes constant time."""
+        """Return whether the user is enabled and `password` is valid for it."""
+        return self.accepts_digest(hash_password(password))
+
+    def accepts_digest(self, digest: bytes) -> bool:
+        """The same for the `hash_password` of a password. The comparison takes constant time."""
         if not self.enabled:
             return False
         if self.needs_no_password:
             return True
-        digest, matches = hash_password(password), False
+        matches = False
         for stored in self.passwords:
             matches |= compare_digest(digest, stored)
         return matches

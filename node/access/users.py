@@ -329,10 +329,11 @@ class Users:
             self._set_client_user(client, self.default, password, is_controller=True)
             return
         user = self.by_name.get(to_text(name))
-        if user is None or not user.accepts_password(password):
+        digest = hash_password(password)
+        if user is None or not user.accepts_digest(digest):
             self._log_denial(client, DenialReason.AUTH, args, args[0], to_text(name))
             raise CommandError(errors.WRONG_PASS)
-        self._set_client_user(client, user, hash_password(password))
+        self._set_client_user(client, user, digest)
 
     def must_hide_masterauth(self, client: Client) -> bool:
         """Return whether `masterauth` is the launcher's secret, and `client` has not logged in with that.

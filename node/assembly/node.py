@@ -240,7 +240,7 @@ class Node:
             from hashslot.node.memory.native_memory import AllocatorAccounting, NativeAccessStore, NativeSampler
 
             self.key_access = KeyAccessTracker(NativeAccessStore(config, context), *shared)
-            accounting: Accounting = AllocatorAccounting(self.census)
+            accounting: Accounting = AllocatorAccounting(self.census, self.config)
             sampler: EvictionSampler = NativeSampler(config)
         else:
             self.key_access = KeyAccessTracker(DictAccessStore(), *shared)

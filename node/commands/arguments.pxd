@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from hashslot.node.kernels.scalars cimport parse_double, parse_int, to_upper
+from hashslot.node.kernels.scalars cimport parse_double, parse_int_or, to_upper
 
 cdef int64_t LLONG_MAX
 

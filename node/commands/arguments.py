@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from hashslot.node.kernels.scalars import parse_double, parse_int, to_upper
+from hashslot.node.kernels.scalars import parse_double, parse_int_or, to_upper
 from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.text.numbers import (
@@ -34,11 +34,8 @@ def parse_integer(text: bytes, error: str = NOT_AN_INTEGER, low: int = LLONG_MIN
 
     Raises: CommandError with the text `error` if `text` is not one.
     """
-    parsed = parse_int(text)
-    if parsed is None:
-        raise CommandError(error)
-    number: Int64 = parsed
-    if not low <= number <= high:
+    number: Int64 = parse_int_or(text, 0)
+    if (number == 0 and text != b"0") or not low <= number <= high:
         raise CommandError(error)
     return number
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.routing import DOWN
 from hashslot.node.keyspace.database import Database, Value
+from hashslot.node.keyspace.dict_keyspace import NO_EXPIRY
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
@@ -48,7 +49,7 @@ def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -
     """Store `value` at `key` in the context's current database and slot, with an optional absolute expiry time."""
     if type(value) is TimeSeries:
         value.adopt_key(key)
-    ctx.set(key, value, expiry_ms)
+    ctx.set(key, value, NO_EXPIRY if expiry_ms is None else max(expiry_ms, 0))
     if type(value) is Hash and value.expiries is not None:
         ctx.schedule_field_expiry(key, value)
 

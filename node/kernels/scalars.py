@@ -11,6 +11,12 @@ def parse_int(text: bytes) -> int | None:
     return numbers.parse_int(text)
 
 
+def parse_int_or(text: bytes, default: int) -> int:
+    """Return what `parse_int` does, or the signed 64-bit integer `default` in the place of None."""
+    number = numbers.parse_int(text)
+    return default if number is None else number
+
+
 def format_int(number: int) -> bytes:
     """Return the decimal form of a signed 64-bit integer."""
     return b"%d" % number

@@ -30,6 +30,11 @@ cpdef parse_int(bytes text):
     return number if parse_int64(text, len(text), &number) else None
 
 
+cpdef int64_t parse_int_or(bytes text, int64_t default) except? -1:
+    cdef int64_t number
+    return number if parse_int64(text, len(text), &number) else default
+
+
 cpdef bytes format_int(int64_t number):
     cdef char[20] digits
     return digits[: format_int64(digits, number)]

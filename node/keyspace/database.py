@@ -307,6 +307,17 @@ class Database(DatabaseFields):
         """
         return self.data.scan(cursor, count, only_slot, self.hidden)
 
+    def scan_matching(self, cursor: int, count: int, pattern: bytes) -> tuple[int, list[bytes]]:
+        """Return a page like `scan`, with only the keys that match the glob `pattern`. `*` includes the empty key."""
+        if pattern == b"*":
+            return self.scan(cursor, count)
+        data: Any = self.data
+        if isinstance(data, DictKeyspace) or len(pattern) > _NATIVE_PATTERN_MAX:
+            cursor, keys = self.scan(cursor, count)
+            return cursor, list(filter(compile_glob(pattern), keys))
+        page: tuple[int, list[bytes]] = data.scan(cursor, count, None, self.hidden, pattern)
+        return page
+
     def scan_value(self, key: bytes, entries: AnyFieldTable, position: int, count: int) -> tuple[int, list[bytes]]:
         """Return one page for HSCAN or a related command: the next cursor (0 at the end) and up to `count` names.
 

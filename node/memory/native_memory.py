@@ -28,9 +28,9 @@ class AllocatorAccounting:
 
     allocator_name, counts_garbage = "hashslot", True
 
-    def __init__(self, census: ClientCensus) -> None:
+    def __init__(self, census: ClientCensus, config: Config) -> None:
         """Create the native engine's counter of `used_memory`, and start counting Python's allocations too."""
-        self._census = census
+        self._census, self._config = census, config
         core.count_python_allocations(_tracemalloc.is_tracing())
         self.baseline = LLONG_MAX  # The first count lowers it.
 
@@ -66,7 +66,7 @@ class AllocatorAccounting:
 
     def release_step(self) -> bool:
         """Compact a part of the heap, and return free pages to the operating system. Return whether there is more to do."""
-        return core.release_step() | core.defrag_step(_DEFRAG_STEP_BUCKETS)
+        return core.release_step() | (self._config.is_compacting and core.defrag_step(_DEFRAG_STEP_BUCKETS))
 
 
 class NativeAccessStore:

@@ -36,7 +36,7 @@ class ContextFields:
 
     __slots__ = (
         "blocking", "client", "database", "dirty", "effects", "events", "hits", "is_dispatched", "is_on_fast_path",
-        "is_retry", "may_block", "misses", "now_ms", "slot",
+        "is_propagating", "is_retry", "may_block", "misses", "now_ms", "slot",
     )  # fmt: skip
 
 

@@ -33,9 +33,7 @@ LOAD_MAX_NS: Final = 500_000_000
 """The time limit of FUNCTION LOAD, as in Redis."""
 
 _SUSPENDED: Final = object()
-_CONTEXT_FIELDS: Final = (
-    "client", "database", "dirty", "effects", "expires", "keys", "may_block", "now_ms", "is_retry", "slot",
-)  # fmt: skip
+_CONTEXT_FIELDS: Final = ("client", "database", "dirty", "effects", "may_block", "now_ms", "is_retry", "slot")
 """The per-request fields of the context.
 
 They are saved while a script is suspended, because the context serves other clients meanwhile.

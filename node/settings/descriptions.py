@@ -180,6 +180,7 @@ SUPPORTED = {
     "latency-tracking": "Record per-command latency for LATENCY HISTOGRAM and INFO latencystats.",
     "latency-tracking-info-percentiles": "Percentiles that INFO latencystats reports.",
     "lazyfree-lazy-eviction": "Propagate evictions as UNLINK instead of DEL.",
+    "activedefrag": "Compact the memory of keys and values. That is done unless this is explicitly set to no.",
     "lazyfree-lazy-expire": "Propagate expired keys as UNLINK instead of DEL.",
     "lazyfree-lazy-server-del": "Propagate keys that a command deletes as a side effect as UNLINK instead of DEL.",
     "lazyfree-lazy-user-del": "Propagate deletions by GETDEL and similar commands as UNLINK instead of DEL.",
@@ -410,7 +411,7 @@ _NO_EFFECT_BY_REASON = {
     "Values are never logged.": "hide-user-data-from-log",
     "Keys are defragmented automatically whenever that frees much memory.": (
         "active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us active-defrag-ignore-bytes "
-        "active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper activedefrag"
+        "active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper"
     ),
 }
 NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name in names.split()}

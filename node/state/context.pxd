@@ -7,8 +7,6 @@ cimport hashslot.node.native.units.shared_fields as shared_fields
 
 cdef int64_t KEEP_EXPIRY, MISSING_KEY, NO_EXPIRY
 
-cdef int64_t _clamp_expiry(int64_t expiry_ms) noexcept
-
 @cython.final
 cdef class Context(shared_fields.ContextFields):
     cdef public object atomic_time_us, config, failure, fast_path, observers, random, stats
@@ -30,13 +28,15 @@ cdef class Context(shared_fields.ContextFields):
     cpdef get_expiry_ms(self, bytes key)
     cpdef bint is_already_expired(self, int64_t expiry_ms) except -1
     cdef bint _expire_if_needed(self, bytes key, int64_t expiry_ms, bint writes) except -1
-    cpdef set(self, bytes key, value, expiry_ms=*)
+    @cython.locals(old_expiry_ms=int64_t)
+    cpdef set(self, bytes key, value, int64_t expiry_ms=*)
     cpdef put(self, bytes key, value, bint replaces=*)
     cdef inline _replace_found(self, bytes key, value, int64_t expiry_ms)
     cdef inline _free(self, value)
     cpdef bint delete(self, bytes key) except -1
     cpdef discard(self, bytes key)
-    cpdef set_expiry(self, bytes key, expiry_ms)
+    cpdef set_expiry(self, bytes key, int64_t expiry_ms)
+    cpdef remove_expiry(self, bytes key)
     cdef inline _seek_for_change(self, bytes key)
     cdef inline _save_for_snapshots(self, bytes key)
     cpdef modified(self, event, bytes key)

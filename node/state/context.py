@@ -101,6 +101,8 @@ class Context(shared_fields.ContextFields):
         """Whether the native engine has called the running handler."""
         self.is_on_fast_path = False
         """Whether that engine will also propagate the handler's changes, and take over `events`, `hits` and `misses`."""
+        self.is_propagating = True
+        """False if that engine knows that the changes are sent nowhere, so that a handler may skip `propagate`."""
         self.events: list[tuple[str, bytes]] = []
         self.hits = self.misses = 0
         self.blocking: tuple[Args, Sequence[bytes], type | None, int, Reply] | None = None
@@ -132,11 +134,6 @@ class Context(shared_fields.ContextFields):
     def expires(self) -> dict[bytes, int]:
         """The expiry times of the keys of the request's database."""
         return self.database.expires
-
-    @property
-    def is_propagating(self) -> bool:
-        """Whether this node sends its writes to replicas, the AOF or the target of a migration."""
-        return self._node.propagator.is_active
 
     @property
     def version(self) -> Version | None:
@@ -334,8 +331,8 @@ class Context(shared_fields.ContextFields):
 
     # Modifications ----------------------------------------------------------------------------------------------------
 
-    def set(self, key: bytes, value: Value, expiry_ms: int | None = None) -> None:
-        """Store `value` at `key`, with the expiry time `expiry_ms` in Unix ms, or without one.
+    def set(self, key: bytes, value: Value, expiry_ms: int = NO_EXPIRY) -> None:
+        """Store `value` at `key`, with `NO_EXPIRY` or the expiry time `expiry_ms`, in Unix ms and not negative.
 
         As in Redis, an old value that has already expired is first deleted with an "expired" notification.
         """
@@ -346,7 +343,7 @@ class Context(shared_fields.ContextFields):
         old_expiry_ms = self.database.data.seek(self.slot, key, True)
         if 0 <= old_expiry_ms <= self.now_ms and self._expire_if_needed(key, old_expiry_ms, True):
             self.database.data.seek(self.slot, key, False)
-        self._replace_found(key, value, NO_EXPIRY if expiry_ms is None else _clamp_expiry(expiry_ms))
+        self._replace_found(key, value, expiry_ms)
 
     def put(self, key: bytes, value: Value, replaces: bool = False) -> None:
         """Store `value` at `key`, keeping the key's expiry time.
@@ -395,10 +392,15 @@ class Context(shared_fields.ContextFields):
         self.database.data.remove_found(self.slot, key)
         return value
 
-    def set_expiry(self, key: bytes, expiry_ms: int | None) -> None:
-        """Set the expiry time of an existing key, as Unix time in ms. None removes it."""
+    def set_expiry(self, key: bytes, expiry_ms: int) -> None:
+        """Set the expiry time of an existing key, as Unix time in ms."""
         self._seek_for_change(key)
-        self.database.data.set_found_expiry(self.slot, key, NO_EXPIRY if expiry_ms is None else _clamp_expiry(expiry_ms))
+        self.database.data.set_found_expiry(self.slot, key, max(expiry_ms, 0))
+
+    def remove_expiry(self, key: bytes) -> None:
+        """Remove the expiry time of an existing key."""
+        self._seek_for_change(key)
+        self.database.data.set_found_expiry(self.slot, key, NO_EXPIRY)
 
     def _seek_for_change(self, key: bytes) -> None:
         """Look up `key`, which is about to change. Raises KeyError if it does not exist."""
@@ -500,8 +502,3 @@ class Context(shared_fields.ContextFields):
     def propagate_nothing(self) -> None:
         """Send nothing to replicas and the AOF for this request, except commands passed to `propagate` after this call."""
         self.effects = []
-
-
-def _clamp_expiry(expiry_ms: int) -> int:
-    """Return the Unix time `expiry_ms`, or 0 if it is negative."""
-    return max(expiry_ms, 0)

@@ -1,7 +1,7 @@
 """The hash type: a mapping from bytes to bytes, in one of two representations.
 
 A small hash, which Redis would store as a listpack, is packed into one `bytes` object (`hash_packing.py`). This is as
-small as in Redis (a Python object per string would take five times as much), and a field lookup is a single substring search.
+small as in Redis (a Python object per string would take five times as much), and a field lookup is one substring search.
 A larger hash is a table (`field_tables.py`).
 """
 

@@ -22,7 +22,10 @@ OLD_PYTHON_BRANCH = re.compile(r"(#if PY_VERSION_HEX >= \w+\n(?:(?!#endif).)*?)#
 COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 
 WITHOUT_PUBLIC_API = {
-    ("commands/key_changes.c", "PyListObject"): "No function returns a list's capacity, and undoing must not allocate.",
+    **{
+        ("bridge/arguments.c", name): "No function refills a list or a bytes object, or narrows a bytearray."
+        for name in ("PyListObject", "ob_item", "PyBytesObject", "ob_sval", "ob_shash", "PyByteArrayObject", "ob_start")
+    },
     **{
         ("store/defrag_objects.c", name): "No function reallocates the storage of a list or dict, and a copy may reuse it."
         for name in ("PyListObject", "ob_item", "PyDictObject", "ma_keys", "ma_values")

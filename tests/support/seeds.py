@@ -14,3 +14,8 @@ def seed(variable: str) -> int:
 
 FUZZ_SEED = seed("HASHSLOT_FUZZ_SEED")
 ORACLE_SEED = seed("HASHSLOT_ORACLE_SEED")
+
+
+def seeded_random(salt: str) -> random.Random:
+    """Return a random generator that depends on the fuzz seed and on `salt`."""
+    return random.Random(f"{FUZZ_SEED} {salt}")

@@ -13,7 +13,8 @@ from functools import cache, lru_cache
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster.commands import require_cluster
-from hashslot.node.commands.generic.listing import filter_scanned_keys, parse_scan_options
+from hashslot.node.commands.generic.listing import ScanOptions, filter_scanned_keys, parse_scan_options
+from hashslot.node.kernels.scalars import filter_by_glob
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
@@ -128,10 +129,15 @@ def clusterscan(ctx: Context, args: Args) -> Reply:
                 break
         slot, position = slot + 1, 0
         if slot == SLOT_COUNT or only_slot is not None:
-            return [b"0", filter_scanned_keys(ctx, keys, options)]
+            return [b"0", _filter_keys(ctx, keys, options)]
         if not ctx.node.executor.serves_slot(slot):
-            return [_format_cursor(_NO_LAYOUT, slot, 0), filter_scanned_keys(ctx, keys, options)]
-    return [_format_cursor(own_layout, slot, position), filter_scanned_keys(ctx, keys, options)]
+            return [_format_cursor(_NO_LAYOUT, slot, 0), _filter_keys(ctx, keys, options)]
+    return [_format_cursor(own_layout, slot, position), _filter_keys(ctx, keys, options)]
+
+
+def _filter_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
+    """Return those of `keys` that pass the MATCH and TYPE options and have not expired. `*` includes the empty key."""
+    return filter_scanned_keys(ctx, keys if options.pattern == b"*" else filter_by_glob(keys, options.pattern), options)
 
 
 def _parse_cursor(cursor: bytes) -> tuple[bytes, int, int]:

@@ -89,7 +89,7 @@ def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative:
     if amount > (LLONG_MAX - base_ms) // unit_ms or (unit_ms > 1 and amount < -(LLONG_MAX // unit_ms)):
         raise CommandError(f"ERR invalid expire time in '{name}' command")
     expiry_ms: Int64 = amount * unit_ms + base_ms
-    key = args[1]
+    key: bytes = args[1]
     if not ctx.prepare_write(key):
         return 0
     if conditions is not None and not _meets_conditions(conditions, ctx.get_expiry_ms(key), expiry_ms):
@@ -101,7 +101,7 @@ def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative:
         return 1
     ctx.set_expiry(key, expiry_ms)
     ctx.modified("expire", key)
-    if name != "pexpireat":
+    if ctx.is_propagating and name != "pexpireat":
         ctx.propagate(b"PEXPIREAT", key, expiry_ms, *args[3:])
     return 1
 
@@ -147,7 +147,7 @@ def persist(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if not ctx.prepare_write(key) or ctx.get_expiry_ms(key) is None:
         return 0
-    ctx.set_expiry(key, None)
+    ctx.remove_expiry(key)
     ctx.modified("persist", key)
     return 1
 

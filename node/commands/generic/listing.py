@@ -6,7 +6,6 @@ from msgspec import Struct
 
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor
-from hashslot.node.kernels.scalars import filter_by_glob
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
@@ -58,7 +57,7 @@ def keys(ctx: Context, args: Args) -> Reply:
 def scan(ctx: Context, args: Args) -> Reply:
     cursor = parse_scan_cursor(args[1])
     options = parse_scan_options(ctx, args)
-    cursor, scanned = ctx.database.scan(cursor, options.count)
+    cursor, scanned = ctx.database.scan_matching(cursor, options.count, options.pattern)
     return [b"%d" % cursor, filter_scanned_keys(ctx, scanned, options)]
 
 
@@ -98,10 +97,8 @@ def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) ->
 
 
 def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
-    """Return those of `keys` that pass the MATCH and TYPE options and have not expired."""
+    """Return those of `keys` that pass the TYPE option and have not expired."""
     database = ctx.database
-    if options.pattern != b"*":  # This one also includes the empty key.
-        keys = filter_by_glob(keys, options.pattern)
     if options.type_filter is not None:
         keys = [key for key in keys if get_type_name(database.get_mapping(key)[key]).lower() == options.type_filter]
     expires = ctx.expires

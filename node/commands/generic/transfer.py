@@ -206,7 +206,7 @@ def _restore_key(ctx: Context, args: Args, *, is_emulated: bool) -> Reply:
         ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
     ctx.modified("restore", key)
     ctx.notify_overwritten(key, overwritten, value)
-    if ctx.is_propagating:
+    if ctx.node.propagator.is_active:
         _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
     get_encoding(value, config)  # This chooses the encoding, which must not depend on later changes of the limits.
     return OK

@@ -9,6 +9,7 @@ from hashslot.node.state.context cimport Context
 from hashslot.node.types.string cimport compact, is_string, to_bytes
 
 cdef object OK, _SET_OPTIONS
+cdef int64_t NO_EXPIRY
 
 @cython.final
 @cython.freelist(2)
@@ -21,7 +22,7 @@ cdef class _SetOptions:
 cdef _read_string(Context ctx, bytes key)
 cdef _set_with_options(Context ctx, list args)
 cdef _delete_for_past_expiry(Context ctx, bytes key)
-cpdef store_string(Context ctx, bytes key, text, expires_at_ms, bint keep_ttl=*)
+cpdef store_string(Context ctx, bytes key, text, int64_t expires_at_ms, bint keep_ttl=*)
 cdef _set_with_ttl(Context ctx, list args, bytes unit, command)
 @cython.locals(index=Py_ssize_t)
 cdef _set_pairs(Context ctx, list args)

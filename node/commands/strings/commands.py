@@ -5,6 +5,7 @@ from __future__ import annotations
 from hashslot.node.base.version import Releases
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
 from hashslot.node.kernels.scalars import parse_int, to_upper
+from hashslot.node.keyspace.dict_keyspace import NO_EXPIRY
 from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
@@ -99,7 +100,7 @@ class _SetOptions:
     def parse(self, args: Args, first: int, allowed: frozenset[bytes]) -> _SetOptions:
         """Parse the options of SET or GETEX (NX, GET, EX and so on) from `args[first]` on, and return this object.
 
-        Raises: CommandError if an option is not in `allowed` or conflicts with another.
+        Raises: CommandError if an option is neither an expiry option nor in `allowed`, or conflicts with another.
         """
         self.unit = self.amount = self.condition = self.compare_value = b""
         self.get = self.keep_ttl = self.persist = False
@@ -107,13 +108,13 @@ class _SetOptions:
         while index < len(args):
             option = to_upper(args[index])
             index += 1
-            if option not in allowed:
-                raise CommandError(SYNTAX)
             if option in (b"EX", b"PX", b"EXAT", b"PXAT"):
                 if index == len(args) or self.keep_ttl or self.persist or (self.unit and self.unit != option):
                     raise CommandError(SYNTAX)
                 self.unit, self.amount = option, args[index]
                 index += 1
+            elif option not in allowed:
+                raise CommandError(SYNTAX)
             elif option in (b"NX", b"XX"):
                 if self.condition and self.condition != option:
                     raise CommandError(SYNTAX)
@@ -136,8 +137,8 @@ class _SetOptions:
 COMPARISONS = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 """Conditions that compare the current string (IFEQ, IFNE) or its digest (IFDEQ, IFDNE) with an argument."""
 
-_SET_OPTIONS = EXPIRY_UNITS | COMPARISONS | {b"NX", b"XX", b"GET", b"KEEPTTL"}
-_GETEX_OPTIONS = EXPIRY_UNITS | {b"PERSIST"}
+_SET_OPTIONS = COMPARISONS | {b"NX", b"XX", b"GET", b"KEEPTTL"}
+_GETEX_OPTIONS = frozenset((b"PERSIST",))
 
 
 def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: bytes) -> bool:
@@ -190,7 +191,7 @@ def set_(ctx: Context, args: Args) -> Reply:
     """
     if len(args) > 3:
         return _set_with_options(ctx, args)
-    store_string(ctx, args[1], args[2], None)
+    store_string(ctx, args[1], args[2], NO_EXPIRY)
     return OK
 
 
@@ -202,7 +203,7 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
     """
     options = _SetOptions().parse(args, 3, _SET_OPTIONS)
     key = args[1]
-    expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
+    expires_at_ms: Int64 = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else NO_EXPIRY
     reply: Reply = _read_string(ctx, key) if options.get else OK
     is_comparison = bool(options.condition) and options.condition in COMPARISONS
     if is_comparison:
@@ -211,12 +212,14 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
         is_condition_met = not options.condition or ctx.contains(key) == (options.condition == b"XX")
     if not is_condition_met:
         return reply if options.get else None
-    if expires_at_ms is not None and ctx.is_already_expired(expires_at_ms):
+    if expires_at_ms != NO_EXPIRY and ctx.is_already_expired(expires_at_ms):
         if ctx.contains(key):
             _delete_for_past_expiry(ctx, key)
         return reply
     store_string(ctx, key, args[2], expires_at_ms, keep_ttl=options.keep_ttl)
-    if expires_at_ms is not None:
+    if not ctx.is_propagating:
+        return reply
+    if expires_at_ms != NO_EXPIRY:
         ctx.propagate(b"SET", key, args[2], b"PXAT", expires_at_ms)
     elif is_comparison:
         # Older replicas do not support the comparison, and it has already been checked.
@@ -233,10 +236,10 @@ def _delete_for_past_expiry(ctx: Context, key: bytes) -> None:
     ctx.propagate(b"UNLINK" if ctx.config.lazyfree_lazy_expire else b"DEL", key)
 
 
-def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | None, keep_ttl: bool = False) -> None:
+def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int, keep_ttl: bool = False) -> None:
     """Store the string `text` at `key` and send the keyspace notifications.
 
-    The key gets the expiry time `expires_at_ms` if that is not None. Otherwise any expiry time is removed, unless
+    The key gets the expiry time `expires_at_ms` if that is not `NO_EXPIRY`. Otherwise any expiry time is removed, unless
     `keep_ttl` is set.
     """
     if keep_ttl:
@@ -245,7 +248,7 @@ def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | Non
     else:
         ctx.set(key, compact(text), expires_at_ms)
     ctx.modified("set", key)
-    if expires_at_ms is not None:
+    if expires_at_ms != NO_EXPIRY:
         ctx.notify("expire", key)
 
 
@@ -263,7 +266,7 @@ def setnx(ctx: Context, args: Args) -> Reply:
     """Run SETNX, the deprecated form of SET NX: store a string if the key is missing. Reply with 1 if stored, else 0."""
     if ctx.contains(args[1]):
         return 0
-    store_string(ctx, args[1], args[2], None)
+    store_string(ctx, args[1], args[2], NO_EXPIRY)
     return 1
 
 
@@ -272,9 +275,10 @@ def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
 
     `unit` is EX (seconds) or PX (milliseconds), and `command` is the command's name for errors.
     """
-    expires_at_ms = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
+    expires_at_ms: Int64 = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
     store_string(ctx, args[1], args[3], expires_at_ms)
-    ctx.propagate(b"SET", args[1], args[3], b"PXAT", expires_at_ms)
+    if ctx.is_propagating:
+        ctx.propagate(b"SET", args[1], args[3], b"PXAT", expires_at_ms)
     return OK
 
 
@@ -328,7 +332,7 @@ def mset(ctx: Context, args: Args) -> Reply:
 def _set_pairs(ctx: Context, args: Args) -> None:
     """Store the key-value pairs of an MSET or MSETNX request."""
     for index in range(1, len(args), 2):
-        store_string(ctx, args[index], args[index + 1], None)
+        store_string(ctx, args[index], args[index + 1], NO_EXPIRY)
 
 
 @group.command(
@@ -379,17 +383,17 @@ def msetex(ctx: Context, args: Args) -> Reply:
     for key in keys if condition else ():
         if ctx.contains(key) != (condition == b"XX"):
             return 0
-    expiry_args = [b"PXAT", b"%d" % expires_at_ms] if expires_at_ms is not None else [b"KEEPTTL"] if keep_ttl else []
+    expiry_args = [b"PXAT", b"%d" % expires_at_ms] if expires_at_ms != NO_EXPIRY else [b"KEEPTTL"] if keep_ttl else []
     for key, text in zip(keys, texts, strict=True):
         store_string(ctx, key, text, expires_at_ms, keep_ttl=keep_ttl)
         ctx.propagate(b"SET", key, text, *expiry_args)
     return 1
 
 
-def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | None]:
+def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int]:
     """Parse the options of MSETEX from `args[first]` on.
 
-    Return the condition (NX, XX or empty), whether KEEPTTL is given, and the expiry time in Unix milliseconds or None.
+    Return the condition (NX, XX or empty), whether KEEPTTL is given, and the expiry time in Unix ms or `NO_EXPIRY`.
 
     Raises: CommandError if an option is invalid or conflicts with another.
     """
@@ -410,8 +414,8 @@ def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, 
         else:
             raise CommandError(SYNTAX)
     if unit == b"KEEPTTL":
-        return condition, True, None
-    return condition, False, parse_expiry_ms(unit, amount, ctx.now_ms, "msetex") if unit else None
+        return condition, True, NO_EXPIRY
+    return condition, False, parse_expiry_ms(unit, amount, ctx.now_ms, "msetex") if unit else NO_EXPIRY
 
 
 # Reading and writing in one command -----------------------------------------------------------------------------------
@@ -430,7 +434,7 @@ def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, 
 def getset(ctx: Context, args: Args) -> Reply:
     """Run GETSET, the deprecated form of SET with GET: store a string, and reply with the previous one or nil."""
     before = _read_string(ctx, args[1])
-    store_string(ctx, args[1], args[2], None)
+    store_string(ctx, args[1], args[2], NO_EXPIRY)
     ctx.propagate(b"SET", args[1], args[2])
     return before
 
@@ -481,7 +485,7 @@ def getex(ctx: Context, args: Args) -> Reply:
             ctx.modified("expire", key)
             ctx.propagate(b"PEXPIREAT", key, expires_at_ms)
     elif options.persist and ctx.get_expiry_ms(key) is not None:
-        ctx.set_expiry(key, None)
+        ctx.remove_expiry(key)
         ctx.modified("persist", key)
         ctx.propagate(b"PERSIST", key)
     return value

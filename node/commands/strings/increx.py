@@ -239,7 +239,7 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
         ctx.propagate(b"SET", key, text, b"PXAT", b"%d" % expires_at_ms)
     elif b"PERSIST" in request.options:
         if current_expiry_ms is not None:
-            ctx.set_expiry(key, None)
+            ctx.remove_expiry(key)
             ctx.notify("persist", key)
         ctx.propagate(b"SET", key, text)
     else:

@@ -95,7 +95,7 @@ cdef class HandlerAdapter:
         finally:
             if client_resp is not None:
                 context.client.resp = client_resp
-            context.is_dispatched = context.is_retry = False
+            context.is_dispatched, context.is_retry, context.is_propagating = False, False, True
             if context.is_on_fast_path:
                 context.is_on_fast_path = False
             else:
@@ -104,7 +104,7 @@ cdef class HandlerAdapter:
 
     cdef bint must_decline(self, const Request *r, list args) except -1:
         """Return whether only the executor can check the keys of `r`, or whether this replica's own replicas support it."""
-        if r.command.traits & HAS_UNKNOWN_KEYS and (self.engine.call.slots.count > 1 or self.engine.acl != NULL):
+        if r.command.traits & HAS_UNKNOWN_KEYS and self.engine.call.slots.count > 1:
             if len((<object>r.command.python).find_key_positions(args)) != 1 or r.table == NULL:
                 return True
         return self.engine.link == NULL and self.may_replica_lack(r.command, args, self.engine.atomic_depth)
@@ -124,7 +124,7 @@ cdef class HandlerAdapter:
         if <PyObject *>context.client != call.client or <PyObject *>context.database != database:
             context.client, context.database = <object>call.client, <DatabaseFields>database
         context.slot = 0 if r.table == NULL else r.table - call.slots.tables
-        context.may_block, context.is_retry = call.may_block, call.is_retry
+        context.may_block, context.is_retry, context.is_propagating = call.may_block, call.is_retry, call.propagates
         context.is_dispatched = context.is_on_fast_path = True
         self.traits = r.command.traits
         if self.engine.records_access and r.table != NULL and self.traits & COUNTS_AS_ACCESS:

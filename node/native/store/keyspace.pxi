@@ -100,6 +100,9 @@ cdef extern from "store/heap.h":
     void heap_release_idle()
     void heap_restore_reserve()
 
+cdef extern from "algorithms/glob.h":
+    bint glob_match(const char *pattern, size_t pattern_size, const char *text, size_t text_size)
+
 cdef extern from "store/python_allocator.h":
     void python_allocator_install(bint only_wrap)
     void python_allocator_pause(bint paused)
@@ -171,29 +174,32 @@ cdef class KeyTables:
     def __len__(self):
         return self.slots.key_count
 
-    cdef list read_page(self, TableIterator *it, Py_ssize_t count, hidden):
+    cdef list read_page(self, TableIterator *it, Py_ssize_t count, hidden, bytes pattern):
         """Return the next `count` keys, or a few more, so as not to stop between keys that a cursor cannot distinguish.
 
         Afterwards `it.slot` and `it.hash` are the position at which to resume; `it.slot` equals `it.end` at the end.
-        Slots in `hidden` are skipped.
+        Slots in `hidden` are skipped. Unless `pattern` is None, only the keys that match it are listed.
         """
         cdef list found = []
         cdef uint64_t last = 0
         cdef uint32_t slot = 0
+        cdef const Entry *e
         cdef bint has_hidden = bool(hidden)
         cdef uint64_t *bucket = iterator_next(it)
         while bucket != NULL:
             if has_hidden and it.slot in hidden:
                 it.slot, it.hash, it.leaf = it.slot + 1, 0, NULL
             else:
-                if len(found) >= count and (it.hash >> CURSOR_SHIFT != last or it.slot != slot):
+                if count <= 0 and (it.hash >> CURSOR_SHIFT != last or it.slot != slot):
                     break
                 last, slot = it.hash >> CURSOR_SHIFT, it.slot
-                found.append(entry_to_key(bucket_entry(bucket[0])))
+                e, count = bucket_entry(bucket[0]), count - 1
+                if pattern is None or glob_match(pattern, len(pattern), entry_key(e), entry_key_size(e)):
+                    found.append(entry_to_key(e))
             bucket = iterator_next(it)
         return found
 
-    def scan(self, uint64_t cursor, Py_ssize_t count, only_slot=None, hidden=()):
+    def scan(self, uint64_t cursor, Py_ssize_t count, only_slot=None, hidden=(), bytes pattern=None):
         """Return the next cursor (0 at the end) and about `count` keys, starting at `cursor`.
 
         A key that exists from the first call to the last is returned at least once, whatever else changes. Keys are
@@ -207,7 +213,7 @@ cdef class KeyTables:
         if slot >= end:
             return 0, []
         cdef TableIterator it = iterator_at(&self.slots, slot, end, cursor >> CURSOR_SLOT_BITS << CURSOR_SHIFT)
-        found = self.read_page(&it, count, hidden)
+        found = self.read_page(&it, count, hidden, pattern)
         if it.slot >= end:
             return 0, found
         return it.hash >> CURSOR_SHIFT << CURSOR_SLOT_BITS | it.slot, found

@@ -207,7 +207,7 @@ cdef class KeyIterator:
         if self.position == len(self.page):
             it = iterator_at(&self.keyspace.slots, self.slot, self.end, self.hash)
             it.mask = it.match = self.mask
-            self.page = self.keyspace.read_page(&it, 64, self.hidden)
+            self.page = self.keyspace.read_page(&it, 64, self.hidden, None)
             self.slot, self.hash, self.position = it.slot, it.hash, 0
             if not self.page:
                 raise StopIteration

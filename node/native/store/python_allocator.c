@@ -220,8 +220,8 @@ static void install_in_domain(PyMemAllocatorDomain domain, PyMemAllocatorEx *ori
 
 void python_allocator_install(int only_wrap) {
     if (original_mem.malloc) return;
-    /* LeakSanitizer can find a leaked Python object only if it comes from malloc. */
-    pinned_limit = only_wrap || IS_SANITIZED ? 0 : BLOCK_MAX + 1;
+    /* LeakSanitizer can find a leaked Python object only if it comes from malloc, which that variable then asks for. */
+    pinned_limit = only_wrap || (IS_SANITIZED && getenv("PYTHONMALLOC")) ? 0 : BLOCK_MAX + 1;
     install_in_domain(PYMEM_DOMAIN_MEM, &original_mem);
     install_in_domain(PYMEM_DOMAIN_OBJ, &original_object);
 }

@@ -2,6 +2,7 @@
 
 import logging
 import os
+from functools import lru_cache
 
 cimport cython
 from cpython.buffer cimport PyBUF_READ

@@ -10,7 +10,7 @@ cdef class DatabaseFields:
 
 cdef class ContextFields:
     cdef public int64_t dirty, hits, misses, now_ms, slot
-    cdef public bint is_dispatched, is_on_fast_path, is_retry, may_block
+    cdef public bint is_dispatched, is_on_fast_path, is_propagating, is_retry, may_block
     cdef public object blocking, client
     cdef public DatabaseFields database
     cdef public list effects, events

@@ -10,7 +10,7 @@ cdef class KeyTables:
     cdef SlotTables slots
     cdef uint64_t free_cursor  # where incremental freeing resumes, in the format of a SCAN cursor
 
-    cdef list read_page(self, TableIterator *it, Py_ssize_t count, hidden)
+    cdef list read_page(self, TableIterator *it, Py_ssize_t count, hidden, bytes pattern)
     cdef list free_some(self, int64_t count)
 
 

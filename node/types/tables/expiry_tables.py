@@ -1,7 +1,6 @@
 """The field expiry times of a large hash on the native engine, in the table that also stores large sorted sets.
 
 A field is a member whose score is its expiry time. Its payload is the same time as an integer, which is exact.
-`node/native/commands/hash_value.c` reads and changes the table directly, unless a snapshot refers to it.
 """
 
 from __future__ import annotations

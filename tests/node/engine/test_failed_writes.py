@@ -8,16 +8,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from hashslot.node.commands.generic import transfer
 from hashslot.node.commands.lists import moves
 from hashslot.node.protocol.parser import RequestParser
-from hashslot.node.state.context import Context
 from tests.support.engines.connections import ClientConnection, ServedNode, attach_replica
 from tests.support.fakes import aof_nodes
 from tests.support.harness import Harness
 from tests.support.simulated.world import World, follow, pair
 
 MOVE = "LMOVEM source target LEFT LEFT"
-"""A write without a native handler."""
+"""A write whose handler is interpreted, so that a test can replace what it calls."""
 CALLS = {
     "request": [MOVE],
     "transaction": ["MULTI", "INCR n", MOVE, "EXEC"],
@@ -76,7 +76,7 @@ def test_failure_of_a_woken_client_reaches_only_that_client(
 def test_failure_beyond_the_keys_of_the_request_is_logged(
     stream: ClientConnection, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(Context, "notify_overwritten", Mock(side_effect=ValueError))
+    monkeypatch.setattr(transfer, "store_value", Mock(side_effect=ValueError))
     stream.served.connect().execute("SET source v", "COPY source target DB 1")
     assert "After the failure of 'copy', the AOF and the replicas may differ" in caplog.text
 
@@ -88,7 +88,7 @@ def test_failure_beyond_the_keys_of_the_request_rewrites_the_aof(
     server = aof_nodes.start(tmp_path)
     server.run("SET", "source", "v")
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr(Context, "notify_overwritten", Mock(side_effect=ZeroDivisionError))
+        patch.setattr(transfer, "store_value", Mock(side_effect=ZeroDivisionError))
         server.run("COPY", "source", "target", "DB", 1)
     aof_nodes.tick(server)
     server.world.until(lambda: server.node.aof.current_rewrite is None)
@@ -107,7 +107,7 @@ def test_failure_on_a_replica_is_counted_and_logged(
     follow(replica, 7000)
     world.settle()
     primary.run("COPY", "key:1", "target", "DB", 1)
-    monkeypatch.setattr(Context, "notify_overwritten", Mock(side_effect=ValueError))
+    monkeypatch.setattr(transfer, "store_value", Mock(side_effect=ValueError))
     world.settle()
     assert replica.node.stats.unexpected_error_replies == 1
     assert "This replica may now differ from its primary" in caplog.text

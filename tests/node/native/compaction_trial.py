@@ -5,7 +5,6 @@ It needs a process of its own, because compaction depends on all that Python has
 
 from __future__ import annotations
 
-import ctypes
 import sys
 from collections.abc import Callable
 
@@ -16,12 +15,11 @@ from tests.support.harness import Harness
 
 _FILL_BYTES = 12 << 20
 _STEP_BUCKETS = 1000
-_IS_SANITIZED = hasattr(ctypes.CDLL(None), "__asan_init")
-"""Python's objects then come from malloc, and only tables are compacted."""
 _TEXT = b"x" * 300
 
 TRIALS: dict[str, Callable[[bytes], list[Request]]] = {
     **{name: shape.create for name, shape in SHAPES.items() if name != "time series"},
+    "long string": lambda key: [[b"SET", key, _TEXT * 20]],
     "hash of long values": lambda key: [[b"HSET", key, b"a", _TEXT, b"b", _TEXT]],
     "hash of long values with a TTL": lambda key: [[b"HSETEX", key, b"EX", b"99", b"FIELDS", b"1", b"a", _TEXT]],
     "set of long members": lambda key: [[b"SADD", key, _TEXT + b"a", _TEXT + b"b"]],
@@ -58,7 +56,7 @@ def run_trial(redis: Harness, name: str) -> None:
     steps = compact()
     left = core.count_heap_gaps() - initial
     print(f"{name}: {len(keys)} keys, gaps of {opened} bytes, {left} after {steps} steps", flush=True)
-    assert _IS_SANITIZED or left < _FILL_BYTES / 4
+    assert left < _FILL_BYTES / 4
     assert steps < 300
     assert digests == [hash(dump(data.peek(key)[0])) for key in kept]
     for key in kept[:20]:

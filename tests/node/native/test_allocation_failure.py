@@ -1,91 +1,98 @@
-"""Whichever allocation fails, a native handler either completes the request or changes nothing.
-
-Python methods that handlers call are not covered. A list starts new blocks with one, so here it only grows within a
-block.
-"""
+"""Whichever allocation of a write fails, the node survives, and its replicas and AOF get the data that it is left with."""
 
 from __future__ import annotations
 
-from collections import Counter
+from itertools import count
 
 import pytest
 
-from tests.node.native.handler_comparison import core, seeded_random
-from tests.node.native.ordered_comparison import OrderedValueComparison
+from hashslot.node.protocol.parser import RequestParser
+from tests.support.engines.connections import ServedNode, attach_replica
+from tests.support.harness import Harness
 
 failing = pytest.importorskip("_testcapi", reason="this Python cannot simulate allocation failures")
 
-_ENOUGH = 8
+_LIMITS = "CONFIG SET list-max-listpack-size 4 hash-max-listpack-entries 4 set-max-listpack-entries 4"
+_SETTINGS = {"enable-debug-command": "yes"}
+_MANY = " ".join(f"e{number}" for number in range(12))
+_SCORED = " ".join(f"{number}.5 e{number}" for number in range(12))
+_ENOUGH = 4
 """After this many consecutive successes, the request makes no further allocation that could fail."""
-_OBJECTS_MAX = 500
-"""Far more allocations than one request makes."""
-_SETUPS = {
-    "list": [["RPUSH", "k", *("element " * 40).split()]] * 90,
-    "stream": [["XADD", "k", f"{at + 1}-1", "a", "b"] for at in range(199)],
-    "string": [["SET", "k", "text"], ["APPEND", "k", "more"]],
-    "json": [["JSON.SET", "k", "$", '{"a":[1,{"b":0.5}]}']],
-    "bloom": [["BF.RESERVE", "k", 0.01, 5000], ["BF.MADD", "k", *range(300)]],
-    "cuckoo": [["CF.RESERVE", "k", 5000], ["CF.INSERT", "k", "ITEMS", *range(300)]],
-    "count-min": [["CMS.INITBYDIM", "k", 10, 3]],
-    "time series": [["TS.CREATE", "k"], *(["TS.ADD", "k", at, at / 7] for at in range(300))],
-    "top-k": [["TOPK.RESERVE", "k", 3], ["TOPK.ADD", "k", *"abcabd"]],
-    "t-digest": [["TDIGEST.CREATE", "k", "COMPRESSION", 5], ["TDIGEST.ADD", "k", *range(300)]],
-}
-"""The types whose large values are Python objects. Other types allocate none."""
-_REQUESTS = {
-    "list": "RPUSH k a|RPUSH k a b c|LPOP k|RPOP k|LINDEX k 3000|LRANGE k 100 110",
-    "stream": "XADD k * a b|XADD k * a b c d|XLEN k",
-    "string": "APPEND k more|SETEX k 9 text|APPEND k more|GET k",
-    "json": "JSON.GET k $.a[1].b|JSON.NUMINCRBY k $.a[1].b 0.25|JSON.MSET k $.a[0] 7 k $.a[1].c 8",
-    "bloom": "BF.MADD k NEW NEW|BF.ADD NEW a",
-    "cuckoo": "CF.INSERT k ITEMS NEW NEW|CF.DEL k 7|CF.ADD NEW a",
-    "count-min": "CMS.INCRBY k a 300 b 1|CMS.MERGE k 1 k|CMS.INITBYDIM NEW 300 2",
-    "time series": "TS.MADD k LATER 0.1 k LATER 7.7|TS.INCRBY k 0.3 TIMESTAMP LATER|TS.RANGE k - + AGGREGATION avg 9",
-    "top-k": "TOPK.INCRBY k NEW 300 NEW 400 a 500|TOPK.QUERY k NEW",
-    "t-digest": "TDIGEST.ADD k 1 -2 3|TDIGEST.CDF k 5|TDIGEST.MERGE k 1 k OVERRIDE|TDIGEST.RESET k",
-}
+_CASES = """
+RPUSH k e1 e2 e3 e4 -> LPUSH k MANY
+RPUSH k MANY -> RPUSH k MANY
+RPUSH k MANY -> LPOP k 7
+RPUSH k MANY -> LTRIM k 5 6
+RPUSH k MANY MANY -> LREM k 0 e3
+RPUSH k MANY -> LSET k 7 new
+RPUSH k MANY; RPUSH other e1 e2 e3 e4 -> LMOVE k other LEFT RIGHT
+RPUSH k MANY -> RPOPLPUSH k k
+HSET k a b -> HSET k MANY
+HSET k a b c d; HEXPIRE k 99 FIELDS 2 a c -> HSET k a 1 MANY
+HSET k MANY; HEXPIRE k 99 FIELDS 3 e0 e2 e4 -> HDEL k e0 e2
+HSET k e0 1 e2 1 -> HEXPIRE k 99 FIELDS 2 e0 e2
+HSET k e0 1 e2 1; HEXPIRE k 99 FIELDS 2 e0 e2 -> HPERSIST k FIELDS 1 e2
+HSET k MANY; HEXPIRE k 99 FIELDS 1 e0 -> HGETEX k EX 50 FIELDS 2 e0 e2
+SADD k 1 2 -> SADD k MANY
+SADD k a\0b -> SADD k new newer
+SADD k MANY; SADD other a b c d -> SMOVE k other e1
+SADD k MANY; SADD other a -> SUNIONSTORE k k other
+ZADD k 1 a; CONFIG SET zset-max-listpack-entries 4 -> ZADD k SCORED
+ZADD k SCORED -> ZINCRBY k 3 e1
+ZADD k SCORED -> ZPOPMIN k 3
+RPUSH k MANY; SET other text -> SORT k ALPHA GET # GET other STORE other
+SADD k MANY a\0b; ZADD other 1 a -> ZUNIONSTORE other 2 k other
+XADD k 1 a b; XADD k 2 a b -> XADD k MAXLEN 2 3 c d
+XGROUP CREATE k g 0 MKSTREAM -> XGROUP CREATE k new $
+XADD k 1 a b; XGROUP CREATE k g 0 -> XREADGROUP GROUP g new STREAMS k >
+XADD k 1 a b; XGROUP CREATE k g 0; XREADGROUP GROUP g old STREAMS k > -> XACK k g 1
+XADD k 1 a b; XGROUP CREATE k g 0; XREADGROUP GROUP g old STREAMS k > -> XGROUP DELCONSUMER k g old
+SET k text -> SETBIT k 999 1
+SET k text -> SET k 12345678 EX 100
+SET k 1 -> MSET k 2000 other 3000
+SET k text EX 100 -> RENAME k other
+ARSET k 300 MANY -> ARSET k 320 MANY
+PFADD k a -> PFADD k MANY
+BF.RESERVE k 0.01 5 -> BF.MADD k MANY
+CF.RESERVE k 50 -> CF.INSERT k ITEMS MANY
+CMS.INITBYDIM k 10 3 -> CMS.INCRBY k a 300 b 1
+TDIGEST.CREATE k -> TDIGEST.ADD k 1 -2 3
+"""
 
 
-def _serve_with_failed_allocation(engines: OrderedValueComparison, request: list[bytes], number: int) -> bool | None:
-    """Run a request natively with allocation `number` failing, and return whether it was served.
-
-    Return None if the failed allocation was the test's own.
-    """
-    failing.set_nomemory(number, number + 1)
-    try:
-        return core.run_handler(engines.keyspace, request, now_ms=engines.plain.node.now_ms) is not None
-    except MemoryError:
-        return None
-    finally:
-        failing.remove_mem_hooks()
+def expand(line: str) -> str:
+    return line.replace("MANY", _MANY).replace("SCORED", _SCORED)
 
 
-@pytest.mark.parametrize("kind", _SETUPS)
+@pytest.mark.parametrize("case", _CASES.strip().splitlines(), ids=repr)
 @pytest.mark.usefixtures("no_thread_switches")
-def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
-    engines, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
-    # The first request in a process loads the command table. No allocation may fail during that.
-    assert engines.run(b"EXISTS", key)
-    for setup in _SETUPS[kind]:
-        engines.plain.run(*setup)
-    timestamps = iter(range(1000, 1 << 20))
-    for line in _REQUESTS[kind].split("|"):
-        row = 0
-        for number in range(_OBJECTS_MAX):
-            request = [b"%d-%d" % (number, at) if arg == b"NEW" else arg for at, arg in enumerate(line.encode().split())]
-            request = [b"%d" % next(timestamps) if arg == b"LATER" else arg for arg in request]
-            engines.copy_to_native()
-            if kind == "json":  # An open document needs orjson, which does not survive a failed allocation.
-                engines.keyspace.pack_all()
-            served = _serve_with_failed_allocation(engines, request, number)
-            row = row + 1 if served else 0
-            if served is None:
-                continue
-            seen[served] += 1
-            if served:
-                engines.plain.wire(*request)
-            engines.compare(key, f"{line}, without object {number}: {'served' if served else 'declined'}")
-            if row == _ENOUGH:
-                break
-        assert row == _ENOUGH, f"{line} is never served"
-    assert seen[False], "no allocation failure made the handler decline"
+def test_copies_stay_equal_whichever_allocation_fails(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    setup, _, request = expand(case).partition("->")
+    served = ServedNode(native=False, front=True, settings=_SETTINGS)
+    served.node.replication.open_backlog()
+    stream, client, copy = attach_replica(served), served.connect(), Harness(settings=_SETTINGS)
+    command = served.node.commands.resolve(request.encode().split())
+    handler = command.handler
+
+    def handle_with_failure(ctx, args):
+        failing.set_nomemory(number, number + 1)
+        try:
+            return handler(ctx, args)
+        finally:
+            failing.remove_mem_hooks()
+
+    client.execute(_LIMITS)
+    failures = successes = 0
+    for number in count():
+        client.execute("FLUSHALL", *setup.split(";"))
+        with monkeypatch.context() as patch:
+            patch.setattr(command, "handler", handle_with_failure)
+            reply = client.execute(request)
+        for args in RequestParser().feed(stream.take()):
+            copy.run(*args)
+        assert copy.run("DEBUG", "DIGEST") == served.harness.run("DEBUG", "DIGEST"), f"allocation {number}: {reply}"
+        assert reply.startswith(b"-OOM") or not reply.startswith(b"-"), f"allocation {number}"
+        failures, successes = (failures + 1, 0) if reply.startswith(b"-") else (failures, successes + 1)
+        if successes == _ENOUGH:
+            break
+    assert failures

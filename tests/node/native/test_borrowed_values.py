@@ -7,8 +7,8 @@ import socket
 import pytest
 
 from hashslot.node.protocol.resp import encode_request
-from tests.node.native.handler_comparison import seeded_random
 from tests.support.engines.connections import ServedNode, SocketClient
+from tests.support.seeds import seeded_random
 
 _SIZE = 5000
 _OLD, _NEW = "a" * _SIZE, "b" * _SIZE

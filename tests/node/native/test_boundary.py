@@ -34,11 +34,6 @@ def test_slot_that_is_renamed_in_both_places_needs_a_rebuild():
         define_pair("left _second", "left", "_second")
 
 
-def test_new_slot_of_a_class_that_c_creates_fails():
-    with pytest.raises(ImportError, match="must also set the slot other"):
-        define_pair("left _right", "left", "_right", "other", is_created_in_c=True)
-
-
 def test_changed_constant_fails_also_if_it_was_imported_before_the_engine(monkeypatch):
     with pytest.raises(ImportError, match="PAIR_MAX is now '9'"):
         boundary.shared_constant("PAIR_MAX", 9)
@@ -56,5 +51,5 @@ def test_shared_field_that_only_one_side_declares_fails(compiled):
 
 def test_headers_have_the_names_that_c_uses():
     headers = generate_headers()
-    assert "enum { HASH_STORE, HASH_TABLE, HASH_EXPIRIES, HASH_SAMPLING_INDEX, HASH_ATTRS };" in headers["layouts.h"]
-    assert f"#define NACKED_BASE_MS ({-(1 << 62)}ll)" in headers["constants.h"]
+    assert "enum { VERBATIM_FORMAT, VERBATIM_TEXT, VERBATIM_ATTRS };" in headers["layouts.h"]
+    assert "#define NATIVE_PATTERN_MAX (256)" in headers["constants.h"]

@@ -16,13 +16,10 @@ from tests.support.tools import ROOT
 NODE_MODULES = [path for path in list_compiled_modules() if ROOT / "node" in path.parents]
 
 
-@pytest.mark.parametrize("source", NODE_MODULES, ids=lambda path: path.stem)
-def test_declared_class_has_native_methods_only_on_the_native_engine(source) -> None:
+@pytest.mark.parametrize("source", NODE_MODULES, ids=lambda path: f"{path.parent.name}.{path.stem}")
+def test_module_is_compiled_only_on_the_native_engine(source) -> None:
     module = import_module(".".join(["hashslot", *source.relative_to(ROOT).with_suffix("").parts]))
-    class_name = source.with_suffix(".pxd").read_text().partition("cdef class ")[2].replace("(", ":").partition(":")[0]
-    class_name = class_name or source.stem.title()  # A class needs no declaration to be compiled.
-    is_native = any(map(inspect.ismethoddescriptor, vars(getattr(module, class_name)).values()))
-    assert is_native == NATIVE
+    assert module.__file__.endswith(".py") != NATIVE
 
 
 def test_definitions_of_cluster_are_compiled_whenever_they_were_imported() -> None:

@@ -1,61 +1,35 @@
-"""Every command that is cheap by nature has a native handler, apart from the exceptions that are listed here.
-
-A command is cheap if Redis marks it FAST, or if it works on a core data type and its cost is O(log N) or proportional to
-its reply. No flag says the latter, so every command of a core type needs either a handler or a reason.
-"""
+"""The usual requests stay on the fast path: their handlers do not use `ctx.node`."""
 
 from __future__ import annotations
 
 import pytest
 
-from hashslot.node.assembly.node import COMMANDS
-from hashslot.node.protocol.registry import Flag
-from tests.node.native.handler_comparison import core
-from tests.support.engines.connections import ServedNode
+from hashslot.node.engine.direct_calls import DirectCall, choose_direct_call
+from tests.bench.command_rows import CORE_ROWS, MODULE_ROWS
+from tests.support.engines.connections import ServedNode, attach_replica
 
-_CORE_GROUPS = {
-    "generic",
-    "string",
-    "bitmap",
-    "hash",
-    "list",
-    "set",
-    "sorted-set",
-    "stream",
-    "geo",
-    "hyperloglog",
-    "transactions",
-}
-_EXCEPTIONS = {
-    "its work is done in bulk, and costs far more than the call": "keys",
-    "it waits for other servers or for the disk": "migrate waitaof",
-    "it works on two databases, and a handler sees one": "move swapdb",
-    "it serves administration, monitoring or debugging, so it is rare": """
-        pfdebug pfselftest lastsave lolwut role xcfgset bf.debug bf.scandump cf.debug cf.scandump
-    """,
-    "only a primary sends it, and idempotent producers are kept in Python": "xidmprecord",
-    "it changes the state of a connection, which Python owns": "auth quit reset",
-    "its hash function comes from a Python package": "digest",
-    "no native handler yet: no real server is available to compare with": "lmovem blmovem sunioncard sdiffcard",
-    "no native handler yet: it belongs to a module type, not to a core type": """
-        vsetattr vcard vdim vemb vgetattr vinfo vlinks
-    """,
-}
-"""The commands that the rule covers but that have no native handler, by reason."""
+NEED_THE_NODE = set()
+"""The data commands whose usual request leaves the fast path."""
 
 
-def test_every_cheap_command_has_a_native_handler_or_a_reason() -> None:
-    covered = {
-        command.name
-        for command in COMMANDS.iter_with_subcommands()
-        if (command.flags & Flag.FAST or command.group in _CORE_GROUPS)
-        and not command.subcommands
-        and not command.name.endswith("|help")
-    }
-    missing = covered - set(core.list_native_commands())
-    listed = {name for names in _EXCEPTIONS.values() for name in names.split()}
-    assert not missing - listed, "give these commands a native handler, or list them with a reason"
-    assert not listed - missing, "these commands are no longer exceptions"
+def list_slow_commands(served: ServedNode) -> set[str]:
+    commands = served.node.commands.iter_with_subcommands()
+    return {one.name for one in commands if one.native_calls != one.calls and choose_direct_call(one) is DirectCall.DATA}
+
+
+def test_data_commands_stay_on_the_fast_path_of_a_primary() -> None:
+    served = ServedNode(native=False, front=True)
+    served.node.replication.open_backlog()
+    replica, slow = attach_replica(served), set()
+    for row in (CORE_ROWS | MODULE_ROWS).values():
+        if not row.fails and "<sha>" not in row.text and "<dump>" not in row.text:
+            client = served.connect()
+            client.execute("FLUSHALL", *row.list_setup(1), "BF.ADD filter shows-that-the-replica-has-modules")
+            served.node.commands.reset_stats()
+            client.execute(*row.list_requests(0))
+            slow |= list_slow_commands(served)
+            replica.take()
+    assert slow == NEED_THE_NODE
 
 
 _SESSIONS = {
@@ -87,3 +61,36 @@ def test_requests_that_involve_the_node_stay_on_the_fast_path(session: str) -> N
     commands = [command for command in served.node.commands.iter_with_subcommands() if command.calls]
     assert sum(command.calls for command in commands) == len(replies[True])
     assert [command.name for command in commands if command.native_calls != command.calls] == []
+
+
+def test_large_destination_is_freed_incrementally() -> None:
+    client = ServedNode(native=True).connect()
+    client.execute("CONFIG RESETSTAT", "ZADD z " + " ".join(map(str, range(2400))), "ZUNIONSTORE out 1 z")
+    assert client.execute("ZUNIONSTORE out 2 z out", "ZSCORE out 3", "ZDIFFSTORE out 2 z z") == b":1200\r\n$1\r\n4\r\n:0\r\n"
+    assert b"lazyfreed_objects:2\r" in client.execute("INFO memory")
+
+
+def test_access_times_and_frequencies_are_those_of_the_python_engine() -> None:
+    replies = []
+    for native in (False, True):
+        served = ServedNode(native=native)
+        client, seen = served.connect(), []
+        for requests in (
+            ["SET k 1", "OBJECT IDLETIME k", "GET k"],
+            ["DUMP k", "OBJECT ENCODING k", "OBJECT IDLETIME k", "OBJECT FREQ k", "OBJECT IDLETIME missing"],
+            ["CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0", "SET n 1", "OBJECT IDLETIME n"],
+            ["CONFIG SET lfu-decay-time 0", "OBJECT FREQ n"],
+            ["CONFIG SET lfu-decay-time 1", "OBJECT FREQ n"],
+            ["CONFIG SET maxmemory-policy noeviction", "OBJECT FREQ n"],
+        ):
+            seen.append(client.execute(*requests))
+            served.now_ms += 60_000
+        replies.append(seen)
+    assert replies[0] == replies[1]
+
+
+def test_old_go_redis_gets_only_the_stream_fields_that_it_knows() -> None:
+    client = ServedNode(native=True).connect()
+    assert b"idmp-duration" in client.execute("XADD x * a b", "XINFO STREAM x")
+    client.execute("CLIENT SETINFO LIB-NAME go-redis(,go1.22)", "CLIENT SETINFO LIB-VER 9.7.0")
+    assert b"idmp-duration" not in client.execute("XINFO STREAM x")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import random
 import subprocess
 import sys
@@ -13,8 +14,9 @@ import pytest
 
 from hashslot.node.protocol.resp import encode_request
 from tests.node.native import compaction_trial
-from tests.node.native.handler_comparison import seeded_random
 from tests.support.engines.connections import ServedNode, SocketClient, core
+from tests.support.harness import Harness
+from tests.support.seeds import seeded_random
 
 SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
 
@@ -89,8 +91,20 @@ def test_empty_chunks_do_not_pile_up_over_many_defragmentation_passes() -> None:
 @pytest.mark.real
 def test_compaction_closes_the_gaps_between_values_of_every_type() -> None:
     command = [sys.executable, "-m", compaction_trial.__name__, *compaction_trial.TRIALS]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=300)
+    # Under the sanitizers, this variable would keep Python's objects out of the heap, so that none would move.
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONMALLOC"}
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=900)
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.parametrize(("setting", "compacts"), [("", True), ("yes", True), ("no", False)])
+def test_only_an_explicit_activedefrag_no_stops_compaction(setting: str, compacts: bool, monkeypatch) -> None:
+    harness, steps = Harness(), []
+    if setting:
+        harness.run("CONFIG", "SET", "activedefrag", setting)
+    monkeypatch.setattr(core, "defrag_step", lambda buckets: bool(steps.append(buckets)))
+    harness.node.memory.accounting.release_step()
+    assert bool(steps) == compacts
 
 
 def test_values_stay_intact_if_they_change_between_the_steps_of_a_compaction() -> None:

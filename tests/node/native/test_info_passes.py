@@ -11,8 +11,9 @@ from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol import histogram as histogram_module
 from hashslot.node.protocol import registry
 from hashslot.node.state import client as client_module
-from tests.node.native.handler_comparison import core
 from tests.support.harness import Harness
+
+core = pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")
 
 
 def test_each_slot_makes_a_client_busy_in_both_engines_or_in_neither() -> None:

@@ -15,6 +15,7 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.settings.config import Config
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.text.numbers import INT_MAX
@@ -22,14 +23,13 @@ from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
-from tests.node.native.handler_comparison import seeded_random
+from tests.support.engines.connections import ServedNode
 from tests.support.generators.keyspace_mutator import KeyspaceMutator
-from tests.support.harness import Harness
-from tests.support.seeds import FUZZ_SEED
+from tests.support.seeds import FUZZ_SEED, seeded_random
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
 if NATIVE:
-    from hashslot.node.native.core import Keyspace, KeyspaceSnapshot, run_handler
+    from hashslot.node.native.core import Keyspace, KeyspaceSnapshot
 
 CONFIG = Config()
 
@@ -168,7 +168,8 @@ def test_small_collection_stays_unpacked_while_it_is_referenced() -> None:
 
 
 def test_many_snapshots_can_run_at_once_and_be_aborted(rng: random.Random) -> None:
-    database = Database(0, True, CONFIG)
+    served = ServedNode(native=False, front=True, clustered=True)
+    client, database = served.connect(), served.node.databases[0]
     writer = KeyspaceMutator([database])
     walks: list[tuple[IncrementalSnapshot, dict[bytes, Any], list[bytes]]] = []
     remains = LazyFreeQueue()
@@ -177,7 +178,9 @@ def test_many_snapshots_can_run_at_once_and_be_aborted(rng: random.Random) -> No
         for _ in range(10):
             key = b"key:%d" % rng.randrange(3000)
             request = [b"SET", key, rng.randbytes(5) + b"!"] if rng.random() < 0.6 else [b"DEL", key]
-            if rng.random() < 0.5 and not database.data.snapshot_count and run_handler(database.data, request) is not None:
+            if rng.random() < 0.5 and not database.data.snapshot_count:
+                client.send(encode_request(request))
+                assert not client.take().startswith(b"-")
                 natively += 1
             elif len(request) == 3:
                 writer.set(0, key, request[2])
@@ -208,23 +211,22 @@ def test_many_snapshots_can_run_at_once_and_be_aborted(rng: random.Random) -> No
     assert KeyspaceSnapshot.begin(database.data) is None
 
 
-def test_native_handlers_update_the_lru_clock() -> None:
-    redis = Harness(settings={"maxmemory-policy": "allkeys-lru"})
-    redis.run("MSET", "a", 1, "b", 2)
-    redis.advance(5000)
-    redis.node.key_access.tick()
-    assert run_handler(redis.node.databases[0].data, [b"GET", b"a"], redis.node.now_ms)
-    assert run_handler(redis.node.databases[0].data, [b"TTL", b"b"], redis.node.now_ms)
-    assert run_handler(redis.node.databases[0].data, [b"SET", b"c", b"3"], redis.node.now_ms)
-    redis.advance(2000)
-    assert [redis.run("OBJECT", "IDLETIME", key) for key in "abc"] == [2, 7, 2]
+def test_fast_path_updates_the_lru_clock() -> None:
+    served = ServedNode(native=False, front=True, settings={"maxmemory-policy": "allkeys-lru"})
+    client = served.connect()
+    client.execute("MSET a 1 b 2")
+    for elapsed_ms, requests in ((5000, ["GET a", "TTL b", "SET c 3"]), (2000, [])):
+        served.now_ms += elapsed_ms
+        served.harness.advance(elapsed_ms)
+        served.node.key_access.tick()
+        client.execute(*requests)
+    assert [served.harness.run("OBJECT", "IDLETIME", key) for key in "abc"] == [2, 7, 2]
 
 
-def test_native_handlers_update_lfu_counters_like_python() -> None:
-    redis = Harness(settings={"maxmemory-policy": "allkeys-lfu"})
-    redis.run("SET", "k", "v")
-    for _ in range(300):
-        run_handler(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
+def test_fast_path_updates_lfu_counters_like_python() -> None:
+    served = ServedNode(native=False, front=True, settings={"maxmemory-policy": "allkeys-lfu"})
+    redis = served.harness
+    served.connect().execute("SET k v", *["GET k"] * 300)
     grown = redis.run("OBJECT", "FREQ", "k")
     assert 5 < grown < 40
     redis.advance(3 * 60_000)
@@ -234,11 +236,14 @@ def test_native_handlers_update_lfu_counters_like_python() -> None:
 @pytest.mark.parametrize("factor", [0, 10, 1_431_655_765, INT_MAX])
 def test_lfu_counter_works_with_any_log_factor(factor: int) -> None:
     """Three times one of these factors is 2^32 - 1, so adding one would give a zero divisor in 32 bits."""
-    redis = Harness(settings={"maxmemory-policy": "allkeys-lfu", "lfu-log-factor": str(factor)})
+    served = ServedNode(
+        native=False, front=True, settings={"maxmemory-policy": "allkeys-lfu", "lfu-log-factor": str(factor)}
+    )
+    redis, client = served.harness, served.connect()
     redis.run("SET", "k", "v")
     for frequency in range(256):
         redis.run("RESTORE", "k", 0, redis.run("DUMP", "k"), "REPLACE", "FREQ", frequency)
-        assert run_handler(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
+        assert client.execute("GET k") == b"$1\r\nv\r\n"
         assert redis.run("OBJECT", "FREQ", "k") in (frequency, min(frequency + 1, 255))
 
 

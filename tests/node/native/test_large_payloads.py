@@ -13,8 +13,10 @@ from hashslot.node.binary import crc64, lzf
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.protocol.resp import encode_request
 from tests.node.native.engine_pair import REQUESTS, engine_pair
-from tests.node.native.handler_comparison import core, seeded_random
 from tests.support.harness import Harness
+from tests.support.seeds import seeded_random
+
+core = pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")
 
 _INTEGERS = [b"%d" % (sign * 2**bits + step) for bits in (0, 7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)]
 _ELEMENTS = [*_INTEGERS, b"007", b"a\0b", b"\xff", *[b"e" * size for size in (0, 1, 7, 8, 17, 63, 64, 126)]]
