@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.routing import DOWN
@@ -15,6 +16,7 @@ from hashslot.node.types.series.time_series import TimeSeries
 
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
+    from hashslot.node.settings.config import Config
     from hashslot.node.state.context import Context
 
 
@@ -37,12 +39,16 @@ def check_may_propagate(ctx: Context) -> None:
         raise CommandError(DOWN.text)
 
 
-def build_save_options(node: Node) -> SaveOptions:
-    """Return the options for serializing DUMP payloads, according to the node's settings."""
-    config = node.config
-    limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)
+def build_save_options(config: Config) -> SaveOptions:
+    """Return the options for serializing DUMP payloads, according to the settings `config`."""
     version = RDB_VERSION_VALKEY if config.dump_payload_format == "valkey" else RDB_VERSION_FIELD_EXPIRY
-    return SaveOptions(limits, compress=config.rdbcompression, version=version)
+    return _create_options(config.hash_max_listpack_entries, config.hash_max_listpack_value, config.rdbcompression, version)
+
+
+@lru_cache(maxsize=1)
+def _create_options(hash_entries: int, hash_value: int, compress: bool, version: int) -> SaveOptions:
+    """Return the `SaveOptions` with these values. Creating them costs as much as serializing a short value."""
+    return SaveOptions(EncodingLimits(hash_entries, hash_value), compress=compress, version=version)
 
 
 def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -> None:

@@ -49,9 +49,13 @@ _NAMES = {
 }
 LISTED_COMMANDS = {name: kind for kind, names in _NAMES.items() for name in names.split()}
 
-STORED_ARGUMENTS = {"getset": 2, "psetex": 3, "set": 2, "setex": 3, "setnx": 2}
-"""The position of the string that each of these commands stores. If it is very long, the handler gets the `bytearray` that
-it was received in, and so stores it without a copy."""
+STORED_ARGUMENTS = {
+    **dict.fromkeys(("getset", "set", "setnx"), (2, 2)),
+    **dict.fromkeys(("psetex", "setex"), (3, 3)),
+    **dict.fromkeys(("mset", "msetnx"), (2, 1 << 30)),
+}
+"""The first and the last position, in steps of two, of the strings that each of these commands stores. If one is very long,
+the handler gets the `bytearray` that it was received in, and so stores it without a copy."""
 
 
 def choose_direct_call(command: Command) -> DirectCall:

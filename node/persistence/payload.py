@@ -8,13 +8,15 @@ only its own.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
 from hashslot.node.binary.crc64 import crc64
 from hashslot.node.binary.errors import NeedMoreData, PayloadError, RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_string
+from hashslot.node.keyspace.database import Database
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.encodings import (
     CHUNKED_SAVERS,
     LOADERS,
@@ -55,6 +57,10 @@ _FIELDS_PER_HPEXPIREAT = 256
 VERSION_BY_TAG = [min_rdb_version(tag) for tag in range(256)]
 
 
+_encode_natively: Callable[..., bytes | None] | None = prefer_native("encode_rdb_value", None)
+_decode_natively: Callable[..., object] | None = prefer_native("decode_rdb_value", None)
+
+
 def dump(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
     """Return the DUMP payload of `value`. Raises TypeError if its class has no RDB encoding."""
     saver = SAVERS.get(type(value))
@@ -62,6 +68,23 @@ def dump(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
         raise TypeError(f"no RDB encoding for {type(value).__name__}")
     tag, body = saver(value, options)
     return _append_footer(body, min_rdb_version(tag[0]), tag)
+
+
+def dump_key(database: Database, key: bytes, options: SaveOptions) -> bytes:
+    """Return the DUMP payload of the value at `key`, which must exist."""
+    if _encode_natively is not None:
+        limits = options.limits
+        encoded = _encode_natively(
+            database.data,
+            key,
+            options.compress,
+            options.version,
+            limits.hash_max_listpack_entries,
+            limits.hash_max_listpack_value,
+        )
+        if encoded is not None:
+            return wrap_encoded_value(encoded)
+    return dump(database.data.peek(key)[0], options)
 
 
 def wrap_encoded_value(encoded: bytes) -> bytes:
@@ -172,12 +195,15 @@ def _add_footer(chunks: Iterator[bytes]) -> Iterator[bytes]:
     yield footer + crc64(footer, crc).to_bytes(8, "little")
 
 
-def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False, *, verify: bool = True) -> object:
+def restore(
+    payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False, *, verify: bool = True, limits: object = None
+) -> object:
     """Decode a DUMP `payload` and return its value.
 
     Strings longer than `max_string` bytes are rejected. `relaxed` accepts RDB versions newer than the known ones
     (`rdb-version-check`). The value must fill the payload exactly; Redis instead reads on into the footer, and ignores
-    trailing bytes. Unless `verify` is set, the checksum is ignored.
+    trailing bytes. Unless `verify` is set, the checksum is ignored. With the node's settings as `limits`, the native
+    engine decodes the common types.
 
     Raises: PayloadError with Redis's message for a wrong version or checksum, or for bad data. If the value's type is
         known but unsupported, the message names the type.
@@ -186,6 +212,12 @@ def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False,
     if end < 1:
         raise PayloadError(WRONG_FOOTER)
     is_valkey = payload_version(payload) >= RDB_VERSION_VALKEY
+    if (
+        limits is not None
+        and _decode_natively is not None
+        and (value := _decode_natively(payload, end, is_valkey, limits)) is not None
+    ):
+        return value
     cursor = RdbCursor(payload, end, max_string)
     try:
         tag = cursor.read_byte()

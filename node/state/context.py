@@ -9,7 +9,7 @@ handler that changes data follows this order:
     ctx.propagate(b"SET", ...)      # only if the change must be propagated as a different command
 
 The native engine binds it too, and lets the handler begin on the fast path (`native/net/adapter.pxi`). A handler leaves that
-path when it uses `ctx.node`, which is always correct but costs a few microseconds. `ctx.config` and `ctx.random` do not.
+path when it uses `ctx.node`, which is always correct but costs a few microseconds. The other attributes do not.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from hashslot.node.state.client import Client, SlowPathFlags
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
     from hashslot.node.base.version import Version
+    from hashslot.node.settings.process import DebugSwitches
     from hashslot.node.types.hash import Hash
 
 T = TypeVar("T")
@@ -102,7 +103,7 @@ class Context(shared_fields.ContextFields):
         self.is_on_fast_path = False
         """Whether that engine will also propagate the handler's changes, and take over `events`, `hits` and `misses`."""
         self.is_propagating = True
-        """False if that engine knows that the changes are sent nowhere, so that a handler may skip `propagate`."""
+        """False if the changes are certainly sent nowhere, so that a handler may skip `propagate`."""
         self.events: list[tuple[str, bytes]] = []
         self.hits = self.misses = 0
         self.blocking: tuple[Args, Sequence[bytes], type | None, int, Reply] | None = None
@@ -139,6 +140,11 @@ class Context(shared_fields.ContextFields):
     def version(self) -> Version | None:
         """The server version that the node emulates, if any."""
         return self._node.commands.version
+
+    @property
+    def debug(self) -> DebugSwitches:
+        """The switches of the DEBUG command."""
+        return self._node.debug
 
     def select_slot(self, database: Database, slot: int) -> None:
         """Direct all further key access to `slot` of `database`."""

@@ -104,7 +104,7 @@ def migrate(ctx: Context, args: Args) -> Reply:
         port=_parse_port(args[2]),
         database=database,
         timeout_ms=timeout_ms if timeout_ms > 0 else _DEFAULT_TIMEOUT_MS,
-        options=build_save_options(ctx.node),
+        options=build_save_options(ctx.config),
         copy=copy,
         replace=replace,
         credentials=credentials,

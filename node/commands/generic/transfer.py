@@ -10,8 +10,7 @@ from hashslot.node.commands.arguments import parse_int32, parse_integer
 from hashslot.node.commands.common import build_save_options, get_database, get_expiry_delete_command, store_value
 from hashslot.node.engine.emulation import get_client_version
 from hashslot.node.keyspace.database import Value
-from hashslot.node.persistence.payload import BAD_DATA, build_field_expiry_requests, downgrade_payload
-from hashslot.node.persistence.payload import dump as dump_value
+from hashslot.node.persistence.payload import BAD_DATA, build_field_expiry_requests, downgrade_payload, dump_key
 from hashslot.node.persistence.payload import restore as restore_value
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
@@ -90,7 +89,7 @@ def move(ctx: Context, args: Args) -> Reply:
 )
 def copy(ctx: Context, args: Args) -> Reply:
     """Handle COPY: copy a value and its TTL to another key. Reply with 1 if it was copied, otherwise with 0."""
-    node, source = ctx.node, ctx.database
+    source = ctx.database
     target, replace = source, False
     target_index = 0
     index = 3
@@ -101,14 +100,14 @@ def copy(ctx: Context, args: Args) -> Reply:
         elif option == b"db" and index + 1 < len(args):
             index += 1
             target_index = parse_int32(args[index])
-            if not node.clustered:
-                target = get_database(node, target_index)
-            elif not 0 <= target_index < node.config.databases:
+            if not source.clustered:
+                target = get_database(ctx.node, target_index)
+            elif not 0 <= target_index < ctx.config.databases:
                 raise CommandError(errors.INVALID_DB)
         else:
             raise CommandError(errors.SYNTAX)
         index += 1
-    if node.clustered and target_index:
+    if source.clustered and target_index:
         raise CommandError("ERR Copying to another database is not allowed in cluster mode")
     if target is source and args[1] == args[2]:
         raise CommandError(SAME_OBJECT)
@@ -144,8 +143,7 @@ def copy(ctx: Context, args: Args) -> Reply:
 )
 def dump(ctx: Context, args: Args) -> Reply:
     """Handle DUMP: reply with a key's value serialized for RESTORE, or nil if the key does not exist."""
-    value = ctx.read(args[1])
-    return None if value is None else dump_value(value, build_save_options(ctx.node))
+    return None if ctx.read_class(args[1]) is None else dump_key(ctx.database, args[1], build_save_options(ctx.config))
 
 
 @group.command(
@@ -187,11 +185,7 @@ def _restore_key(ctx: Context, args: Args, *, is_emulated: bool) -> Reply:
     expiry_ms = ttl_ms if options["absttl"] or not ttl_ms else ttl_ms + ctx.now_ms
     if expiry_ms > LLONG_MAX:
         raise CommandError("ERR invalid expire time in 'restore' command")
-    try:
-        config, verify = ctx.config, not ctx.node.debug.skip_checksum_validation
-        value = restore_value(args[3], config.proto_max_bulk_len, config.rdb_version_check == "relaxed", verify=verify)
-    except PayloadError as error:
-        raise CommandError(f"ERR {error}") from None
+    value = _decode_payload(ctx, args[3])
     if is_emulated:
         _check_emulated_type(ctx, value)
     replaced = options["replace"] and ctx.delete(key)
@@ -206,10 +200,23 @@ def _restore_key(ctx: Context, args: Args, *, is_emulated: bool) -> Reply:
         ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
     ctx.modified("restore", key)
     ctx.notify_overwritten(key, overwritten, value)
-    if ctx.node.propagator.is_active:
+    if ctx.is_propagating:
         _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
-    get_encoding(value, config)  # This chooses the encoding, which must not depend on later changes of the limits.
+    get_encoding(value, ctx.config)  # This chooses the encoding, which must not depend on later changes of the limits.
     return OK
+
+
+def _decode_payload(ctx: Context, payload: bytes) -> Value:
+    """Return the value in a DUMP `payload`.
+
+    Raises: CommandError if the payload is invalid.
+    """
+    config = ctx.config
+    relaxed, verify = config.rdb_version_check == "relaxed", not ctx.debug.skip_checksum_validation
+    try:
+        return restore_value(payload, config.proto_max_bulk_len, relaxed, verify=verify, limits=config)
+    except PayloadError as error:
+        raise CommandError(f"ERR {error}") from None
 
 
 def _check_emulated_type(ctx: Context, value: Value) -> None:
@@ -227,11 +234,11 @@ def _propagate_restore(ctx: Context, args: Args, value: Value, expiry_ms: int, *
     absolute or 0. The payload may come from a newer server, so it is converted to a format that every replica can read.
     The expiry times of any hash fields follow as HPEXPIREAT.
     """
-    payload = downgrade_payload(args[3], value, build_save_options(ctx.node))
+    payload = downgrade_payload(args[3], value, build_save_options(ctx.config))
     if absolute:
         ctx.propagate(b"RESTORE", *args[1:3], payload, *args[4:])
     else:
-        ctx.propagate(b"RESTORE", args[1], b"%d" % expiry_ms, payload, *args[4:], b"ABSTTL")
+        ctx.propagate(b"RESTORE", args[1], expiry_ms, payload, *args[4:], b"ABSTTL")
     for request in build_field_expiry_requests(args[1], value):
         ctx.propagate(*request)
 

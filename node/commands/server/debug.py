@@ -179,7 +179,7 @@ def _debug_object(ctx: Context, args: Args) -> Reply:
     value = _require_value(ctx, args[2])
     access = ctx.node.key_access
     idle_s = 0 if access.is_lfu else access.get_idle_ms(ctx.database, args[2]) // 1000
-    body_size = len(dump(value, build_save_options(ctx.node))) - _PAYLOAD_OVERHEAD_BYTES
+    body_size = len(dump(value, build_save_options(ctx.config))) - _PAYLOAD_OVERHEAD_BYTES
     last_used = (ctx.now_ms // 1000 - idle_s) & (1 << 24) - 1
     return (
         f"Value at:{id(value):#x} refcount:{emulate_refcount(ctx, value)} encoding:{get_encoding(value, ctx.config)}"
@@ -192,7 +192,7 @@ def _debug_listpack(ctx: Context, args: Args) -> Reply:
     value = _require_value(ctx, args[2])
     if get_encoding(value, ctx.config) != "listpack":
         raise CommandError("ERR Not a listpack encoded object.")
-    body = dump(value, build_save_options(ctx.node))
+    body = dump(value, build_save_options(ctx.config))
     print(f"{quote_bytes(args[2]).decode()}: {len(body)} bytes {quote_bytes(body).decode()}", flush=True)
     return "Listpack structure printed on stdout"
 

@@ -188,7 +188,7 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
     keys: list[Reply] = []
     commands = list(_list_config_changes(node, _get_baseline_config(node)))
     if len(args) == 2 and _handles_data(ctx):
-        options, saved_ms = build_save_options(node), baselines.data_ms or 0
+        options, saved_ms = build_save_options(node.config), baselines.data_ms or 0
         for database, key in [] if _is_data_unchanged(ctx) else _find_changed_keys(ctx, baselines.data, saved_ms):
             value = database.get_mapping(key).get(key)
             keys.append([database.index, key, None if value is None else dump(value, options), database.expires.get(key, 0)])
@@ -239,7 +239,7 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
             if saved := data.keys.get(database.index, {}).get(key):
                 slot, value, ttl_ms = saved
                 expiry_ms = None if ttl_ms is None else saved_ms + ttl_ms
-                payload = dump(_store_copy(database, key, slot, value, expiry_ms), build_save_options(node))
+                payload = dump(_store_copy(database, key, slot, value, expiry_ms), build_save_options(node.config))
                 node.propagator.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
     node.expiry.update_next_field_expiry()
     if changed:
@@ -391,7 +391,12 @@ def _restore_functions(node: Node, baseline: BaselineData) -> bool:
 
 def _build_function_restore(node: Node) -> Args:
     """Return the command that gives a node exactly the function libraries of `node`."""
-    return [b"FUNCTION", b"RESTORE", dump_functions(node.libraries.list_sources(), build_save_options(node)), b"FLUSH"]
+    return [
+        b"FUNCTION",
+        b"RESTORE",
+        dump_functions(node.libraries.list_sources(), build_save_options(node.config)),
+        b"FLUSH",
+    ]
 
 
 def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> bool:

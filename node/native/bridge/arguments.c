@@ -1,5 +1,6 @@
 /* Reusing the objects of a request's arguments. bridge/arguments.h documents the public functions. */
 #include "bridge/arguments.h"
+#include "net/command_table.h"
 
 /* A size class is one size of block in the allocator, so a reused object that a handler keeps wastes no memory. */
 enum { SPARES_MAX = 32, CLASS_BYTES = 16, SIZE_CLASSES = 32, BYTES_OVERHEAD = offsetof(PyBytesObject, ob_sval) + 1 };
@@ -49,12 +50,21 @@ static inline PyObject *make_argument(const Slice *text, int index) {
     return Py_NewRef(arg);
 }
 
-/* Return the input chunk, narrowed to `text`, if `text` is long and fills most of it. Otherwise return a copy of `text`. */
-static PyObject *narrow_chunk(const Call *call, const Request *r, const Slice *text) {
+/* Return the position of a long string that the command stores and that fills most of the input chunk, or -1. */
+static int find_chunk_argument(const Call *call, const Request *r) {
+    const char *begin = PyByteArray_AS_STRING(call->chunk);
+    size_t size = (size_t)PyByteArray_GET_SIZE(call->chunk);
+    for (int i = r->command->stored_first; i && i <= r->command->stored_last && i < r->argc; i += 2) {
+        const Slice *text = &r->argv[i];
+        bool is_in_chunk = r->end == size && text->data >= begin && text->data < begin + size;
+        if (is_in_chunk && text->size > INLINE_STRING_MAX && text->size > size / 2) return i;
+    }
+    return -1;
+}
+
+/* Return the input chunk, narrowed to `text`. */
+static PyObject *narrow_chunk(const Call *call, const Slice *text) {
     Py_ssize_t size = PyByteArray_GET_SIZE(call->chunk), offset = text->data - PyByteArray_AS_STRING(call->chunk);
-    if (text->size <= INLINE_STRING_MAX || r->end != (size_t)size || offset < 0 || offset >= size
-        || text->size <= (size_t)size / 2)
-        return PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
     narrowed.chunk = (PyByteArrayObject *)call->chunk;
     narrowed.offset = offset;
     narrowed.size = size;
@@ -76,14 +86,14 @@ static void restore_chunk(void) {
         Py_FatalError("out of memory while trimming an adopted string");
 }
 
-PyObject *make_arguments(const Call *call, const Request *r, int stored_index) {
+PyObject *make_arguments(const Call *call, const Request *r, bool may_lend_chunk) {
     PyObject *args = spare_list;
     if (args && r->argc <= SPARES_MAX) spare_list = NULL;
     else if (!(args = PyList_New(Py_MAX(r->argc, SPARES_MAX)))) return NULL;
     PyObject **items = ((PyListObject *)args)->ob_item;
-    int chunk_index = stored_index && call->chunk ? stored_index : -1, count = 0;
+    int chunk_index = call->chunk && may_lend_chunk ? find_chunk_argument(call, r) : -1, count = 0;
     for (const Slice *text = r->argv, *end = text + r->argc; text < end; text++, count++)
-        if (!(items[count] = count == chunk_index ? narrow_chunk(call, r, text) : make_argument(text, count))) break;
+        if (!(items[count] = count == chunk_index ? narrow_chunk(call, text) : make_argument(text, count))) break;
     Py_SET_SIZE(args, count);
     if (count == r->argc) return args;
     release_arguments(args);

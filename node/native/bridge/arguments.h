@@ -8,9 +8,9 @@
 
 /* Return the arguments of `request`, or NULL with MemoryError set. The caller passes its reference to release_arguments.
  *
- * If the argument at `stored_index` fills most of `call->chunk`, it is that bytearray, narrowed to it. A handler can thus
- * store a long string without a copy. It must not change the bytearray. `stored_index` is 0 if there is no such argument. */
-PyObject *make_arguments(const Call *call, const Request *request, int stored_index);
+ * If `may_lend_chunk`, and a string that the command stores fills most of `call->chunk`, that argument is this bytearray,
+ * narrowed to it. A handler can thus store a long string without a copy. It must not change the bytearray. */
+PyObject *make_arguments(const Call *call, const Request *request, bool may_lend_chunk);
 
 /* Release the result of make_arguments. If the handler has kept the bytearray, the request's bytes are invalid afterwards. */
 void release_arguments(PyObject *args);

@@ -109,7 +109,7 @@ cdef extern from "bridge/call.h":
     ctypedef int (*Handler)(Call *call, Request *request) except? 0
     ctypedef struct Command:
         Handler handler
-        int flags, traits, reveals, replica_level, checked_args_min, stored_index
+        int flags, traits, reveals, replica_level, checked_args_min, stored_first, stored_last
         int args_min, args_max
         int key_index, spec_count
         KeySpec *specs

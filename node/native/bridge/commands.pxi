@@ -123,7 +123,7 @@ cdef int load_command(commands, declared) except -1:
     level = get_required_level(name.partition(b"|")[0])
     command.replica_level = LEVEL_OF_PAYLOAD if level is None else level
     command.checked_args_min = declared.checked_args_min
-    command.stored_index = direct_calls.STORED_ARGUMENTS.get(declared.name, 0)
+    command.stored_first, command.stored_last = direct_calls.STORED_ARGUMENTS.get(declared.name, (0, 0))
     if command.handler == NULL:
         command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
         if declared.group in ("hash", "set") and declared.syntax.split()[2:3] in (["field"], ["member"]):

@@ -6,7 +6,7 @@
 # context leaves the fast path: the engine passes its pending state to Python, which then finishes the request.
 
 cdef extern from "bridge/arguments.h":
-    PyObject *make_arguments(const Call *call, const Request *request, int stored_index)
+    PyObject *make_arguments(const Call *call, const Request *request, bint may_lend_chunk)
     void release_arguments(PyObject *args)
 
 cdef extern from "bridge/python_reply.h":
@@ -265,7 +265,7 @@ cdef int call_handler(Engine *engine, const Request *r, const char *chunk) noexc
     """Run a request with its Python handler, and return how it has ended. See `EngineHooks`."""
     cdef int status = DONE
     # A later command of a transaction or script could change the stored argument before Python has propagated it.
-    cdef PyObject *args = make_arguments(&engine.call, r, 0 if engine.atomic_depth else r.command.stored_index)
+    cdef PyObject *args = make_arguments(&engine.call, r, not engine.atomic_depth)
     if args == NULL:
         PyErr_Clear()
         return DECLINED

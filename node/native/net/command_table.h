@@ -23,7 +23,7 @@ struct Command {
     int reveals;            /* what its reply may reveal (net/output_labels.h) */
     int replica_level;      /* the `FeatureLevel` that a replica needs to apply it, or LEVEL_OF_PAYLOAD */
     int checked_args_min;   /* that of its Python Command */
-    int stored_index;       /* the position of an argument that it stores as a string, or 0 */
+    int stored_first, stored_last; /* the positions, in steps of two, of the strings that it stores; 0 if there are none */
     PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
     PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
     int64_t calls, ticks;   /* not flushed to Python yet */

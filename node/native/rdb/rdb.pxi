@@ -7,6 +7,7 @@ cdef extern from "rdb/rdb.h":
         int64_t hash_entries, hash_value
         const SlotTables *access_source
     int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options)
+    int rdb_write_value(Buffer *out, const Entry *e, const RdbOptions *options)
     ctypedef struct EarlyWrites:
         Buffer out
         int64_t key_count
@@ -29,6 +30,7 @@ cdef extern from "rdb/rdb.h":
         size_t longest
         bint has_text
     int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *source, int64_t now_ms)
+    Entry *rdb_read_value(RdbInput *source, unsigned tag, const Limits *limits, const Slice *key, int64_t expire_at)
     uint64_t rdb_read_elements(RdbInput *source, unsigned tag, PyObject *table, uint64_t count, ElementSummary *summary)
     object rdb_read_list_node(Slice listpack)
     ctypedef struct StreamNodeParts:
@@ -108,6 +110,38 @@ def load_rdb_keys(
     load_limits(&limits, keyspace.limits)
     key_count = rdb_load_keys(&keyspace.slots, &limits, &source, -1 if now_ms is None else now_ms)
     return end - (source.end - source.pos), key_count, source.is_truncated
+
+
+def decode_rdb_value(bytes data not None, Py_ssize_t end, bint is_valkey, config):
+    """Return the value whose type and RDB encoding are `data[:end]`, or None if Python must read it.
+
+    It has the encoding that the limits in `config` require.
+    """
+    cdef Limits limits
+    cdef Slice no_key = Slice(b"", 0)
+    cdef RdbInput source = open_rdb_input(data, 1, end, is_valkey)
+    load_limits(&limits, config)
+    cdef Entry *e = rdb_read_value(&source, <unsigned char>data[0], &limits, &no_key, -1)
+    if e == NULL:
+        return None
+    try:
+        return entry_to_value(e) if source.pos == source.end else None
+    finally:
+        entry_free(e)
+
+
+def encode_rdb_value(Keyspace keyspace not None, bytes key not None, bint compress, int version, int64_t entries, int64_t size):
+    """Return the type and the RDB encoding of the value at `key`, or None if Python must write it.
+
+    `entries` and `size` are the limits of a hash that is written as a listpack.
+    """
+    cdef RdbOptions options = RdbOptions(SIZE_MAX if compress else 0, version, entries, size, NULL)
+    rdb_scratch.size = 0
+    if keyspace.seek(table_for_key(&keyspace.slots, key, len(key)) - keyspace.slots.tables, key, False) < -1:
+        return None
+    if rdb_write_value(&rdb_scratch, bucket_entry(keyspace.found[0]), &options) <= 0:
+        return None
+    return PyBytes_FromStringAndSize(rdb_scratch.data, rdb_scratch.size)
 
 
 cdef bytes wrap_raw_value(const RawKey *key, unsigned version):

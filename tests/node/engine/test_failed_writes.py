@@ -39,6 +39,17 @@ def fail_after_change(monkeypatch: pytest.MonkeyPatch, error: type[Exception] = 
     monkeypatch.setattr(moves, "record_pop", Mock(side_effect=error))
 
 
+def fail_after_copy(monkeypatch: pytest.MonkeyPatch, error: type[Exception]) -> None:
+    """Make COPY raise `error` after it has stored its target."""
+    store_value = transfer.store_value
+
+    def store_and_fail(*arguments):
+        store_value(*arguments)
+        raise error
+
+    monkeypatch.setattr(transfer, "store_value", store_and_fail)
+
+
 def assert_stream_gives_the_same_data(stream: ClientConnection) -> None:
     copy = Harness()
     for args in RequestParser().feed(stream.take()):
@@ -76,7 +87,7 @@ def test_failure_of_a_woken_client_reaches_only_that_client(
 def test_failure_beyond_the_keys_of_the_request_is_logged(
     stream: ClientConnection, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(transfer, "store_value", Mock(side_effect=ValueError))
+    fail_after_copy(monkeypatch, ValueError)
     stream.served.connect().execute("SET source v", "COPY source target DB 1")
     assert "After the failure of 'copy', the AOF and the replicas may differ" in caplog.text
 
@@ -88,7 +99,7 @@ def test_failure_beyond_the_keys_of_the_request_rewrites_the_aof(
     server = aof_nodes.start(tmp_path)
     server.run("SET", "source", "v")
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr(transfer, "store_value", Mock(side_effect=ZeroDivisionError))
+        fail_after_copy(patch, ZeroDivisionError)
         server.run("COPY", "source", "target", "DB", 1)
     aof_nodes.tick(server)
     server.world.until(lambda: server.node.aof.current_rewrite is None)
@@ -107,7 +118,7 @@ def test_failure_on_a_replica_is_counted_and_logged(
     follow(replica, 7000)
     world.settle()
     primary.run("COPY", "key:1", "target", "DB", 1)
-    monkeypatch.setattr(transfer, "store_value", Mock(side_effect=ValueError))
+    fail_after_copy(monkeypatch, ValueError)
     world.settle()
     assert replica.node.stats.unexpected_error_replies == 1
     assert "This replica may now differ from its primary" in caplog.text

@@ -162,7 +162,7 @@ class ScriptPlayer:
         node = self.stage.node
         counted = self._collect_counters()
         replica = self.clients.get("replica")
-        options = build_save_options(node)
+        options = build_save_options(node.config)
         if isinstance(replica, ReplicaTransport) and not replica.ended:
             here, there = (_dump_keyspace(one, partial(_visible_value, options)) for one in (node, replica.stage.node))
             assert here == there, [one for one in (*here, *there) if (one in here) != (one in there)]

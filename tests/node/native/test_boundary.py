@@ -15,8 +15,8 @@ def engine_with_one_class_and_one_constant(monkeypatch):
     boundary.bind_engine(f"PAIR_CLASS={__name__} Pair left _right\nPAIR_MAX=8")
 
 
-def define_pair(declared: str, *slots: str, **options: bool) -> type:
-    return boundary.shared_slots("PAIR", declared, **options)(type("Pair", (), {"__slots__": slots}))
+def define_pair(declared: str, *slots: str) -> type:
+    return boundary.shared_slots("PAIR", declared)(type("Pair", (), {"__slots__": slots}))
 
 
 def test_matching_class_and_constant_are_unchanged():

@@ -41,8 +41,8 @@ def test_listed_commands_exist():
     assert [name for name in LISTED_COMMANDS if COMMANDS.find_by_full_name(name.encode()) is None] == []
 
 
-def test_commands_that_block_or_run_scripts_are_never_called_directly():
-    kinds = {choose_direct_call(COMMANDS.find_by_full_name(name)) for name in b"blpop xread eval exec migrate debug".split()}
+def test_commands_that_run_others_or_use_sockets_are_never_called_directly():
+    kinds = {choose_direct_call(COMMANDS.find_by_full_name(name)) for name in b"eval exec migrate debug".split()}
     assert kinds == {DirectCall.NEVER}
 
 

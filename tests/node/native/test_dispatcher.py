@@ -89,8 +89,9 @@ PUSH_MESSAGES = {
         "a: CONFIG SET notify-keyspace-events KEA; PSUBSCRIBE __key*\nc: BLPOP l 0\nb: SET k 1 PX 5; RPUSH l x\n+9\n"
         "b: GET k; MULTI; RPUSH l y; SORT l BY a BY b STORE m; DEL l m; EXEC",
     ),
-    "new, overwritten and missing keys": ("config|set rename", "a: CONFIG SET notify-keyspace-events EAnocm; "
-        "PSUBSCRIBE __key*\nb: SET k 1; SET k 2; RPUSH l x y; MSET l 1 j 1 j 2; GET none; MGET k none; SET e 1 PX 1\n+2\n"
+    "new, overwritten and missing keys": ("config|set get incr lmove mget mset rename rpush set ttl",
+        "a: CONFIG SET notify-keyspace-events EAnocm; PSUBSCRIBE __key*\n"
+        "b: SET k 1; SET k 2; RPUSH l x y; MSET l 1 j 1 j 2; GET none; MGET k none; SET e 1 PX 1\n+2\n"
         "b: INCR e; RPUSH s x; LMOVE s d LEFT LEFT; RENAME d k; MULTI; SET m 1; TTL none; EXEC"),
     "notifications of fields": ("config|set hset", "a: CONFIG SET notify-keyspace-events KAS; PSUBSCRIBE __*\n"
         "b: SET k 1; HSET h f 1; HGET h f; DEL h"),
@@ -223,13 +224,13 @@ def test_cluster(name: str) -> None:
 
 def test_info_slowpath_counts_only_calls_that_python_completed() -> None:
     client = ServedNode(native=True).connect()
-    client.execute("CONFIG RESETSTAT", "SET k x", "INCR k", "INCR n", "MULTI", "DIGEST a", "GET k", "EXEC")
+    client.execute("CONFIG RESETSTAT", "SET k x", "INCR k", "INCR n", "MULTI", "OBJECT IDLETIME k", "GET k", "EXEC")
     lines = client.execute("INFO slowpath").decode().split()
     assert sorted(lines[3:]) == [
         "python_entries:request=2,stream=0,aof=0,replies=0,acknowledgement=0,primary=0,bus=0,timer=0",
         "slowpath_config|resetstat:calls=1",
-        "slowpath_digest:calls=1",
         "slowpath_incr:calls=1,request=1",
+        "slowpath_object|idletime:calls=1,request=1",
     ]
     assert b"slowpath" not in client.execute("INFO")
 

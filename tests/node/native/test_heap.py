@@ -32,7 +32,7 @@ def test_defragmentation_frees_memory_and_preserves_values() -> None:
         kept[key] = bytes([number % 256]) * rng.choice(SIZES[:5] if number % 100 else SIZES)
         keys.store(key, number % 16384 if number % 3 else 7, kept[key], None if number % 2 else 10**13)
     live, held = core.heap_usage()
-    assert live - before > sum(map(len, kept.values()))
+    assert live - before > sum(len(value) for value in kept.values() if len(value) < 4096), "longer ones stay Python objects"
     for number in range(30_000):
         if number % 5:
             key = b"k%d" % number

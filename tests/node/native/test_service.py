@@ -244,7 +244,7 @@ def test_stream_is_the_same_whichever_engine_sends_it(size: int) -> None:
     for number in range(60):
         requests = [["SET", f"k{number}", "v" * (number * 7 % 90)], ["GET", "k1"], ["LPUSH", "list", "1"]][: 1 + number % 3]
         if number % 4 == 3:
-            requests.append(["SORT", "list", "BY", "a", "BY", "b", "STORE", "served by Python"])
+            requests.append(["COPY", "k0", f"served by Python {number}", "DB", "0"])
         wire.execute(*requests)
         got += replica.take()
         expected += b"".join(encode_request([word.encode() for word in one]) for one in requests if one[0] != "GET")

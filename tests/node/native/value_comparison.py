@@ -54,6 +54,6 @@ class ValueComparison(HandlerComparison):
         assert type(native) is type(expected), context
         if native is not None:
             assert get_encoding(native, node.config) == get_encoding(expected, node.config), context
-            assert payload.dump(native, build_save_options(node)) == payload.dump(expected, build_save_options(node)), (
-                context
-            )
+            assert payload.dump(native, build_save_options(node.config)) == payload.dump(
+                expected, build_save_options(node.config)
+            ), context

@@ -103,7 +103,7 @@ def generate_restore(random: Random, node: Node) -> list[Args]:
         return []
     key, value = random.choice(items)
     ttl_ms = random.choice((b"0", b"50", b"9000"))
-    return [[b"RESTORE", key[:1] + b"1{a}", ttl_ms, dump(value, build_save_options(node)), b"REPLACE"]]
+    return [[b"RESTORE", key[:1] + b"1{a}", ttl_ms, dump(value, build_save_options(node.config)), b"REPLACE"]]
 
 
 def generate_restricting_script(random: Random, serial: int, requests: list[Args]) -> Args:
