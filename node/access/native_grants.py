@@ -21,11 +21,11 @@ class GrantSpec(NamedTuple):
     """Permissions in the form that the native engine checks.
 
     Attributes:
-        required_access: The allowed commands, each with the READ and WRITE bits that it needs on its keys, or `NO_KEYS`.
+        required_access: The allowed commands' names, each with the READ and WRITE bits that its keys need, or `NO_KEYS`.
         patterns: The allowed keys as (access bits, text, whether the text is a prefix). None allows all keys.
     """
 
-    required_access: frozenset[tuple[Command, int]]
+    required_access: frozenset[tuple[str, int]]
     patterns: list[tuple[int, bytes, bool]] | None
 
 
@@ -48,10 +48,10 @@ def build_grant_spec(selector: Selector, commands: frozenset[Command]) -> GrantS
 
 
 @lru_cache(maxsize=64)  # Thousands of users often share a few sets of commands.
-def _list_required_access(commands: frozenset[Command], allows_all_channels: bool) -> frozenset[tuple[Command, int]]:
+def _list_required_access(commands: frozenset[Command], allows_all_channels: bool) -> frozenset[tuple[str, int]]:
     """Return `GrantSpec.required_access` for a selector that allows `commands`."""
     checkable = [command for command in commands if allows_all_channels or command.name not in CHANNEL_ARGS]
-    return frozenset((command, access) for command in checkable if (access := _get_required_access(command)) is not None)
+    return frozenset((each.name, access) for each in checkable if (access := _get_required_access(each)) is not None)
 
 
 def _split_trailing_star(pattern: bytes) -> tuple[bytes, bool]:

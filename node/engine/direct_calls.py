@@ -17,7 +17,7 @@ class DirectCall(Enum):
     NEVER = "never"
     """It may close or take over a connection, or change the node's state, so the executor runs it."""
     DATA = "data"
-    """It works on keys, and may block on them. It is also called for tracked clients and on replicas."""
+    """It works on keys, if on anything, and may block on them. It is also called for tracked clients and on replicas."""
     PLAIN = "plain"
     """It reads no statistics, and changes nothing that the native engine must reload. It may return a `Deferred`."""
     REPORTING = "reporting"
@@ -34,18 +34,21 @@ _NAMES = {
         migrate ft.create ft.alter ft.dropindex ft.drop ft.aliasadd ft.aliasupdate ft.aliasdel ft.synupdate
         ft._createifnx ft._alterifnx ft._dropindexifx ft._dropifx ft._aliasaddifnx ft._aliasdelifx
     """,
-    DirectCall.DATA: "restore-asking",
+    DirectCall.DATA: "echo ping restore-asking time",
     DirectCall.PLAIN: """
-        acl|whoami client|getname client|id client|no-evict client|setinfo client|setname config|get dbsize lastsave
-        latency|latest memory|usage module|list role script|exists script|load slowlog|get slowlog|len wait waitaof
+        acl|whoami client|getname client|id client|maint_notifications client|no-evict client|setinfo client|setname
+        config|get dbsize lastsave latency|latest memory|usage module|list role
+        script|exists script|load slowlog|get slowlog|len wait waitaof
         command command|count command|docs command|getkeys command|getkeysandflags command|info command|list
         cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|myid cluster|myshardid
         cluster|nodes cluster|shards cluster|slots clusterscan
         pubsub|channels pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub
     """,
     DirectCall.REPORTING: "info",
-    DirectCall.CONNECTION: "auth client|capa client|info client|list client|no-touch client|reply hello reset",
-    DirectCall.STATEFUL: "asking client|tracking flushall flushdb readonly readwrite",
+    DirectCall.CONNECTION: """
+        auth client|capa client|info client|list client|no-touch client|reply hello readonly readwrite reset
+    """,
+    DirectCall.STATEFUL: "asking client|tracking flushall flushdb",
 }
 LISTED_COMMANDS = {name: kind for kind, names in _NAMES.items() for name in names.split()}
 

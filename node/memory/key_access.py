@@ -6,8 +6,8 @@ From then on, `SlowPathFlags.RECORDING_ACCESS` sends requests through the execut
 `record_access`. A key that has not been used since counts as used when recording started, so an idle time can be too
 short but never too long.
 
-In the native engine, every entry has a field for this data, in seconds or minutes as in Redis, and native handlers
-always update it. Until recording starts, a Python handler updates it with every lookup, even for a command such as DUMP
+In the native engine, every entry has a field for this data, in seconds or minutes as in Redis, and every lookup
+updates it until recording starts, even for a command such as DUMP
 that does not count as a use.
 
 Under an LRM policy (Redis 8.8), a key counts as used only when it is modified.

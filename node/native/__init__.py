@@ -1,7 +1,6 @@
 """The native engine: the keyspace and the fast path for common requests, in C and Cython. It is optional.
 
 - store/: hash tables, the allocator, eviction, and the packed forms of small collections
-- commands/: fast-path handlers; bridge/call.h states their contract
 - net/: sockets, request parsing and execution, and sending replies and the replication stream
 - rdb/: incremental snapshots and the RDB format
 - algorithms/: HyperLogLog, MurmurHash, vectors and the HNSW graph
@@ -11,5 +10,6 @@
 - bridge/: direct access from C to Python objects, and Cython declarations of the C headers
 
 boundary.py and shared_fields.py declare the attributes and constants that C shares with Python.
+compiled_modules.py imports the Python modules that are compiled with the engine, such as the handlers of common commands.
 core.pyx imports the units, core.pyi declares what Python uses, and deploy/build_native.py compiles it all.
 """

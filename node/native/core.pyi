@@ -126,7 +126,7 @@ def match_keys(keyspace: Any, slot: int, end: int, pattern: bytes, cutoff_ms: in
     """Return the keys of the slots from `slot` up to `end` that match `pattern` and have not expired by `cutoff_ms`."""
 
 def list_native_commands() -> list[str]:
-    """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""
+    """Return the names of the commands that have a native handler, such as "multi" and "client|caching"."""
 
 def heap_usage() -> tuple[int, int]:
     """Return the bytes allocated for all tables and entries, and the bytes of resident memory that this takes."""
@@ -244,9 +244,9 @@ class KeyspaceSnapshot:
     ) -> list[bytes]:
         """Return MSET and SET requests for the short strings among the keys `batch`, and remove those from it."""
     def enable_early_writes(self, save_options: tuple[bool, int, int, int], with_access_info: bool) -> None:
-        """Make native handlers encode pending keys themselves before changing them."""
+        """Have the fast path encode pending keys itself before they are changed."""
     def take_early_writes(self) -> tuple[bytes, int] | None:
-        """Return the RDB bytes that native handlers have encoded since the last call and their number of keys, or None."""
+        """Return the RDB bytes that the fast path has encoded since the last call and their number of keys, or None."""
     def encode_keys(
         self, save_options: tuple[bool, int, int, int], count: int, bytes_max: int, with_access_info: bool = ...
     ) -> tuple[bytes, int, tuple[bytes, Any, int | None] | tuple[()] | Literal[True] | None]:

@@ -35,8 +35,8 @@ class ContextFields:
     """The shared attributes of `Context`."""
 
     __slots__ = (
-        "blocking", "client", "database", "dirty", "effects", "events", "hits", "is_dispatched", "is_on_fast_path",
-        "is_propagating", "is_retry", "may_block", "misses", "now_ms", "slot",
+        "atomic_time_us", "blocking", "client", "database", "dirty", "effects", "events", "hits", "is_dispatched",
+        "is_on_fast_path", "is_propagating", "is_retry", "may_block", "misses", "now_ms", "slot",
     )  # fmt: skip
 
 

@@ -1,7 +1,7 @@
 """Runs one script from admission to reply: checks its flags, propagates its effects atomically and formats its errors.
 
 On the native engine, most scripts are started by `native/lua/runner.c` instead. It calls the methods under "For the
-native engine" only if the script needs Python: for a command without a native handler, after an error, or when it is slow.
+native engine" only if the script needs Python: for a command on the slow path, after an error, or when it is slow.
 """
 
 from __future__ import annotations

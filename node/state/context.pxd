@@ -9,7 +9,7 @@ cdef int64_t KEEP_EXPIRY, MISSING_KEY, NO_EXPIRY
 
 @cython.final
 cdef class Context(shared_fields.ContextFields):
-    cdef public object atomic_time_us, config, failure, fast_path, observers, random, stats
+    cdef public object config, failure, fast_path, observers, random, stats
     cdef public bint notifies_fields, notifies_misses, notifies_stores
     cdef object _node, _server_client
 

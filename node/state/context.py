@@ -61,7 +61,6 @@ class Context(shared_fields.ContextFields):
     __slots__ = (
         "_node",
         "_server_client",
-        "atomic_time_us",
         "config",
         "failure",
         "fast_path",
@@ -145,6 +144,15 @@ class Context(shared_fields.ContextFields):
     def debug(self) -> DebugSwitches:
         """The switches of the DEBUG command."""
         return self._node.debug
+
+    @property
+    def is_script_busy(self) -> bool:
+        """Whether a script has exceeded `busy-reply-threshold`."""
+        return self._node.script_runner.busy.is_suspended
+
+    def read_clock_us(self) -> int:
+        """Return the current Unix time in microseconds, unlike `now_ms`, which stands still during a request."""
+        return self._node.fault_injection.clock.state.read_us(self._node.io.system_us())
 
     def select_slot(self, database: Database, slot: int) -> None:
         """Direct all further key access to `slot` of `database`."""

@@ -17,7 +17,7 @@ from tests.support.processes.client import encode
 STEPS = {16: 2400, 1: 600}
 """The steps in a round, by the number of steps in one pipeline."""
 MEAN_TARGETS = {16: 0.7, 1: 1.0}
-WORST_TARGET = 1.5
+WORST_TARGET = 1.3
 """The highest ratio that any mix may have with pipelining."""
 
 Batch = tuple[int, list[bytes]]

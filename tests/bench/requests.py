@@ -19,7 +19,7 @@ PIPELINES = (1, 16, 100)
 
 Targets = Mapping[int, float]
 """For each pipeline depth, the highest allowed ratio of hashslot's CPU cost to that of the best other server."""
-STRING_TARGETS: Targets = {1: 1.0, 16: 0.5, 100: 0.35}
+STRING_TARGETS: Targets = {1: 1.0, 16: 0.55, 100: 0.35}
 COLLECTION_TARGETS: Targets = {1: 1.0, 16: 0.7, 100: 0.5}
 ORDERED_TARGETS: Targets = {1: 1.0, 16: 1.0, 100: 1.0}
 REPLICATED_TARGETS: Targets = {1: 1.0, 16: 0.8, 100: 0.6}

@@ -254,7 +254,7 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
     ctx.client.no_touch = _parse_on_off(args[2])
     ctx.client.set_slow_path_flag(
         SlowPathFlags.RECORDING_ACCESS, ctx.client.no_touch
-    )  # Native handlers do not support NO-TOUCH, so use the slow path.
+    )  # The fast path does not support NO-TOUCH, so use the slow path.
     return OK
 
 

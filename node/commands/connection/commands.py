@@ -85,10 +85,10 @@ def hello(ctx: Context, args: Args) -> Reply:
         client.name = name
     if version:
         client.set_protocol(version)
-    return describe_server(node, client)
+    return _describe_server(node, client)
 
 
-def describe_server(node: Node, client: Client) -> Reply:
+def _describe_server(node: Node, client: Client) -> Reply:
     """Return the reply to HELLO for `client`."""
     config = node.config
     server = b"valkey" if config.uses_valkey_name else b"redis"

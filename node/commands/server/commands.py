@@ -193,10 +193,8 @@ def time_command(ctx: Context, args: Args) -> Reply:
     Since Redis 7.2, it stands still in a transaction or script, but only until the script exceeds `busy-reply-threshold`.
     A script can therefore wait by it. The time that decides expiry always stands still.
     """
-    node = ctx.node
-    time_us = node.fault_injection.clock.state.read_us(node.io.system_us())
-    is_advancing = node.script_runner.busy.is_suspended or is_later("7.2.0", node.commands.version)
-    if ctx.may_block or not is_advancing:
+    time_us = ctx.read_clock_us()
+    if ctx.may_block or not (ctx.is_script_busy or is_later("7.2.0", ctx.version)):
         time_us = _get_request_time_us(ctx, time_us)
     return [b"%d" % part for part in divmod(time_us, 1_000_000)]
 

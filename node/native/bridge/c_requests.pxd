@@ -103,7 +103,7 @@ cdef extern from "net/engine.h":
         bint reads_allowed, writes_allowed, may_expire, records_access, must_check_replicas, is_cross_slot
         uint64_t time_valid_until_ticks
         int64_t fixed_time_ms, time_offset_ms
-        bint is_script_busy, is_emulating
+        int64_t *atomic_time_us
         void *link
         const AclRules *acl
         int64_t database_index

@@ -123,11 +123,6 @@ int reply_null_array(Call *call) { return call->resp == 3 ? reply_raw(call, "_\r
 
 int reply_ok(Call *call) { return reply_raw(call, "+OK\r\n", 5); }
 
-int reply_bulk_integer(Call *call, int64_t number) {
-    char digits[20];
-    return reply_bulk(call, digits, (size_t)format_int64(digits, number));
-}
-
 int reply_error(Call *call, const char *text, size_t size) {
     call->failed = 1;
     return reply_raw(call, "-", 1) && reply_raw(call, text, size) && reply_raw(call, "\r\n", 2);

@@ -1,6 +1,6 @@
 /* A parsed request, the state in which it runs, and the functions that write its reply.
  *
- * Commands have their handler in Python, and net/adapter.pxi calls it. Only the commands that concern a connection, such as
+ * Commands have their handler in Python, and net/adapter.pxi calls it. Only the commands that drive the dispatcher, such as
  * MULTI, SUBSCRIBE and EVAL, also have a native handler. It either completes the request, or declines without changing
  * anything, and the Python handler then runs. It declines whenever the reply would be an error, or memory is short.
  *
@@ -102,7 +102,7 @@ enum {
     CMD_SCRIPT = 4,    /* runs other commands with dispatch_script_call (net/dispatch.h) */
 };
 
-/* Binds an upper-case command name, such as "PING" or "CLIENT|SETNAME", to a native handler. The arity and the key positions
+/* Binds an upper-case command name, such as "MULTI" or "CLIENT|CACHING", to a native handler. The arity and the key positions
  * come from the command's declaration in Python. */
 typedef struct {
     const char *name;
@@ -134,7 +134,6 @@ int reply_raw(Call *call, const char *line, size_t size); /* bytes that are alre
 int reply_ok(Call *call);
 int reply_integer(Call *call, int64_t number);
 int reply_bulk(Call *call, const char *text, size_t size);
-int reply_bulk_integer(Call *call, int64_t number); /* a number as a bulk string, such as a cursor */
 int reply_nil(Call *call);                          /* for a missing value */
 int reply_null_array(Call *call);
 int reply_array(Call *call, int64_t count); /* the header only; the elements follow */

@@ -218,7 +218,7 @@ cdef int find_traits(declared) except -1:
 
 
 def list_native_commands():
-    """Return the names of the commands that have a native handler, such as "multi" and "client|setname"."""
+    """Return the names of the commands that have a native handler, such as "multi" and "client|caching"."""
     cdef int i
     return [command_table[i].name.decode().lower() for i in range(command_count) if command_table[i].handler != NULL]
 

@@ -133,7 +133,6 @@ cdef class ScriptFastPath:
         self.slice_link = client.native_transport
         service.select_client(self.slice_link)
         engine.atomic_depth, engine.is_atomic_in_python, engine.call.may_block = 1, True, False
-        engine.is_script_busy = True
         self.lua.sandbox.running.call = &engine.call
 
     def end_slice(self):
@@ -143,7 +142,6 @@ cdef class ScriptFastPath:
             return
         self.lua.sandbox.running.call = NULL
         engine.atomic_depth, engine.is_atomic_in_python, engine.has_ready_keys = 0, False, False
-        engine.is_script_busy = False
         self.service.release_empty_output(self.slice_link)
         self.slice_link = None
 

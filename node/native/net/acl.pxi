@@ -4,7 +4,7 @@
 def tabulate_needs(frozenset needs, int count):
     """Return `AclRules.needs` for the first `count` commands, which keep their positions in the command table."""
     cdef bytearray table = bytearray([CHECK_IN_PYTHON & 255]) * COMMANDS_MAX
-    cdef dict by_name = {command.name.upper().encode(): access for command, access in needs}
+    cdef dict by_name = {name.upper().encode(): access for name, access in needs}
     cdef int i
     for i in range(count):
         table[i] = by_name.get(<bytes>command_table[i].name, CHECK_IN_PYTHON) & 255

@@ -9,7 +9,7 @@
 
 /* The state of a running script. Its handler fills in all fields. */
 typedef struct {
-    int slot;              /* the only slot that native handlers may access (0 outside cluster mode), or -1 for none */
+    int slot;              /* the only slot that its commands may access (0 outside cluster mode), or -1 for none */
     int read_only;         /* write commands go to Python, which rejects them */
     int resp;              /* the protocol version of the replies that the script receives */
     int has_written;       /* set by dispatch_script_call when a native write command has run */
@@ -21,8 +21,8 @@ typedef struct {
 /* Run a command for a script, and append its encoded reply or error to `out`. Return false, without an exception, if out of
  * memory or `python_call` raised.
  *
- * If the command has no native handler, is not allowed natively or is declined, `python_call` runs it between enter_python
- * and leave_python. The next command is tried natively again. */
+ * If the dispatcher cannot admit the command or call its handler, `python_call` runs it between enter_python and
+ * leave_python. The next command is tried natively again. */
 bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv, Buffer *out);
 
 /* Prepare for running Python code in the middle of a script or transaction, and return the client (a borrowed reference).

@@ -13,10 +13,10 @@ cdef class Dispatcher:
     """Implements `EngineHooks`, and finishes the requests after which `execute_batch` has returned early."""
 
     def __cinit__(self, NativeService service, node):
-        from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES
         cdef EngineHooks *hooks = &service.engine.hooks
         self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
-        self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
+        self.observers = node.observers
+        self.engine.atomic_time_us = &(<ContextFields>node.context).atomic_time_us
         self.transactions, self.watchers = node.watches, node.watches.observed_keys
         self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
         self.tracking, self.redirects = NativeTracking(self, node), NativeRedirects(node)
@@ -281,3 +281,27 @@ cdef void notify_observers(Engine *engine, const KeyEvent *event) noexcept:
             self.blocking.on_key_changed(key, event.name)
     if self.pubsub.has_subscribers():
         self.pubsub.on_key_changed(event)
+
+
+cdef int select_command(Call *call, Request *r) noexcept:
+    """Fast path for SELECT. In a transaction, a script or a primary's stream, it declines unless nothing changes."""
+    cdef Engine *engine = <Engine *>call
+    cdef int64_t index
+    if not parse_int_arg(r, 1, &index):
+        return DECLINED
+    if index == engine.database_index:
+        return reply_ok(call)
+    if engine.link == NULL or engine.atomic_depth:
+        return DECLINED
+    cdef Dispatcher dispatcher = get_dispatcher(call)
+    databases = dispatcher.node.databases
+    if not 0 <= index < len(databases) or not reply_ok(call):
+        return DECLINED
+    cdef NativeTransport link = get_link(call)
+    dispatcher.service.record_writes()  # they belong to the previous database
+    link.client.database = link.database = databases[index]
+    engine.must_return = True  # the service selects the client again
+    return DONE
+
+
+register_handler(b"SELECT", select_command)

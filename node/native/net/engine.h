@@ -82,9 +82,7 @@ struct Engine {
     uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
     int64_t fixed_time_ms;             /* the wall-clock time that a test has set; 0 uses the system's clock */
     int64_t time_offset_ms;            /* what a test has added to the system's clock */
-    int64_t atomic_time_us;            /* what TIME has returned in the running transaction or script, or 0 */
-    int is_script_busy;                /* whether the running script has exceeded `busy-reply-threshold` */
-    int is_emulating;                  /* whether `redis-version` is set */
+    int64_t *atomic_time_us;           /* `Context.atomic_time_us` */
 
     /* The current client */
     void *link;          /* its NativeTransport; NULL while the primary's stream is applied */

@@ -78,7 +78,7 @@ void record_access(const SlotTables *slots, const Request *request);
 
 /* Collect all propagated commands until the matching end_atomic, which wraps them in MULTI and EXEC if there are several. */
 static inline void begin_atomic(Engine *engine) {
-    if (!engine->atomic_depth++) engine->atomic_time_us = 0;
+    if (!engine->atomic_depth++) *engine->atomic_time_us = 0;
 }
 
 void end_atomic(Engine *engine);

@@ -113,14 +113,29 @@ cdef int is_importing(Engine *engine, const Request *request) noexcept:
     return (<Dispatcher>engine.dispatcher).redirects.is_importing(request.table - engine.call.slots.tables)
 
 
+cdef int set_asking(Call *call, bint enabled) except -1:
+    """Set or clear the ASKING flag of the current client, which must have a connection."""
+    cdef NativeTransport link = get_link(call)
+    cdef NativeService service = get_dispatcher(call).service
+    cdef int64_t flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) & ~service.asking_flag
+    link.flags = flags | service.asking_flag if enabled else flags
+    service.load_client_flags(link.flags)
+    attr_set_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS, link.flags)
+    return 0
+
+
 cdef void end_asking(Engine *engine) noexcept:
     """End the effect of the current client's ASKING, because the request after it has run."""
-    set_client_flag(&engine.call, (<Dispatcher>engine.dispatcher).service.asking_flag, False)
+    set_asking(&engine.call, False)
 
 
 cdef int asking_command(Call *call, Request *r) noexcept:
     """Fast path for ASKING."""
-    return switch_routing(call, get_dispatcher(call).service.asking_flag, True)
+    cdef Engine *engine = <Engine *>call
+    if engine.link == NULL or engine.atomic_depth or call.slots.count == 1 or not reply_ok(call):
+        return DECLINED
+    set_asking(call, True)
+    return DONE
 
 
 register_handler(b"ASKING", asking_command)

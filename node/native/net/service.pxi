@@ -61,7 +61,6 @@ cdef class NativeService:
         self.engine.heap_max = self.check_after_bytes = self.client_bytes_max = NO_LIMIT
         self.pending_links, self.sender = [], ReplySender(self, node.replication)
         self.time_slice_factor = 1
-        self.engine.is_emulating = node.commands.version is not None
         load_command_metadata(node.commands)
         node.memory.attach_native(self)
         node.command_log.attach_native(self)

@@ -54,7 +54,7 @@ typedef struct EarlyWrites {
     int64_t key_count;
 } EarlyWrites;
 
-/* Make native handlers save keys for the snapshot with `snapshot_bit` before they change them. Return false if out of
+/* Have the adapter save keys for the snapshot with `snapshot_bit` before handlers change them. Return false if out of
  * memory. */
 bool early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options);
 
@@ -89,11 +89,10 @@ typedef struct {
 } RawKey;
 
 /* Read an RDB record without storing it. `key->name` is valid until the next call. Return false, and leave `in` at the
- * record, if Python must read it. The journal must be empty. */
+ * record, if Python must read it. */
 bool rdb_read_raw_key(RdbInput *in, RawKey *key);
 
-/* Read a value of the RDB type `tag` into a new entry that is in no table. Return NULL if Python must read it. The journal
- * must be empty. */
+/* Read a value of the RDB type `tag` into a new entry that is in no table. Return NULL if Python must read it. */
 Entry *rdb_read_value(RdbInput *in, unsigned tag, const Limits *limits, const Slice *key, int64_t expire_at);
 
 /* The properties that decide the encoding of a collection, apart from its number of elements. */
@@ -104,7 +103,7 @@ typedef struct {
 
 /* Read up to `count` elements of a value of type RDB_SET_TABLE or RDB_HASH_TABLE into a FieldTable, or of RDB_ZSET_TABLE
  * into a ZsetTable, and return their number. Leaves `in` at the first element that is incomplete, invalid, a duplicate or
- * very long. The journal must be empty. */
+ * very long. */
 uint64_t rdb_read_elements(RdbInput *in, unsigned tag, PyObject *table, uint64_t count, ElementSummary *summary);
 
 /* Return the elements of a list's node as in a sealed ListBlock: the tuple (packed, count, size). Return None if Python must

@@ -139,7 +139,7 @@ cdef class KeyspaceSnapshot:
         return options
 
     def enable_early_writes(self, tuple save_options not None, bint with_access_info):
-        """Make native handlers encode pending keys themselves before changing them.
+        """Have the fast path encode pending keys itself before they are changed.
 
         The arguments are as for `encode_keys`.
         """
@@ -148,7 +148,7 @@ cdef class KeyspaceSnapshot:
             raise MemoryError
 
     def take_early_writes(self):
-        """Return the RDB bytes that native handlers have encoded since the last call and their number of keys, or None."""
+        """Return the RDB bytes that the fast path has encoded since the last call and their number of keys, or None."""
         cdef EarlyWrites *early = NULL if self.finished else early_writes_get(&self.keyspace.slots, self.bit)
         if early == NULL or not early.key_count:
             return None

@@ -30,8 +30,6 @@ cdef class Dispatcher:
     cdef NativeTracking tracking
     cdef NativeRedirects redirects
     cdef object scripting  # the ScriptFastPath, which owns what `Call.scripting` points to
-    cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
-    cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
     cdef tuple python_objects  # owns the references that the engine borrows
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC

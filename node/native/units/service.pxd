@@ -117,7 +117,7 @@ cdef class NativeService:
     cdef int clock  # ID of the system clock that the guard uses
     cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
     cdef int64_t readonly_flag, asking_flag, queueing_flag, subscribed_flag, tracked_flag  # members of SlowPathFlags
-    cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: native handlers record key accesses themselves
+    cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: the fast path records key accesses itself
     cdef bint writes_allowed  # whether write commands may take the fast path
     cdef int64_t read_only_flags  # SlowPathFlags.REPLICA and OUT_OF_MEMORY: reads still take the fast path
     cdef int64_t out_of_memory_flag  # SlowPathFlags.OUT_OF_MEMORY

@@ -9,7 +9,7 @@ cdef class DatabaseFields:
     cdef public list walkers
 
 cdef class ContextFields:
-    cdef public int64_t dirty, hits, misses, now_ms, slot
+    cdef public int64_t atomic_time_us, dirty, hits, misses, now_ms, slot
     cdef public bint is_dispatched, is_on_fast_path, is_propagating, is_retry, may_block
     cdef public object blocking, client
     cdef public DatabaseFields database

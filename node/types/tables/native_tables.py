@@ -1,6 +1,6 @@
 """Large sorted sets and pending entries lists on the native engine, stored in `node/native/store/zset_table.h`.
 
-Native handlers read and modify these tables directly. No member is a Python object.
+No member is a Python object.
 """
 
 from __future__ import annotations

@@ -109,7 +109,8 @@ PUSH_MESSAGES = {
 }  # fmt: skip
 
 CONNECTIONS = {
-    "handshake": ("", "a: HELLO 3; CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none; CLIENT SETINFO LIB-NAME x\n"
+    "handshake": ("client|maint_notifications",
+        "a: HELLO 3; CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none; CLIENT SETINFO LIB-NAME x\n"
         "b: HELLO 3; CLIENT SETINFO lib-ver 1; CLIENT SETNAME web; GET k; HELLO 2; GET k; SELECT 0"),
     "databases": ("", "a: SET k 0; SELECT 1; SET k 1; GET k; SELECT 2; SELECT 2; INCR k; SELECT 0; GET k\n"
         "b: SELECT 1; WATCH k; BLPOP q 0\na: RPUSH q 0; SELECT 1; RPUSH q 1; DEL k\nb: MULTI; EXEC"),
@@ -135,7 +136,10 @@ LOGINS = {
 }  # fmt: skip
 
 CLUSTER = {
-    "read-only mode": ("select ping", "a: READONLY; GET k\na: READONLY; READWRITE; SELECT 1\na: PING\na: READONLY; SET k 1"),
+    "read-only mode": (
+        "select ping readonly readwrite",
+        "a: READONLY; GET k\na: READONLY; READWRITE; SELECT 1\na: PING\na: READONLY; SET k 1",
+    ),
     "one slot": ("", "a: WATCH {t}a; MULTI; SET {t}a 1; PING; MGET {t}a {t}b; EXEC"),
     "several slots": ("exec", "a: MULTI; SET a 1; SET b 1; EXEC; GET a\na: MULTI; MGET a b; EXEC"),
     "blocking": ("", "a: BLPOP {t}a {t}b 0\nb: RPUSH {t}b x"),
@@ -189,7 +193,7 @@ def check(in_python: str, scenario: str, **options: Any) -> None:
     for kind in ({"native": True}, {"native": False, "front": True}):
         seen, slow = play(scenario, **kind, **options)
         assert seen == expected
-        assert slow <= set(in_python.split())
+        assert slow <= {"hello", *in_python.split()}
 
 
 @pytest.mark.parametrize("name", TRANSACTIONS)
