@@ -80,7 +80,7 @@ OPTIMIZATION_LEVELS = (
     ("-O1", ("native/clients_blocking", "native/clients_transactions", "native/strings_*", "native/commands_arguments")),
     ("-O1", ("native/hashes_*", "native/generic_expiry")),
     ("-Og", ("native/*",)),  # Cython's other output, which mostly calls Python or our C code.
-    ("-O1", ("commands/*", "lua/*")),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
+    ("-O1", ("lua/*",)),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
     ("-O2", ("*",)),
 )
 """How much each file is optimized; the first pattern that matches counts. Each level doubles the compilation time."""

@@ -12,6 +12,7 @@ import pytest
 
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.protocol.registry import Command, CommandGroup, Flag
+from tests.support.engines.python_source import load_python_source
 from tests.support.sources import is_stub, sources_in
 
 REDIS_GROUPS = {
@@ -75,9 +76,14 @@ def test_flags_and_keys_agree(command: Command) -> None:
         assert command.flags & Flag.WRITE
 
 
+def get_python_handler(command: Command):
+    handler = command.handler
+    return getattr(load_python_source(handler.__module__), handler.__name__) if inspect.isbuiltin(handler) else handler
+
+
 @pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_handler_is_not_a_stub(command: Command) -> None:
-    source = textwrap.dedent(inspect.getsource(inspect.unwrap(command.handler)))
+    source = textwrap.dedent(inspect.getsource(inspect.unwrap(get_python_handler(command))))
     parsed = ast.parse(source[source.find("def ") :])
     function = parsed.body[0]
     assert isinstance(function, ast.FunctionDef)
@@ -87,7 +93,7 @@ def test_handler_is_not_a_stub(command: Command) -> None:
 @pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_the_handler_takes_the_context_and_the_request(command: Command) -> None:
     """The handler type does not specify which of the two `Context` classes a handler takes, so check the annotations."""
-    context, args = inspect.signature(command.handler).parameters.values()
+    context, args = inspect.signature(get_python_handler(command)).parameters.values()
     assert (context.annotation, args.annotation) in (("Context", "Args"), ("object", "Args"))
 
 

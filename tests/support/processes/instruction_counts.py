@@ -6,11 +6,20 @@ A process started with `valgrind_command` measures with `InstructionCounter`. Pe
 from __future__ import annotations
 
 import ctypes
+import json
+import os
 import re
+import shutil
 import subprocess
+import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.tools import ROOT
 
 _SOURCE = """
 #include <valgrind/callgrind.h>
@@ -55,3 +64,16 @@ def take_counts(directory: Path) -> list[int]:
         counts.append(int(found.group(1)))
         path.unlink()
     return counts
+
+
+def count_instructions(engine: str, directory: Path, module: str, *args: object) -> tuple[Any, Iterator[int]]:
+    """Run a module of `tests.support.processes` under valgrind, and return the JSON that it prints and its counts."""
+    if shutil.which("valgrind") is None:
+        text = "valgrind is missing: apt-get install valgrind"
+        pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
+    program = [sys.executable, "-m", f"tests.support.processes.{module}", *map(str, args)]
+    environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
+    output = subprocess.run(
+        valgrind_command(program, directory), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
+    ).stdout
+    return json.loads(output), iter(take_counts(directory))

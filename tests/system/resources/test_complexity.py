@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import os
-import shutil
-import subprocess
-import sys
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.support.processes.command_work import write_setup
-from tests.support.processes.instruction_counts import take_counts, valgrind_command
-from tests.support.tools import ROOT
+from tests.support.processes.instruction_counts import count_instructions
 
 SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
 """The number of keys, and of elements in one value of each type: a small and a large size."""
@@ -39,19 +32,6 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("complexity")
     write_setup(path, SIZES)
     return path
-
-
-def count_instructions(engine: str, directory: Path, module: str, *args: object) -> tuple[Any, Iterator[int]]:
-    """Run a module of `tests.support.processes` under valgrind, and return the JSON that it prints and its counts."""
-    if shutil.which("valgrind") is None:
-        text = "valgrind is missing: apt-get install valgrind"
-        pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
-    program = [sys.executable, "-m", f"tests.support.processes.{module}", *map(str, args)]
-    environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
-    output = subprocess.run(
-        valgrind_command(program, directory), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
-    ).stdout
-    return json.loads(output), iter(take_counts(directory))
 
 
 @pytest.mark.real

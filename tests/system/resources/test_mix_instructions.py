@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.processes.instruction_counts import count_instructions
 from tests.support.processes.mix_work import STEPS
-from tests.system.resources.test_complexity import count_instructions
 
 THOUSANDS_PER_STEP = {}
 """The usual count of each mix on the native engine, with a replica. The test prints the current ones."""
