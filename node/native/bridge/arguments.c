@@ -40,7 +40,8 @@ static inline PyObject *make_argument(const Slice *text, int index) {
     size_t class = get_size_class(text->size);
     if (class >= SIZE_CLASSES || index >= SPARES_MAX) return PyBytes_FromStringAndSize(text->data, (Py_ssize_t)text->size);
     PyObject *arg = recent[index];
-    if (!arg || Py_REFCNT(arg) > 1 || get_size_class((size_t)Py_SIZE(arg)) != class) arg = exchange_spare(&recent[index], class);
+    if (!arg || Py_REFCNT(arg) > 1 || get_size_class((size_t)Py_SIZE(arg)) != class)
+        arg = exchange_spare(&recent[index], class);
     if (!arg) return NULL;
     PyBytesObject *bytes = (PyBytesObject *)arg;
     Py_SET_SIZE(arg, (Py_ssize_t)text->size);

@@ -12,7 +12,8 @@
  * narrowed to it. A handler can thus store a long string without a copy. It must not change the bytearray. */
 PyObject *make_arguments(const Call *call, const Request *request, bool may_lend_chunk);
 
-/* Release the result of make_arguments. If the handler has kept the bytearray, the request's bytes are invalid afterwards. */
+/* Release the result of make_arguments. If the handler has kept the bytearray, the request's bytes are invalid afterwards.
+ */
 void release_arguments(PyObject *args);
 
 /* Free the objects that are kept for reuse. */

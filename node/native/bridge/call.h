@@ -102,8 +102,8 @@ enum {
     CMD_SCRIPT = 4,    /* runs other commands with dispatch_script_call (net/dispatch.h) */
 };
 
-/* Binds an upper-case command name, such as "MULTI" or "CLIENT|CACHING", to a native handler. The arity and the key positions
- * come from the command's declaration in Python. */
+/* Binds an upper-case command name, such as "MULTI" or "CLIENT|CACHING", to a native handler. The arity and the key
+ * positions come from the command's declaration in Python. */
 typedef struct {
     const char *name;
     Handler handler;
@@ -134,7 +134,7 @@ int reply_raw(Call *call, const char *line, size_t size); /* bytes that are alre
 int reply_ok(Call *call);
 int reply_integer(Call *call, int64_t number);
 int reply_bulk(Call *call, const char *text, size_t size);
-int reply_nil(Call *call);                          /* for a missing value */
+int reply_nil(Call *call); /* for a missing value */
 int reply_null_array(Call *call);
 int reply_array(Call *call, int64_t count); /* the header only; the elements follow */
 int reply_map(Call *call, int64_t pairs);   /* %N in RESP3, an array of 2N in RESP2 */

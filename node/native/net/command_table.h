@@ -24,12 +24,12 @@ struct Command {
     int replica_level;      /* the `FeatureLevel` that a replica needs to apply it, or LEVEL_OF_PAYLOAD */
     int checked_args_min;   /* that of its Python Command */
     int stored_first, stored_last; /* the positions, in steps of two, of the strings that it stores; 0 if there are none */
-    PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
-    PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
-    int64_t calls, ticks;   /* not flushed to Python yet */
-    int64_t direct_calls;   /* those of `calls` in which its Python handler has left the fast path */
-    uint64_t *histogram;    /* latency buckets (node/protocol/histogram.py); NULL until Python has created them */
-    Command *next;          /* the next command with unflushed counters */
+    PyObject *python;              /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
+    PyObject *last_request;        /* the tuple (name,), recorded as a client's last request; owned */
+    int64_t calls, ticks;          /* not flushed to Python yet */
+    int64_t direct_calls;          /* those of `calls` in which its Python handler has left the fast path */
+    uint64_t *histogram;           /* latency buckets (node/protocol/histogram.py); NULL until Python has created them */
+    Command *next;                 /* the next command with unflushed counters */
     int spec_count;
     KeySpec specs[KEY_SPECS_MAX];
     char name[COMMAND_NAME_MAX]; /* in upper case, such as "GET" or "XGROUP|CREATE" */

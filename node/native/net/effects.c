@@ -128,7 +128,8 @@ static int drop_key(Engine *engine, Table *table, uint64_t hash, uint64_t *bucke
     if (is_snapshot_pending(call->slots, *bucket) && rdb_save_before_change(call->slots, bucket) <= 0) return 0;
     Entry *entry = bucket_entry(*bucket);
     KeyEvent dropped = {{entry_key(entry), entry_key_size(entry)}, event};
-    if (call->propagates) propagate_arguments(engine, (Slice[]){lazy ? (Slice){"UNLINK", 6} : (Slice){"DEL", 3}, dropped.key}, 2);
+    if (call->propagates)
+        propagate_arguments(engine, (Slice[]){lazy ? (Slice){"UNLINK", 6} : (Slice){"DEL", 3}, dropped.key}, 2);
     table_remove(call->slots, table, hash, bucket);
     if (call->is_observed) deliver_event(engine, &dropped);
     entry_free(entry);

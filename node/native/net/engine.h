@@ -9,7 +9,7 @@ enum {
     BATCH_SIZE = 32, /* requests parsed at a time, unless that would split a transaction */
     BATCH_MAX = 256,
     BATCH_ARGS_MAX = 4096,
-    REQUEST_ARGS_MAX = 16384, /* for the first request of a replicated batch: twice what a script can unpack */
+    REQUEST_ARGS_MAX = 16384,  /* for the first request of a replicated batch: twice what a script can unpack */
     MULTI_AND_EXEC_BYTES = 29, /* the size of those two requests */
     /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */
     REPLY_BYTES_MAX = 1 << 20
@@ -66,9 +66,9 @@ typedef struct {
 struct Engine {
     Call call; /* first, so that a handler's `call` leads to the engine */
     EngineHooks hooks;
-    void *dispatcher; /* the Dispatcher of net/dispatcher.pxi */
+    void *dispatcher;          /* the Dispatcher of net/dispatcher.pxi */
     PyObject *is_slow_to_free; /* the function of node/keyspace/lazy_free.py */
-    PyObject *refuse; /* `Executor.refuse`, which the Dispatcher owns; NULL if commands are renamed or emulated */
+    PyObject *refuse;          /* `Executor.refuse`, which the Dispatcher owns; NULL if commands are renamed or emulated */
 
     /* The node */
     const unsigned char *served;   /* one byte per slot: 1 if this node serves it without further checks */
@@ -78,11 +78,11 @@ struct Engine {
     int reads_allowed, writes_allowed; /* whether read and write commands may take the fast path now */
     int may_expire;                    /* whether an expired key may be deleted on access */
     int records_access;                /* whether SlowPathFlags.RECORDING_ACCESS is set on the node */
-    int must_check_replicas;       /* whether Python must see a command that enters the stream, if a replica may lack it */
-    uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
-    int64_t fixed_time_ms;             /* the wall-clock time that a test has set; 0 uses the system's clock */
-    int64_t time_offset_ms;            /* what a test has added to the system's clock */
-    int64_t *atomic_time_us;           /* `Context.atomic_time_us` */
+    int must_check_replicas;         /* whether Python must see a command that enters the stream, if a replica may lack it */
+    uint64_t time_valid_until_ticks; /* a client's request that begins later needs a new `call.now_ms` */
+    int64_t fixed_time_ms;           /* the wall-clock time that a test has set; 0 uses the system's clock */
+    int64_t time_offset_ms;          /* what a test has added to the system's clock */
+    int64_t *atomic_time_us;         /* `Context.atomic_time_us` */
 
     /* The current client */
     void *link;          /* its NativeTransport; NULL while the primary's stream is applied */

@@ -8,8 +8,7 @@ enum { REFUSAL_MAX = 1024 }; /* more than any refusal takes, so that one that ha
 
 bool refuse_directly(Engine *engine, const Request *r) {
     const Command *command = r->command;
-    if (!engine->refuse || !engine->link || !engine->reads_allowed || command->traits & IS_REFUSED_IN_PYTHON)
-        return false;
+    if (!engine->refuse || !engine->link || !engine->reads_allowed || command->traits & IS_REFUSED_IN_PYTHON) return false;
     if (engine->receives_pushes || engine->acl || engine->migrating) return false;
     if (r->end - r->start >= engine->log_threshold.request || !buffer_reserve(engine->call.out, REFUSAL_MAX)) return false;
     int is_served =

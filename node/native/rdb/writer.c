@@ -173,8 +173,8 @@ static int write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
     size_t size = entry_value_size(e);
     switch (entry_kind(e)) {
     case OBJECT:
-        return write_status(rdb_write_string(out, PyBytes_AS_STRING(entry_object(e)), (size_t)PyBytes_GET_SIZE(entry_object(e)),
-                                             options->compress_max));
+        return write_status(rdb_write_string(out, PyBytes_AS_STRING(entry_object(e)),
+                                             (size_t)PyBytes_GET_SIZE(entry_object(e)), options->compress_max));
     case STRING: return write_status(rdb_write_string(out, ptr, size, options->compress_max));
     case INTEGER: return write_status(rdb_write_integer(out, (int64_t)load8(ptr)));
     case HASH: return write_hash(out, ptr, size, options);

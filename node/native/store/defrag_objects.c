@@ -242,7 +242,8 @@ static bool visit_attributes(ObjectWalk *walk, PyObject *object, const PyTypeObj
 }
 
 /* Visit the attributes of an instance of a compiled class. */
-static bool visit_compiled(ObjectWalk *walk, PyObject *object, const CompiledLayout *layout, Py_ssize_t *position, int depth) {
+static bool visit_compiled(ObjectWalk *walk, PyObject *object, const CompiledLayout *layout, Py_ssize_t *position,
+                           int depth) {
     for (; *position < CLASS_ATTRS_MAX && layout->offsets[*position]; ++*position)
         if (!defrag_child(walk, (PyObject **)(void *)((char *)object + layout->offsets[*position]), depth + 1)) return false;
     return true;
