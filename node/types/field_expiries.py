@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from binascii import hexlify
 from bisect import insort
 from collections.abc import Callable, Iterator, Mapping
 from heapq import heapify, heappop, heappush
@@ -9,8 +10,10 @@ from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, Protocol, cast
 
-from hashslot.node.types.hash_packing import FIELD_MARK, escape_marks, unescape_marks
+from hashslot.node.kernels.packed import find_delimited, splice
+from hashslot.node.types.hash_packing import FIELD_MARK, VALUE_MARK, escape_marks, unescape_marks
 
+_FIELD_BYTE, _VALUE_BYTE = FIELD_MARK[0], VALUE_MARK[0]
 _PACKED_TIMES_BYTES_MAX = 2048
 _TIME_DIGITS = 12
 _PACKED_TIME_LIMIT_MS = 16**_TIME_DIGITS
@@ -97,8 +100,9 @@ class FieldExpiries:
         """Return the expiry time of `field`, or None if it has none."""
         times = self._times
         if type(times) is not bytes:
-            return cast("int | None", times.get(field))
-        pos = times.find(b"\xc0%b\xc1" % (field if field.isascii() else escape_marks(field)))
+            expiry_ms: int | None = times.get(field)
+            return expiry_ms
+        pos = find_delimited(times, 0, _VALUE_BYTE, field if field.isascii() else escape_marks(field), _FIELD_BYTE)
         return None if pos < 0 else int(times[pos - _TIME_DIGITS : pos], 16)
 
     def discard(self, field: bytes) -> None:
@@ -107,9 +111,9 @@ class FieldExpiries:
         if type(times) is not bytes:
             times.pop(field, None)
             return
-        needle = b"\xc0%b\xc1" % (field if field.isascii() else escape_marks(field))
-        if (pos := times.find(needle)) >= 0:
-            self._times = times[: pos - _TIME_DIGITS] + times[pos + len(needle) :]
+        name = field if field.isascii() else escape_marks(field)
+        if (pos := find_delimited(times, 0, _VALUE_BYTE, name, _FIELD_BYTE)) >= 0:
+            self._times = splice(times, pos - _TIME_DIGITS, pos + len(name) + 2, b"")
 
     def set(self, field: bytes, expiry_ms: int) -> None:
         """Set the expiry time of `field`. Takes amortized O(log n)."""
@@ -128,7 +132,9 @@ class FieldExpiries:
         """Set the expiry time of `field` in the packed times, and unpack them if they have become too long."""
         self.discard(field)
         items = self._times.split(FIELD_MARK)
-        item = b"%0*x\xc0%b" % (_TIME_DIGITS, expiry_ms, field if field.isascii() else escape_marks(field))
+        item = (
+            hexlify(expiry_ms.to_bytes(_TIME_DIGITS // 2)) + VALUE_MARK + (field if field.isascii() else escape_marks(field))
+        )
         insort(items, item, hi=len(items) - 1)  # The last one is empty.
         self._times = FIELD_MARK.join(items)
         if len(self._times) > _PACKED_TIMES_BYTES_MAX:
@@ -149,6 +155,8 @@ class FieldExpiries:
 
     def find_next_expiry_ms(self) -> int | None:
         """Return the earliest expiry time, or None if no field has one."""
+        if type(self._times) is bytes:
+            return int(self._times[:_TIME_DIGITS], 16) if self._times else None
         earliest = self._find_earliest()
         return None if earliest is None else earliest[1]
 

@@ -282,12 +282,16 @@ class Hash(RandomSampling):
         expiry_ms = self.get_expiry_ms(field)
         return expiry_ms is not None and expiry_ms <= now_ms
 
+    def has_expired_fields(self, now_ms: int) -> bool:
+        """Return whether `is_expired` holds for any field."""
+        next_ms = None if self.expiries is None else self.expiries.find_next_expiry_ms()
+        return next_ms is not None and next_ms <= now_ms
+
     def without_expired(self, now_ms: int) -> Hash:
         """Return the hash as clients see it at `now_ms`: itself if no field has expired, otherwise a copy without those
         fields.
         """
-        next_ms = None if self.expiries is None else self.expiries.find_next_expiry_ms()
-        if next_ms is None or next_ms > now_ms:
+        if not self.has_expired_fields(now_ms):
             return self
         clone = self.copy()
         clone.remove_expired(now_ms, len(clone))

@@ -503,7 +503,7 @@ def hsetex(ctx: Context, args: Args) -> Reply:
         for field in distinct:
             current_expiry_ms = hash_value.get_expiry_ms(field)
             if current_expiry_ms is not None:
-                ctx.propagate(b"HPEXPIREAT", key, b"%d" % current_expiry_ms, b"FIELDS", b"1", field)
+                ctx.propagate(b"HPEXPIREAT", key, current_expiry_ms, b"FIELDS", b"1", field)
     else:
         hash_value.persist(distinct)
         if options.expires_at_ms is not None:

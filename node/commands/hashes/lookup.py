@@ -49,6 +49,8 @@ def lookup_hash_for_write(ctx: Context, args: Args) -> Hash | None:
     if hash_value is None or hash_value.expiries is None:
         return hash_value
     cutoff_ms = ctx.expiry_cutoff_ms
+    if not hash_value.has_expired_fields(cutoff_ms):
+        return hash_value
     expired = [field for field in dict.fromkeys(args[2:]) if hash_value.is_expired(field, cutoff_ms)]
     if not expired or not ctx.may_delete_expired(writes=True):
         return hash_value

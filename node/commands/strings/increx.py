@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
+from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import HumanDouble, Reply
@@ -23,7 +24,6 @@ from hashslot.node.text.numbers import (
     add_float,
     format_long_double,
     parse_float,
-    parse_int,
     to_sort_key,
 )
 from hashslot.node.types.string import STRING_TYPES, compact, to_bytes
@@ -34,6 +34,11 @@ _VALUE_OPTIONS = EXPIRY_UNITS | {b"BYINT", b"BYFLOAT", b"LBOUND", b"UBOUND"}
 _FLAG_OPTIONS = frozenset((b"SATURATE", b"PERSIST", b"ENX"))
 _EXCLUSIVE_OPTIONS = (frozenset((b"BYINT", b"BYFLOAT")), EXPIRY_UNITS | {b"PERSIST"}, frozenset((b"PERSIST", b"ENX")))
 """Sets of mutually exclusive options."""
+_CONFLICTS = {
+    option: frozenset([option]).union(*(options for options in _EXCLUSIVE_OPTIONS if option in options))
+    for option in _VALUE_OPTIONS | _FLAG_OPTIONS
+}
+"""For each option, those that must not precede it."""
 
 
 def _negate_long_double(number: LongDouble) -> LongDouble:
@@ -92,7 +97,7 @@ def _parse_options(args: Args) -> tuple[dict[bytes, bytes], Any]:
     while index < len(args):
         option = args[index].upper()
         index += 1
-        if option in options or any(option in exclusive and exclusive & options.keys() for exclusive in _EXCLUSIVE_OPTIONS):
+        if option not in _CONFLICTS or not _CONFLICTS[option].isdisjoint(options):
             raise CommandError(SYNTAX)
         if option in _VALUE_OPTIONS and index < len(args):
             options[option] = args[index]
@@ -236,7 +241,7 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
     if expires_at_ms is not None:
         ctx.set_expiry(key, expires_at_ms)
         ctx.notify("expire", key)
-        ctx.propagate(b"SET", key, text, b"PXAT", b"%d" % expires_at_ms)
+        ctx.propagate(b"SET", key, text, b"PXAT", expires_at_ms)
     elif b"PERSIST" in request.options:
         if current_expiry_ms is not None:
             ctx.remove_expiry(key)

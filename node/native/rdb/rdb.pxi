@@ -139,6 +139,7 @@ def encode_rdb_value(Keyspace keyspace not None, bytes key not None, bint compre
     rdb_scratch.size = 0
     if keyspace.seek(table_for_key(&keyspace.slots, key, len(key)) - keyspace.slots.tables, key, False) < -1:
         return None
+    keyspace.pack_value(keyspace.found)
     if rdb_write_value(&rdb_scratch, bucket_entry(keyspace.found[0]), &options) <= 0:
         return None
     return PyBytes_FromStringAndSize(rdb_scratch.data, rdb_scratch.size)

@@ -27,6 +27,9 @@ cdef extern from "store/table.h":
 
 KIND_JSON = JSON
 
+cdef enum:
+    IS_REFERENCED = 1
+
 cdef dict packers = {}  # class -> (entry kind, function that packs a value)
 cdef list unpackers = [None] * 16  # entry kind -> function that unpacks bytes into a value
 
@@ -392,15 +395,18 @@ cdef class Keyspace(KeyTables):
     cdef int pack_oldest(self) except -1:
         """Pack the value that was queued first, or queue it again if it is still referenced."""
         cdef bytes key = self.ring_pop()
+        Py_DECREF(key)
+        return self.requeue(key) if self.pack_value(self.find(key)) == IS_REFERENCED else 0
+
+    cdef int pack_value(self, uint64_t *bucket) except -1:
+        """Pack the value in `bucket`, if there is one that can be packed. Return 0, or IS_REFERENCED if it is in use."""
         cdef bytes data
         cdef unsigned kind
-        Py_DECREF(key)
-        cdef uint64_t *bucket = self.find(key)
         if bucket == NULL or entry_kind(bucket_entry(bucket[0])) != OBJECT:
             return 0
         value = entry_to_object(bucket_entry(bucket[0]))
         if Py_REFCNT(value) > 2:  # the entry and `value` hold one reference each
-            return self.requeue(key)
+            return IS_REFERENCED
         found = packers.get(type(value))
         if found is None or self.limits is None:
             return 0
