@@ -24,9 +24,9 @@ from hashslot.node.commands.hyperloglog import commands as hyperloglog_commands
 from hashslot.node.commands.json import arrays as json_arrays
 from hashslot.node.commands.json import commands as json_commands
 from hashslot.node.commands.json import values as json_values
-from hashslot.node.commands.lists import blocking as list_blocking
 from hashslot.node.commands.lists import commands as list_commands
 from hashslot.node.commands.lists import moves as list_moves
+from hashslot.node.commands.lists import searches as list_searches
 from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdigest, top_k
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.repeat_checks import add_repeat_checks
@@ -51,6 +51,7 @@ from hashslot.node.commands.server import (
 )
 from hashslot.node.commands.server import commands as server_commands
 from hashslot.node.commands.sets import commands as set_commands
+from hashslot.node.commands.sets import operations as whole_set_commands
 from hashslot.node.commands.sorted_sets import blocking as sorted_set_blocking
 from hashslot.node.commands.sorted_sets import commands as sorted_set_commands
 from hashslot.node.commands.sorted_sets import ranges as sorted_set_ranges
@@ -87,9 +88,10 @@ GROUPS = [
     bitfields.group,
     hyperloglog_commands.group,
     list_commands.group,
-    list_blocking.group,
+    list_searches.group,
     list_moves.group,
     set_commands.group,
+    whole_set_commands.group,
     sorted_set_commands.group,
     sorted_set_ranges.group,
     set_operations.group,

@@ -14,33 +14,39 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import accumulate, chain, islice
-from struct import Struct
+from itertools import accumulate, chain
 
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.kernels.elements import (
+    find_element,
+    find_item,
+    insert_element,
+    join_elements,
+    locate_element,
+    prepend_counts,
+    read_count,
+    split_elements,
+)
+from hashslot.node.kernels.packed import copy_range, find_byte, splice
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.types.list_blocks import (
-    ABOVE_INTEGERS,
-    ENTRY_OVERHEAD_ESTIMATE,
     LISTPACK_OVERHEAD,
-    NODE_CAPACITY,
-    PACKED_MAX,
     PLAIN,
     ListBlock,
     ListLimits,
     compute_entry_size,
     exceeds_node_limit,
-    find_matches,
-    get_node_limits,
-    pack_elements,
-    remove_matches,
-    slice_packed,
+    is_within_half_limit,
+    sum_entry_sizes,
 )
+from hashslot.node.types.list_splitting import insert_into_full_block
 
-_EMPTY_PACK = b"\0"
-OPEN_END_BLOCKS = shared_constant("OPEN_END_BLOCKS", 2)
+OPEN_END_BLOCKS = 2
 """The number of blocks that stay open at each end, so that pushing and popping across a block boundary does not seal
 and unseal a block each time.
 """
+_PACKED_MAX = 8192
+_NO_BLOCKS: list[ListBlock] = []
+"""The shared value of `blocks` while a list is packed. It is never modified."""
 
 
 class List:
@@ -49,18 +55,18 @@ class List:
     Attributes:
         fill: None for a listpack. For a quicklist, the `list-max-listpack-size` at its creation, which limits its nodes.
         packed: the elements of a small listpack, or None if they are in `blocks`.
-        size: the size in bytes of a listpack.
         loaded: whether it was loaded from a file and needs `normalize_encoding` before it is modified.
     """
 
-    __slots__ = ("_block_ends", "_open_inner_block", "blocks", "count", "fill", "loaded", "packed", "size")
+    __slots__ = ("_block_ends", "_open_inner_block", "_packed_size", "blocks", "count", "fill", "loaded", "packed")
 
     def __init__(self) -> None:
         """Create an empty Redis list in the listpack encoding."""
-        self.packed: bytes | None = _EMPTY_PACK
+        self.packed: bytes | None = b"\0"
         self.blocks: list[ListBlock] = _NO_BLOCKS
         self.count = 0
-        self.size = LISTPACK_OVERHEAD
+        self._packed_size = LISTPACK_OVERHEAD
+        """The bytes that the elements in `packed` would take as a listpack."""
         self.fill: int | None = None
         self.loaded = False
         self._block_ends: list[int] | None = None
@@ -73,7 +79,7 @@ class List:
 
         A single node gives the listpack encoding unless `stays_quicklist` is true.
         """
-        result = List()
+        result: List = List()
         result.count = sum(map(len, nodes))
         result.loaded = True
         result.packed = None
@@ -97,19 +103,18 @@ class List:
 
     def elements(self) -> list[bytes]:
         """Return a new list of all elements, from head to tail."""
-        packed = self.packed
-        if packed is None:
+        if self.packed is None:
             return list(chain.from_iterable(self.blocks))
-        return packed[1:-1].split(b"\0") if self.count else []
+        return split_elements(self.packed, 0, self.count)
 
     def nodes(self) -> list[ListBlock]:
         """Return the list as Redis's quicklist nodes. The caller must not modify them."""
-        return [ListBlock(self.elements(), self.size)] if self.packed is not None else self.blocks
+        return [ListBlock(self.elements(), self._packed_size)] if self.packed is not None else self.blocks
 
     def copy(self) -> List:
         """Return an independent copy."""
-        clone = List()
-        clone.packed, clone.count, clone.size = self.packed, self.count, self.size
+        clone: List = List()
+        clone.packed, clone.count, clone._packed_size = self.packed, self.count, self._packed_size
         clone.fill, clone.loaded = self.fill, self.loaded
         if self.packed is None:
             clone.blocks = [block.copy() for block in self.blocks]
@@ -123,14 +128,21 @@ class List:
             self.normalize_encoding(limits)
         return "listpack" if self.fill is None else "quicklist"
 
+    def get_listpack_size(self) -> int:
+        """Return the size in bytes of a list in the listpack encoding."""
+        if self.packed is not None:
+            return self._packed_size
+        return self.blocks[0].size if self.blocks else LISTPACK_OVERHEAD
+
     def normalize_encoding(self, limits: ListLimits) -> None:
         """Give a list that was loaded from a file the encoding that Redis would have chosen under `limits`."""
         self.loaded = False
         fill = limits.list_max_listpack_size
         if self.fill is not None:
             self.fill = fill
-        elif exceeds_node_limit(fill, self.size, self.count):
-            self._convert_to_quicklist(fill)
+        elif exceeds_node_limit(fill, self.get_listpack_size(), self.count):
+            self._unpack()
+            self.fill = fill
 
     def prepare_to_add(self, values: list[bytes], limits: ListLimits) -> None:
         """Convert a listpack to a quicklist if adding `values` would exceed `limits`. Call this before adding them."""
@@ -138,54 +150,41 @@ class List:
             self.normalize_encoding(limits)
         if self.fill is None:
             fill = limits.list_max_listpack_size
-            if exceeds_node_limit(fill, self.size + sum(map(len, values)), self.count + len(values)):
-                self._convert_to_quicklist(fill)
+            size = self.get_listpack_size()
+            for value in values:
+                size += len(value)
+            if exceeds_node_limit(fill, size, self.count + len(values)):
+                self._unpack()
+                self.fill = fill
 
-    def _convert_to_quicklist(self, fill: int) -> None:
-        """Convert a listpack to a quicklist whose nodes are limited by `fill` (`list-max-listpack-size`)."""
+    def _unpack(self) -> None:
+        """Move the elements of a packed list to a block. This does not change the encoding."""
         if self.packed is not None:
-            self.blocks = [ListBlock(self.elements(), self.size)] if self.count else []
+            self.blocks = self.nodes() if self.count else []
             self.packed = None
-        else:
-            self.blocks[0].size = self.size
-        self.fill = fill
+
+    def _unpack_unless_packable(self, value: bytes) -> None:
+        """Call `_unpack` if `value` contains a zero byte, or if the packed form has no space for it."""
+        if self.packed is not None and (len(self.packed) + len(value) >= _PACKED_MAX or find_byte(value, 0, 0) >= 0):
+            self._unpack()
 
     def _convert_to_listpack(self) -> None:
         """Switch a list that consists of exactly one quicklist node to the listpack encoding."""
-        block = self.blocks[0]
-        self.fill = None
-        self.size = block.size
-        self.packed = pack_elements(block.unseal())
-        self._block_ends = self._open_inner_block = None
-        if self.packed is not None:
-            self.blocks = _NO_BLOCKS
+        block: ListBlock = self.blocks[0]
+        packed = join_elements(block.unseal())
+        self.fill = self._block_ends = self._open_inner_block = None
+        if packed is not None and len(packed) <= _PACKED_MAX:
+            self.packed, self._packed_size, self.blocks = packed, block.size, _NO_BLOCKS
 
     def try_convert_to_listpack(self, limits: ListLimits) -> None:
         """Convert a quicklist back to the listpack encoding if it has shrunk enough. Call this after removing elements.
 
         It must be down to one node that is at most half as large as `list-max-listpack-size` allows.
         """
-        if self.fill is None or len(self.blocks) != 1:
-            return
-        size_max, count_max = get_node_limits(limits.list_max_listpack_size)
-        if self.blocks[0].size <= size_max // 2 and self.count <= count_max // 2:
-            self._convert_to_listpack()
-
-    def _edit_listpack(self) -> list[bytes]:
-        """Return the elements of a listpack-encoded list as a Python list to modify. Save changes with `_store_listpack`."""
-        return self.elements() if self.packed is not None else self.blocks[0].unseal()
-
-    def _store_listpack(self, elements: list[bytes], size_delta: int) -> None:
-        """Save `elements`, obtained from `_edit_listpack` and then modified, as the contents of a listpack-encoded list.
-
-        `size_delta` is the resulting change in the listpack's size, in bytes.
-        """
-        self.count = len(elements)
-        self.size += size_delta
-        if self.packed is not None:
-            self.packed = pack_elements(elements)
-            if self.packed is None:
-                self.blocks = [ListBlock(elements, self.size)]
+        if self.fill is not None and len(self.blocks) == 1:
+            block: ListBlock = self.blocks[0]
+            if is_within_half_limit(limits.list_max_listpack_size, block.size, self.count):
+                self._convert_to_listpack()
 
     # Operations at the ends -------------------------------------------------------------------------------------------
 
@@ -194,49 +193,38 @@ class List:
 
         A listpack becomes a quicklist if it would exceed `limits`.
         """
-        if self.fill is None or self.loaded:
-            self.prepare_to_add(values, limits)
-            if self.fill is None:
-                self._push_to_listpack(values, head)
-                return
+        self.prepare_to_add(values, limits)
         self._block_ends = None
-        self.count += len(values)
-        size_max, count_max = NODE_CAPACITY[self.fill]
-        blocks = self.blocks
-        block = blocks[0 if head else -1] if blocks else self._add_end_block(head)
-        items = block.items if block.items and (head or not block.backwards) else block.unseal()
         for value in values:
-            size = len(value)
-            if items and (block.size + size + ENTRY_OVERHEAD_ESTIMATE > size_max or len(items) >= count_max):
-                block = self._add_end_block(head)
-                items = block.items = []
-            if head and not block.backwards:
-                items[:0] = (value,)  # Twice as fast as `insert`.
+            self._unpack_unless_packable(value)
+            if self.packed is None:
+                self._push_to_blocks(value, head)
+                self.count += 1
             else:
-                items.append(value)
-            # Inlined for short non-numeric strings, where the call would cost more than everything else.
-            block.size += size + 2 if size < 64 and value >= ABOVE_INTEGERS else compute_entry_size(value)
+                self._insert_packed(self.packed, 0 if head else len(self.packed) - 1, value)
 
-    def _add_end_block(self, head: bool) -> ListBlock:
-        """Add an empty block (quicklist node) at the head if `head` is true, otherwise at the tail, and return it.
+    def _push_to_blocks(self, value: bytes, head: bool) -> None:
+        """Add `value` to the first block if `head` is true, otherwise to the last, or to a new one if that is full.
 
-        To save memory, the third block from that end, which pushes and pops no longer reach, is packed into one bytes
-        object.
+        To save memory, a new block seals the third from that end, which pushes and pops no longer reach.
         """
-        block = ListBlock(size=LISTPACK_OVERHEAD, backwards=head)
         blocks = self.blocks
-        blocks.insert(0 if head else len(blocks), block)
-        if len(blocks) > 2 * OPEN_END_BLOCKS:
-            blocks[OPEN_END_BLOCKS if head else -1 - OPEN_END_BLOCKS].seal()
-        return block
+        if blocks:
+            block: ListBlock = blocks[0 if head else -1]
+            if self.fill is None or block.can_insert(value, self.fill):
+                block.push(value, head)
+                return
+        if len(blocks) >= 2 * OPEN_END_BLOCKS:
+            blocks[OPEN_END_BLOCKS - 1 if head else -OPEN_END_BLOCKS].seal()
+        blocks.insert(0 if head else len(blocks), ListBlock([value], backwards=head))
 
-    def _unseal_block(self, block_index: int) -> list[bytes]:
+    def unseal_block(self, block_index: int) -> list[bytes]:
         """Return the elements of the block (quicklist node) at `block_index` as a Python list to modify in place.
 
         Blocks in the middle of the list are normally packed into bytes to save memory. Unpacking one of them packs the
         previously unpacked one again.
         """
-        block = self.blocks[block_index]
+        block: ListBlock = self.blocks[block_index]
         previous = self._open_inner_block
         if previous is not block and OPEN_END_BLOCKS <= block_index < len(self.blocks) - OPEN_END_BLOCKS:
             if previous is not None:
@@ -245,35 +233,13 @@ class List:
         return block.unseal()
 
     def _release_inner_block(self) -> None:
-        """Pack the block (quicklist node) that `_unseal_block` unpacked last into bytes again, and stop tracking it.
+        """Pack the block (quicklist node) that `unseal_block` unpacked last into bytes again, and stop tracking it.
 
         The block may have been removed from the list, in which case dropping the reference frees it.
         """
         if self._open_inner_block is not None:
             self._open_inner_block.seal()
             self._open_inner_block = None
-
-    def _push_to_listpack(self, values: list[bytes], head: bool) -> None:
-        """Add `values` one by one to a listpack-encoded list: at the head if `head` is true, otherwise at the tail."""
-        packed = self.packed
-        self.count += len(values)
-        self.size += compute_entry_size(values[0]) if len(values) == 1 else sum(map(compute_entry_size, values))
-        if packed is None:
-            block = self.blocks[0].unseal()
-            if head:
-                block[:0] = values[::-1]
-            else:
-                block += values
-            return
-        for index, value in enumerate(values):
-            if b"\0" in value or len(packed) + len(value) >= PACKED_MAX:
-                existing = packed[1:-1].split(b"\0") if len(packed) > 1 else []
-                rest = values[index:]
-                self.packed = None
-                self.blocks = [ListBlock(rest[::-1] + existing if head else existing + rest, self.size)]
-                return
-            packed = b"".join((b"\0", value, packed) if head else (packed, value, b"\0"))
-        self.packed = packed
 
     def pop(self, head: bool, limits: ListLimits) -> bytes:
         """Remove and return the first element if `head` is true, otherwise the last. Takes O(1).
@@ -283,34 +249,32 @@ class List:
         """
         if self.loaded:
             self.normalize_encoding(limits)
-        packed = self.packed
-        self.count -= 1
-        if packed is not None:
-            if head:
-                index = packed.index(0, 1)
-                value = packed[1:index]
-                self.packed = packed[index:]
-            else:
-                index = packed.rindex(0, 0, -1)
-                value = packed[index + 1 : -1]
-                self.packed = packed[: index + 1]
-            self.size -= compute_entry_size(value)
+        if self.packed is None:
+            block: ListBlock = self.blocks[0 if head else -1]
+            value = block.pop(head)
+            self.count -= 1
+            self._block_ends = None
+            if not len(block):
+                del self.blocks[0 if head else -1]
             return value
-        index = 0 if head else -1
-        block = self.blocks[index]
-        items = block.items if block.items and (head or not block.backwards) else block.unseal()
-        value = items.pop(-1 if block.backwards else index)
-        size = len(value)
-        size = size + 2 if size < 64 and value >= ABOVE_INTEGERS else compute_entry_size(value)
-        if self.fill is None:
-            self.size -= size
-            return value
-        self._block_ends = None
-        if items:
-            block.size -= size
-        else:
-            del self.blocks[index]
+        position = locate_element(self.packed, self.count, 0 if head else self.count - 1)
+        value = copy_range(self.packed, position + 1, find_byte(self.packed, 0, position + 1))
+        self._remove_packed(self.packed, position, value)
         return value
+
+    def _insert_packed(self, packed: bytes, position: int, value: bytes) -> None:
+        """Insert `value` at `position` of the list's `packed` form, which can hold it."""
+        size = compute_entry_size(value)
+        self.packed = insert_element(packed, position, value)
+        self._packed_size += size
+        self.count += 1
+
+    def _remove_packed(self, packed: bytes, position: int, value: bytes) -> None:
+        """Remove the element `value`, which is at `position` of the list's `packed` form."""
+        size = compute_entry_size(value)
+        self.packed = splice(packed, position, position + len(value) + 1, b"")
+        self._packed_size -= size
+        self.count -= 1
 
     def pop_many(self, count: int, head: bool, limits: ListLimits) -> list[bytes]:
         """Remove up to `count` elements, from the head if `head` is true and otherwise from the tail.
@@ -320,7 +284,9 @@ class List:
         if self.loaded:
             self.normalize_encoding(limits)
         count = min(count, self.count)
-        popped = self.range(0, count - 1) if head else self.range(self.count - count, self.count - 1)[::-1]
+        popped = self.range(0, count - 1) if head else self.range(self.count - count, self.count - 1)
+        if not head:
+            popped.reverse()
         self._remove_from_end(count, head)
         self.try_convert_to_listpack(limits)
         return popped
@@ -337,31 +303,30 @@ class List:
         """Remove `count` elements from the head if `head` is true, otherwise from the tail."""
         if not count:
             return
-        if self.fill is None:
-            elements = self._edit_listpack()
-            span = slice(0, count) if head else slice(len(elements) - count, None)
-            removed_bytes = sum(map(compute_entry_size, elements[span]))
-            del elements[span]
-            self._store_listpack(elements, -removed_bytes)
+        packed = self.packed
+        if packed is not None:
+            cut = locate_element(packed, self.count, count if head else self.count - count)
+            removed_bytes = sum_entry_sizes(split_elements(packed, 0 if head else cut, count))
+            self.packed = copy_range(packed, cut, len(packed)) if head else copy_range(packed, 0, cut + 1)
+            self._packed_size -= removed_bytes
+            self.count -= count
             return
         self._block_ends = None
-        self.count -= count
         blocks = self.blocks
-        whole_blocks = 0
-        while count and len(blocks[whole_blocks if head else -1 - whole_blocks]) <= count:
-            count -= len(blocks[whole_blocks if head else -1 - whole_blocks])
-            whole_blocks += 1
-            if whole_blocks == len(blocks):
+        whole_blocks: Int64 = 0
+        rest: Int64 = count
+        while rest:
+            block: ListBlock = blocks[whole_blocks if head else -1 - whole_blocks]
+            if len(block) > rest:
+                block.drop(rest, head)
                 break
+            rest -= len(block)
+            whole_blocks += 1
+        self.count -= count
         if whole_blocks:
-            del blocks[slice(0, whole_blocks) if head else slice(len(blocks) - whole_blocks, None)]
+            first: Int64 = 0 if head else len(blocks) - whole_blocks
+            del blocks[first : first + whole_blocks]
             self._release_inner_block()
-        if count:
-            block = blocks[0 if head else -1]
-            items = block.unseal()
-            span = slice(0, count) if head else slice(len(items) - count, None)
-            block.size -= sum(map(compute_entry_size, items[span]))
-            del items[span]
 
     # Operations at any index ------------------------------------------------------------------------------------------
 
@@ -374,7 +339,7 @@ class List:
         blocks = self.blocks
         if index < len(blocks[0]):
             return 0, index
-        from_end = self.count - index
+        from_end: Int64 = self.count - index
         if from_end <= len(blocks[-1]):
             return len(blocks) - 1, len(blocks[-1]) - from_end
         ends = self._block_ends
@@ -385,11 +350,7 @@ class List:
 
     def get_element(self, index: int) -> bytes:
         """Return the element at `index`, which must be from 0 to the list's length minus 1."""
-        if self.packed is not None:
-            return self.range(index, index)[0]
-        block_index, offset = self._locate(index)
-        block = self.blocks[block_index]
-        return block.get_slice(offset, offset + 1)[0]
+        return self.range(index, index)[0]
 
     def range(self, start: int, stop: int) -> list[bytes]:
         """Return the elements from index `start` to `stop` inclusive, or [] if `stop` < `start`.
@@ -398,18 +359,16 @@ class List:
         """
         if stop < start:
             return []
-        packed = self.packed
-        if packed is not None:
-            return slice_packed(packed, self.count, start, stop + 1)
+        wanted: Int64 = stop + 1 - start
+        if self.packed is not None:
+            return split_elements(self.packed, locate_element(self.packed, self.count, start), wanted)
         block_index, offset = self._locate(start)
-        blocks = self.blocks
-        wanted = stop + 1 - start
-        elements = blocks[block_index].get_slice(offset, offset + wanted)
+        block: ListBlock = self.blocks[block_index]
+        elements = block.get_slice(offset, offset + wanted)
         while len(elements) < wanted:
             block_index += 1
-            block = blocks[block_index]
-            missing = wanted - len(elements)
-            elements += block.elements() if len(block) <= missing else block.get_slice(0, missing)
+            block = self.blocks[block_index]
+            elements.extend(block.get_slice(0, wanted - len(elements)))
         return elements
 
     def replace(self, index: int, value: bytes, limits: ListLimits) -> None:
@@ -417,18 +376,21 @@ class List:
 
         Call `prepare_to_add` first, which switches to the quicklist encoding if `value` would not fit in a listpack.
         """
-        if self.fill is None:
-            elements = self._edit_listpack()
-            size_delta = compute_entry_size(value) - compute_entry_size(elements[index])
-            elements[index] = value
-            self._store_listpack(elements, size_delta)
+        self._unpack_unless_packable(value)
+        packed = self.packed
+        if packed is not None:
+            start = locate_element(packed, self.count, index) + 1
+            old = copy_range(packed, start, find_byte(packed, 0, start))
+            growth = compute_entry_size(value) - compute_entry_size(old)
+            self.packed = splice(packed, start, start + len(old), value)
+            self._packed_size += growth
             return
         block_index, offset = self._locate(index)
-        block = self.blocks[block_index]
+        block: ListBlock = self.blocks[block_index]
         if block.size == PLAIN:
             self.blocks[block_index] = ListBlock([value])
         else:
-            items = self._unseal_block(block_index)
+            items = self.unseal_block(block_index)
             block.size += compute_entry_size(value) - compute_entry_size(items[offset])
             items[offset] = value
         self.try_convert_to_listpack(limits)
@@ -440,83 +402,28 @@ class List:
         Return False if `pivot` is not in the list. Takes O(N). Call `prepare_to_add` first, which switches to the
         quicklist encoding if `value` would not fit in a listpack.
         """
-        if self.fill is None:
-            elements = self._edit_listpack()
-            if pivot not in elements:
+        self._unpack_unless_packable(value)
+        if self.packed is not None:
+            position = find_element(self.packed, pivot)
+            if position < 0:
                 return False
-            elements.insert(elements.index(pivot) + after, value)
-            self._store_listpack(elements, compute_entry_size(value))
+            self._insert_packed(self.packed, position + len(pivot) + 1 if after else position, value)
             return True
+        block: ListBlock
         for block_index, block in enumerate(self.blocks):
             if pivot in block:
-                self.count += 1
+                items = self.unseal_block(block_index)
+                offset = find_item(items, pivot, 0)
                 self._block_ends = None
-                self._insert_at(block_index, self._unseal_block(block_index).index(pivot), value, after)
+                if self.fill is None or block.can_insert(value, self.fill):
+                    size = compute_entry_size(value)
+                    items.insert(offset + after, value)
+                    block.size += size
+                    self.count += 1
+                else:
+                    insert_into_full_block(self, block_index, offset, value, after)
                 return True
         return False
-
-    def _insert_at(self, block_index: int, offset: int, value: bytes, after: bool) -> None:
-        """Insert `value` next to element `offset` of the block (quicklist node) at `block_index`.
-
-        It goes after that element if `after` is true, otherwise before it. If the block is full, a neighbour or a new
-        block takes the value, or the block is split, as in Redis's `_quicklistInsert`.
-        """
-        blocks = self.blocks
-        block = blocks[block_index]
-        items = block.unseal()
-        fill = self.fill
-        assert fill is not None
-        size = compute_entry_size(value)
-        if block.can_insert(value, fill):
-            items.insert(offset + after, value)
-            block.size += size
-            return
-        at_edge = offset == (len(block) - 1 if after else 0)
-        neighbour = block_index + 1 if after else block_index - 1
-        if at_edge and 0 <= neighbour < len(blocks) and blocks[neighbour].can_insert(value, fill):
-            self._unseal_block(neighbour).insert(0 if after else len(blocks[neighbour]), value)
-            blocks[neighbour].size += size
-        elif at_edge:
-            blocks.insert(block_index + after, ListBlock([value]))
-        else:
-            span = slice(offset + 1, None) if after else slice(0, offset)
-            moved = items[span]
-            del items[span]
-            new_block = ListBlock([value, *moved] if after else [*moved, value])
-            block.size -= new_block.size - size - LISTPACK_OVERHEAD
-            blocks.insert(block_index + after, new_block)
-            self._merge_around(block_index if after else block_index + 1)
-
-    def _merge_around(self, center: int) -> None:
-        """Merge neighbouring blocks (quicklist nodes) that are small enough to fit in one, after a block was split.
-
-        Only the block at index `center` and the two on each side are considered, in the order of Redis's
-        `_quicklistMergeNodes`.
-        """
-        if center >= 2 and self._merge(center - 2):
-            center -= 1
-        self._merge(center + 1)
-        if center >= 1 and self._merge(center - 1):
-            center -= 1
-        self._merge(center)
-
-    def _merge(self, block_index: int) -> bool:
-        """Merge the block at `block_index` with the next one if both exist and fit in one node.
-
-        Return whether they were merged.
-        """
-        blocks = self.blocks
-        assert self.fill is not None
-        if block_index + 1 >= len(blocks):
-            return False
-        first, second = blocks[block_index], blocks[block_index + 1]
-        size = first.size + second.size - LISTPACK_OVERHEAD
-        if PLAIN in (first.size, second.size) or exceeds_node_limit(self.fill, size, len(first) + len(second)):
-            return False
-        self._unseal_block(block_index).extend(second.elements())
-        first.size = size
-        del blocks[block_index + 1]
-        return True
 
     def remove(self, value: bytes, count: int, limits: ListLimits) -> int:
         """Remove occurrences of `value` and return how many were removed (LREM).
@@ -525,30 +432,36 @@ class List:
         """
         if self.loaded:
             self.normalize_encoding(limits)
-        limit = abs(count) or self.count
-        size = compute_entry_size(value)
-        removed_count = 0
-        if self.fill is None:
-            elements = self._edit_listpack()
-            if value in elements:
-                removed_count = remove_matches(elements, value, limit, count < 0)
-                self._store_listpack(elements, -removed_count * size)
-            return removed_count
-        block_indexes = range(len(self.blocks) - 1, -1, -1) if count < 0 else range(len(self.blocks))
-        for block_index in block_indexes:
-            block = self.blocks[block_index]
-            if value in block:
-                removed = remove_matches(self._unseal_block(block_index), value, limit - removed_count, count < 0)
-                block.size -= removed * size
-                removed_count += removed
-                if removed_count == limit:
-                    break
-        if removed_count:
-            self.blocks[:] = [block for block in self.blocks if len(block)]
-            self.count -= removed_count
-            self._block_ends = None
+        count_before: Int64 = self.count
+        limit: Int64 = abs(count) or self.count
+        if self.packed is None:
+            self._remove_from_blocks(value, limit, count < 0)
+        while self.packed is not None and count_before - self.count < limit:
+            position = find_element(self.packed, value)
+            if position < 0:
+                break
+            self._remove_packed(self.packed, self.packed.rfind(b"\0%b\0" % value) if count < 0 else position, value)
+        if self.count < count_before:
             self.try_convert_to_listpack(limits)
-        return removed_count
+        return count_before - self.count
+
+    def _remove_from_blocks(self, value: bytes, limit: int, from_tail: bool) -> None:
+        """Remove the first `limit` occurrences of `value` from the blocks, or the last if `from_tail` is true."""
+        blocks = self.blocks
+        block_index: Int64 = len(blocks) - 1 if from_tail else 0
+        has_empty_blocks = False
+        while limit and 0 <= block_index < len(blocks):
+            block: ListBlock = blocks[block_index]
+            if value in block:
+                self.unseal_block(block_index)
+                removed = block.remove(value, limit, from_tail)
+                self.count -= removed
+                self._block_ends = None
+                limit -= removed
+                has_empty_blocks = has_empty_blocks or not len(block)
+            block_index += -1 if from_tail else 1
+        if has_empty_blocks:
+            self.blocks = list(filter(len, blocks))
 
     def find_positions(self, value: bytes, rank: int, count: int, compared_max: int) -> list[int]:
         """Return the indexes at which `value` occurs (LPOS).
@@ -558,21 +471,31 @@ class List:
             count: the maximum number of matches, or 0 for all.
             compared_max: the maximum number of elements to compare, or 0 for all.
         """
-        skipped = abs(rank) - 1
-        limit = min(skipped + count, self.count) if count else self.count
-        max_compared = min(compared_max or self.count, self.count)
-        indexes = list(islice(find_matches(self.nodes(), self.count, value, rank < 0, max_compared), limit))
-        return indexes[skipped:]
-
-
-_NO_BLOCKS: list[ListBlock] = []
-"""The shared value of `blocks` while a list is packed. It is never modified."""
+        skipped: Int64 = abs(rank) - 1
+        compared: Int64 = 0
+        compared_max = compared_max or self.count
+        indexes: list[int] = []
+        block: ListBlock
+        for block in reversed(self.nodes()) if rank < 0 else self.nodes():
+            elements = block.elements() if value in block else []
+            if rank < 0:
+                elements = elements[::-1]
+            offset = find_item(elements, value, 0)
+            while offset >= 0 and compared + offset < compared_max:
+                if skipped:
+                    skipped -= 1
+                else:
+                    indexes.append(self.count - 1 - compared - offset if rank < 0 else compared + offset)
+                    if len(indexes) == count:
+                        return indexes
+                offset = find_item(elements, value, offset + 1)
+            compared += len(block)
+            if compared >= compared_max:
+                break
+        return indexes
 
 
 # The form in an entry of the native keyspace (`native_entries.py`) --------------------------------------------------------
-
-_LIST_HEAD = Struct("=II")
-"""The number of elements, and their size as a listpack."""
 
 
 def pack_list(value: List, limits: ListLimits) -> bytes | None:
@@ -584,12 +507,12 @@ def pack_list(value: List, limits: ListLimits) -> bytes | None:
         value.normalize_encoding(limits)
     if value.packed is None or value.fill is not None:
         return None
-    return _LIST_HEAD.pack(value.count, value.size) + value.packed
+    return prepend_counts(value.count, value._packed_size, value.packed)
 
 
 def unpack_list(data: bytes) -> List:
     """Rebuild a `List` from `data`, the compact bytes in which the native engine stores a small list (see `pack_list`)."""
-    value = List()
-    value.count, value.size = _LIST_HEAD.unpack_from(data)
-    value.packed = data[_LIST_HEAD.size :]
+    value: List = List()
+    value.count, value._packed_size = read_count(data, 0), read_count(data, 4)
+    value.packed = copy_range(data, 8, len(data))
     return value

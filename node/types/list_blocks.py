@@ -7,24 +7,21 @@ Redis's `quicklist.c`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Protocol
 
-from hashslot.node.native.boundary import shared_constant
-from hashslot.node.text.numbers import parse_int
+from hashslot.node.kernels.elements import find_element, find_item, join_elements, locate_element, split_elements
+from hashslot.node.kernels.scalars import parse_int
+from hashslot.node.native.compiled_modules import Int64
 
 LISTPACK_OVERHEAD = 7
-PLAIN = shared_constant("PLAIN_BLOCK", 1 << 62)
+PLAIN = 1 << 62
 """The `ListBlock.size` of a plain node, which holds one element without a listpack."""
 
-PACKED_MAX = shared_constant("LIST_PACKED_MAX", 8192)
-ENTRY_OVERHEAD_ESTIMATE = shared_constant("ENTRY_OVERHEAD_ESTIMATE", 8)
+_ENTRY_OVERHEAD_ESTIMATE = 8
 """The overhead that Redis adds to an element's length when it checks whether a node has space for it."""
-_SIZE_LIMITS = (4096, 8192, 16384, 32768, 65536)
 _SAFE_SIZE = 8192
-_NO_LIMIT = 1 << 62
-_INTEGER_DIGITS_MAX = 20
-ABOVE_INTEGERS = b":"
+"""The size limit of a node if `list-max-listpack-size` is a number of elements."""
 
 
 class ListLimits(Protocol):
@@ -35,43 +32,31 @@ class ListLimits(Protocol):
         """The size limit of a listpack or quicklist node: a number of elements, or -1 to -5 for 4 to 64 KiB."""
 
 
-def get_node_limits(fill: int) -> tuple[int, int]:
-    """Return the (maximum bytes, maximum elements) of a quicklist node when `list-max-listpack-size` is `fill`."""
-    if fill >= 0:
-        return _NO_LIMIT, max(fill, 1)
-    return _SIZE_LIMITS[min(-fill, len(_SIZE_LIMITS)) - 1], _NO_LIMIT
-
-
-class _CapacityTable(dict[int, tuple[int, int]]):
-    """Caches, for each `list-max-listpack-size`, the bytes and elements beyond which nothing is added to a node."""
-
-    def __missing__(self, fill: int) -> tuple[int, int]:
-        """Compute, cache and return a quicklist node's (maximum bytes, maximum elements) for `list-max-listpack-size` =
-        `fill`.
-
-        An element-count limit also implies Redis's 8 KiB safety limit.
-        """
-        size_max, count_max = get_node_limits(fill)
-        capacity = self[fill] = min(size_max, _SAFE_SIZE) if fill >= 0 else size_max, count_max
-        return capacity
-
-
-NODE_CAPACITY = _CapacityTable()
+def _get_size_limit(fill: int) -> int:
+    """Return the bytes that a negative `list-max-listpack-size` allows."""
+    return 2048 << min(-fill, 5)
 
 
 def exceeds_node_limit(fill: int, size: int, count: int) -> bool:
     """Return whether a node of `size` bytes and `count` elements is too large when `list-max-listpack-size` is `fill`."""
-    size_max, count_max = NODE_CAPACITY[fill]
-    return size > size_max or count > count_max
+    if fill < 0:
+        return size > _get_size_limit(fill)
+    return size > _SAFE_SIZE or count > max(fill, 1)
+
+
+def is_within_half_limit(fill: int, size: int, count: int) -> bool:
+    """Return whether a node of `size` bytes and `count` elements is at most half as large as the setting `fill` allows."""
+    if fill < 0:
+        return size <= _get_size_limit(fill) // 2
+    return size != PLAIN and count <= fill // 2
 
 
 def compute_entry_size(element: bytes) -> int:
     """Return the number of bytes that `element` takes in a listpack."""
-    size = len(element)
-    if size <= _INTEGER_DIGITS_MAX and element < ABOVE_INTEGERS:
-        number = parse_int(element)
-        if number is not None:
-            return _compute_integer_size(number)
+    number = parse_int(element)
+    if number is not None:
+        return _compute_integer_size(number)
+    size: Int64 = len(element)
     if size < 64:
         return size + 2
     size += 2 if size < 4096 else 5
@@ -86,12 +71,18 @@ def _compute_integer_size(number: int) -> int:
     """Return the number of bytes that the integer `number` takes in a listpack."""
     if 0 <= number <= 127:
         return 2
-    if -4096 <= number <= 4095:
-        return 3
-    for size, bits in ((4, 15), (5, 23), (6, 31)):
-        if -1 << bits <= number < 1 << bits:
-            return size
-    return 10
+    magnitude: Int64 = ~number if number < 0 else number
+    if magnitude >> 15 == 0:
+        return 4 if magnitude >> 12 else 3
+    return 10 if magnitude >> 31 else 6 if magnitude >> 23 else 5
+
+
+def sum_entry_sizes(elements: list[bytes]) -> int:
+    """Return the number of bytes that `elements` take in a listpack."""
+    size: Int64 = 0
+    for element in elements:
+        size += compute_entry_size(element)
+    return size
 
 
 class ListBlock:
@@ -100,7 +91,7 @@ class ListBlock:
     Attributes:
         size: the bytes that the elements would take as a listpack, or `PLAIN`.
         items: the elements of an open block; None if it is sealed.
-        packed: the elements of a sealed block, in the format of `pack_elements`.
+        packed: the elements of a sealed block, in the format of `kernels/elements.py`.
         backwards: whether `items` is reversed, so that pushing at the head of a list does not move other elements.
     """
 
@@ -116,12 +107,12 @@ class ListBlock:
         self.backwards = backwards
         self.packed = b""
         self._count = 0
-        self.size = size or LISTPACK_OVERHEAD + sum(map(compute_entry_size, self.items))
+        self.size = size or LISTPACK_OVERHEAD + sum_entry_sizes(self.items)
 
     @classmethod
     def from_packed(cls, packed: bytes, count: int, size: int) -> ListBlock:
         """Return a sealed block of the `count` elements in `packed`, which take `size` bytes as a listpack."""
-        block = cls(size=size)
+        block: ListBlock = cls(size=size)
         block.items = None
         block.packed = packed
         block._count = count
@@ -139,7 +130,7 @@ class ListBlock:
         """Return all elements in order. The caller must not modify the list."""
         items = self.items
         if items is None:
-            return self.packed[1:-1].split(b"\0")
+            return split_elements(self.packed, 0, self._count)
         return items[::-1] if self.backwards else items
 
     def unseal(self) -> list[bytes]:
@@ -163,11 +154,10 @@ class ListBlock:
         Does nothing if an element contains a zero byte, or if the block is a plain quicklist node (one element without
         a listpack).
         """
-        items = self.elements() if self.items else None
-        if items and self.size != PLAIN:
-            packed = b"\0".join((b"", *items, b""))
-            if packed.count(b"\0") == len(items) + 1:
-                self.packed, self._count, self.items, self.backwards = packed, len(items), None, False
+        if self.items and self.size != PLAIN:
+            packed = join_elements(self.elements())
+            if packed is not None:
+                self.packed, self._count, self.items, self.backwards = packed, len(self), None, False
 
     def copy(self) -> ListBlock:
         """Return an independent copy."""
@@ -176,92 +166,69 @@ class ListBlock:
         return ListBlock(self.items, self.size, backwards=self.backwards)
 
     def __contains__(self, element: bytes) -> bool:
-        items = self.items
-        if items is not None:
-            return element in items
-        return b"\0" not in element and b"\0%b\0" % element in self.packed
+        if self.items is None:
+            return find_element(self.packed, element) >= 0
+        return find_item(self.items, element, 0) >= 0
 
     def get_slice(self, start: int, stop: int) -> list[bytes]:
         """Return a new list of the elements from index `start` up to but not including `stop`."""
         items = self.items
-        if items is not None and self.backwards:
-            count = len(items)
-            return items[max(0, count - stop) : count - start][::-1]
-        if items is not None:
+        count: Int64 = len(self)
+        stop = min(stop, count)
+        if items is None:
+            return split_elements(self.packed, locate_element(self.packed, count, start), stop - start)
+        if not self.backwards:
             return items[start:stop]
-        return slice_packed(self.packed, self._count, start, min(stop, self._count))
+        elements = items[count - stop : count - start]
+        elements.reverse()
+        return elements
 
     def can_insert(self, element: bytes, fill: int) -> bool:
         """Return whether this quicklist node has space for `element` when `list-max-listpack-size` is `fill`, as Redis
         judges it.
         """
-        return not exceeds_node_limit(fill, self.size + len(element) + ENTRY_OVERHEAD_ESTIMATE, len(self) + 1)
+        return not exceeds_node_limit(fill, self.size + len(element) + _ENTRY_OVERHEAD_ESTIMATE, len(self) + 1)
 
+    def push(self, element: bytes, head: bool) -> None:
+        """Add `element` at the head if `head` is true, otherwise at the tail."""
+        size = compute_entry_size(element)
+        if not head:
+            self.unseal().append(element)
+        elif self.backwards and self.items is not None:
+            self.items.append(element)
+        else:
+            self.unseal().insert(0, element)
+        self.size += size
 
-def slice_packed(packed: bytes, count: int, start: int, stop: int) -> list[bytes]:
-    """Return the elements from index `start` up to but not including `stop` of `packed`. Requires start < stop.
+    def pop(self, head: bool) -> bytes:
+        """Remove and return the first element if `head` is true, otherwise the last."""
+        items = self.items if head and self.backwards and self.items else self.unseal()
+        index: Int64 = 0 if head and not self.backwards else len(items) - 1
+        size = compute_entry_size(items[index])
+        element = items.pop(index)
+        self.size -= size
+        return element
 
-    `packed` holds `count` elements delimited by zero bytes, as `pack_elements` produces.
-    """
-    if stop <= count >> 1:
-        return packed.split(b"\0", stop + 1)[start + 1 : stop + 1]
-    return packed.rsplit(b"\0", count + 1 - start)[1 : stop - count - 1]
+    def drop(self, count: int, head: bool) -> None:
+        """Remove `count` elements from the head if `head` is true, otherwise from the tail. More must remain."""
+        items = self.unseal()
+        start: Int64 = 0 if head else len(items) - count
+        removed_bytes = sum_entry_sizes(items[start : start + count])
+        del items[start : start + count]
+        self.size -= removed_bytes
 
-
-def pack_elements(elements: list[bytes]) -> bytes | None:
-    """Return `elements` joined into one bytes object, with a zero byte before, between and after them.
-
-    Return None if an element contains a zero byte, or if the result would exceed 8 KiB.
-    """
-    packed = b"\0".join((b"", *elements, b""))
-    return packed if len(packed) <= PACKED_MAX and packed.count(b"\0") == len(elements) + 1 else None
-
-
-def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool) -> int:
-    """Remove up to `count` occurrences of `value` from `block` in place, and return how many were removed.
-
-    It removes the last ones if `from_tail` is true, otherwise the first. `block` must contain `value`.
-    """
-    if count == 1 and not from_tail:
-        del block[block.index(value)]
-        return 1
-    indexes = [index for index, element in enumerate(block) if element == value]
-    chosen = indexes[-count:] if from_tail else indexes[:count]
-    if len(chosen) == 1:
-        del block[chosen[0]]
-    else:
-        removed = set(chosen)
-        block[:] = [element for index, element in enumerate(block) if index not in removed]
-    return len(chosen)
-
-
-def find_matches(blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, max_compared: int) -> Iterator[int]:
-    """Yield the indexes at which `value` occurs in the list that consists of `blocks` and has `count` elements (LPOS).
-
-    The search starts at the head, or at the tail if `backwards` is true, and stops after `max_compared` elements.
-    """
-    if backwards:
-        base = count
-        for block in reversed(blocks):
-            base -= len(block)
-            if value in block:
-                elements = block.elements()
-                for offset in range(len(elements) - 1, -1, -1):
-                    if count - base - offset > max_compared:
-                        return
-                    if elements[offset] == value:
-                        yield base + offset
-            if count - base >= max_compared:
-                return
-        return
-    base = 0
-    for block in blocks:
-        if value in block:
-            for offset, element in enumerate(block):
-                if base + offset >= max_compared:
-                    return
-                if element == value:
-                    yield base + offset
-        base += len(block)
-        if base >= max_compared:
-            return
+    def remove(self, element: bytes, limit: int, from_tail: bool) -> int:
+        """Remove the first `limit` occurrences of `element`, or the last if `from_tail` is true. Return how many it found."""
+        items = self.unseal()
+        size = compute_entry_size(element)
+        removed: Int64 = 0
+        if from_tail:
+            items.reverse()
+            self.backwards = True
+        index = find_item(items, element, 0)
+        while index >= 0:
+            del items[index]
+            removed += 1
+            index = find_item(items, element, index) if removed < limit else -1
+        self.size -= removed * size
+        return removed

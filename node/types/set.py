@@ -12,18 +12,27 @@ a membership test is a single substring search in C. Conversions follow Redis 7.
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
-from collections.abc import Iterable
-from itertools import islice
 from typing import Any, Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.text.numbers import parse_int
+from hashslot.node.kernels.elements import (
+    find_element,
+    find_integer,
+    insert_element,
+    join_elements,
+    locate_element,
+    split_elements,
+)
+from hashslot.node.kernels.packed import copy_range, count_byte, find_byte, splice
+from hashslot.node.kernels.scalars import format_int, parse_int
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.types.tables.field_tables import AnyFieldTable, to_table
-from hashslot.node.types.tables.random_members import RandomSampling, shuffle_front
+from hashslot.node.types.tables.random_members import RandomSampling, draw_index, shuffle_front
 
 _INTSET_ENTRIES_MAX = 1 << 30
 _WIDER = {"h": "i", "i": "q"}
+_EMPTY_ARRAYS = {ord(code): array(code) for code in "hiq"}
+"""An empty array for each type code. Copying one is much faster than calling `array`."""
 _EMPTY_PACK = b"\0"
 
 Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
@@ -56,14 +65,14 @@ class Set(RandomSampling):
 
     __slots__ = ("loaded", "store", "table")
 
-    def __init__(self, store: Store, *, table: bool = False, loaded: bool = False) -> None:
+    def __init__(self, store: Store, table: bool = False, loaded: bool = False) -> None:
         """Create a Redis set that takes ownership of `store`: a sorted integer array, zero-delimited bytes, or a mapping.
 
         `table` means that its encoding is hashtable. `loaded` means that it came from a file, so its encoding still has
         to be checked against the size limits.
         """
         self._sampling_index = None
-        self.store = store
+        self.store: Any = store
         self.table = table
         self.loaded = loaded
 
@@ -89,51 +98,50 @@ class Set(RandomSampling):
 
         `loaded` means that they came from a file, so the encoding still has to be checked against the size limits.
         """
-        result = Set(_EMPTY_PACK, loaded=loaded)
-        result._pack(members)
-        return result
+        return Set(_pack_members(members), loaded=loaded)
 
     # Reading ----------------------------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
-        store = self.store
-        return store.count(b"\0") - 1 if isinstance(store, bytes) else len(store)
+        return count_byte(self.store, 0) - 1 if type(self.store) is bytes else len(self.store)
 
     def __contains__(self, member: bytes) -> bool:
+        return self.contains(member)
+
+    def contains(self, member: bytes) -> bool:
+        """Return whether the set has `member`."""
         store = self.store
-        if isinstance(store, bytes):
-            return b"\0" not in member and b"\0%b\0" % member in store
-        if not isinstance(store, array):
+        if type(store) is bytes:
+            return find_element(store, member) >= 0
+        if type(store) is not array:
             return member in store
         number = parse_int(member)
-        return number is not None and self._find_integer(number) is not None
+        return number is not None and find_integer(store, number) >= 0
+
+    def _has_mapping(self) -> bool:
+        """Return whether `store` is a table or a dict."""
+        return type(self.store) is not bytes and type(self.store) is not array
 
     @property
     def is_empty(self) -> bool:
         """Whether the set has no members. This is faster than `len`."""
-        store = self.store
-        return len(store) == 1 if isinstance(store, bytes) else not store
+        return len(self.store) == (1 if type(self.store) is bytes else 0)
 
     def members(self) -> list[bytes]:
         """Return all members: in ascending order for an intset, otherwise in the order in which they are stored."""
         store = self.store
-        if isinstance(store, bytes):
-            return store[1:-1].split(b"\0") if len(store) > 1 else []
-        return [b"%d" % number for number in store] if isinstance(store, array) else list(store)
+        if type(store) is bytes:
+            return split_elements(store, 0, len(self))
+        return [format_int(number) for number in store] if type(store) is array else list(store)
 
     def as_mapping(self) -> AnyFieldTable:
         """Return a mapping whose keys are the members, for repeated membership tests. The caller must not modify it."""
-        store = self.store
-        return dict.fromkeys(self.members()) if isinstance(store, (bytes, array)) else store
+        mapping: AnyFieldTable = self.store if self._has_mapping() else dict.fromkeys(self.members())
+        return mapping
 
     def copy(self) -> Set:
         """Return an independent copy."""
-        store = self.store
-        if isinstance(store, array):
-            store = store[:]
-        elif not isinstance(store, bytes):
-            store = store.copy()
-        return Set(store, table=self.table, loaded=self.loaded)
+        return Set(self.store.copy() if self._has_mapping() else self.store[:], self.table, self.loaded)
 
     # Encoding -----------------------------------------------------------------------------------------------------
 
@@ -145,7 +153,7 @@ class Set(RandomSampling):
         """
         if self.table:
             return "hashtable"
-        return "intset" if isinstance(self.store, array) else "listpack"
+        return "intset" if type(self.store) is array else "listpack"
 
     def encoding(self, limits: SetLimits) -> str:
         """Return the name that OBJECT ENCODING reports."""
@@ -157,7 +165,7 @@ class Set(RandomSampling):
         """Give a set that was loaded from a file the encoding that Redis would have chosen under `limits`."""
         self.loaded = False
         size = len(self)
-        if isinstance(self.store, array):
+        if type(self.store) is array:
             if size > limits.set_max_intset_entries:
                 self._convert_to_table()
         elif not self.table:
@@ -167,7 +175,7 @@ class Set(RandomSampling):
             members = self.members()
             self.store, self.table = array("h"), False
             self.update(members, limits)
-        elif not isinstance(self.store, bytes):
+        else:
             self.store = to_table(self.store)
 
     def prepare_to_add(self, count: int, limits: SetLimits) -> None:
@@ -177,14 +185,14 @@ class Set(RandomSampling):
         """
         if self.loaded:
             self.normalize_encoding(limits)
-        if not self.table:
-            compact = isinstance(self.store, array)
-            if count > (limits.set_max_intset_entries if compact else limits.set_max_listpack_entries):
-                self._convert_to_table()
+        if self.table:
+            return
+        if count > (limits.set_max_intset_entries if type(self.store) is array else limits.set_max_listpack_entries):
+            self._convert_to_table()
 
     def try_convert_to_intset(self, limits: SetLimits) -> None:
         """Convert the set to an intset, unless it exceeds `set-max-intset-entries`. All members must be integers."""
-        if isinstance(self.store, array) or len(self) > min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
+        if type(self.store) is array or len(self) > min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
             return
         numbers = sorted(map(int, self.members()))
         self.store, self.table = make_narrowest_array(numbers), False
@@ -195,63 +203,30 @@ class Set(RandomSampling):
         self.table = True
         return members
 
-    def _pack(self, members: Iterable[bytes]) -> None:
-        """Replace the contents with `members`, joined by zero bytes into one bytes object.
-
-        A dict is used instead if a member contains a zero byte. Both forms count as the listpack encoding.
-        """
-        packed = b"\0".join((b"", *members, b""))
-        members = list(members)
-        fits = packed.count(b"\0") == len(members) + 1
-        self.store = packed if fits else dict.fromkeys(members)
-
     # Writing ----------------------------------------------------------------------------------------------------------
 
     def update(self, members: list[bytes], limits: SetLimits) -> int:
         """Add `members` in order, and return how many were new."""
         if self.loaded:
             self.normalize_encoding(limits)
-        added = 0
-        for index, member in enumerate(members):
-            if self.table:
-                return added + self._add_to_table(members[index:] if index else members)
+        added: Int64 = 0
+        for member in members:
             added += self.add(member, limits)
         return added
-
-    def _add_to_table(self, members: list[bytes]) -> int:
-        """Add `members` to a set in the hashtable encoding, and return how many were new."""
-        store = self.store
-        assert not isinstance(store, (bytes, array))
-        before = len(store)
-        if self._sampling_index is None:
-            store.update(dict.fromkeys(members))
-        else:
-            for member in members:
-                if member not in store:
-                    store[member] = None
-                    self.on_added(member)
-        return len(store) - before
 
     def add(self, member: bytes, limits: SetLimits) -> bool:
         """Add `member`, converting the encoding if `limits` require it. Return False if it was already present."""
         if self.loaded:
             self.normalize_encoding(limits)
-        store = self.store
+        if type(self.store) is array:
+            return self._add_to_intset(member, limits)
+        if self.contains(member):
+            return False
         if self.table:
-            if member in store:
-                return False
-            store[member] = None  # type: ignore[index,call-overload]
+            self.store[member] = None
             if self._sampling_index is not None:
                 self.on_added(member)
-            return True
-        if isinstance(store, bytes):
-            if b"\0%b\0" % member in store and b"\0" not in member:
-                return False
-        elif isinstance(store, array):
-            return self._add_to_intset(member, limits)
-        elif member in store:
-            return False
-        if len(self) >= limits.set_max_listpack_entries or len(member) > limits.set_max_listpack_value:
+        elif len(self) >= limits.set_max_listpack_entries or len(member) > limits.set_max_listpack_value:
             self._convert_to_table()[member] = None
         else:
             self._add_to_listpack(member)
@@ -262,14 +237,12 @@ class Set(RandomSampling):
 
         If the member contains a zero byte, the set's storage changes from zero-delimited bytes to a dict.
         """
-        store = self.store
-        if isinstance(store, bytes):
-            if b"\0" not in member:
-                self.store = b"".join((store, member, b"\0"))
-                return
-            store = self.store = dict.fromkeys(self.members())
-        assert not isinstance(store, (bytes, array))
-        store[member] = None
+        if type(self.store) is not bytes:
+            self.store[member] = None
+        elif find_byte(member, 0, 0) < 0:
+            self.store = insert_element(self.store, len(self.store) - 1, member)
+        else:
+            self.store = dict.fromkeys([*self.members(), member])
 
     def _add_to_intset(self, member: bytes, limits: SetLimits) -> bool:
         """Add `member` to a set in the intset encoding, and return whether the member was new.
@@ -278,20 +251,19 @@ class Set(RandomSampling):
         """
         number = parse_int(member)
         store = self.store
-        assert isinstance(store, array)
         size = len(store)
         if number is not None:
-            index = bisect_left(store, number)
-            if index < size and store[index] == number:
+            index = find_integer(store, number)
+            if index >= 0:
                 return False
-            self._insert_integer(index, number)
-            if size >= min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
+            self._insert_integer(~index, number)
+            if size >= limits.set_max_intset_entries or size >= _INTSET_ENTRIES_MAX:
                 self._convert_to_table()
             return True
         length_max = limits.set_max_listpack_value
         digits = max(len(str(store[0])), len(str(store[-1]))) if size else 0
         if size < limits.set_max_listpack_entries and max(len(member), digits) <= length_max:
-            self._pack([*self.members(), member])
+            self.store = _pack_members([*self.members(), member])
         else:
             self._convert_to_table()[member] = None
         return True
@@ -299,7 +271,6 @@ class Set(RandomSampling):
     def _insert_integer(self, index: int, number: int) -> None:
         """Insert `number` at `index` in the intset, widening the array if necessary. As in Redis, it never narrows again."""
         store = self.store
-        assert isinstance(store, array)
         while True:
             try:
                 store.insert(index, number)
@@ -309,53 +280,51 @@ class Set(RandomSampling):
                 self.store = store
                 return
 
-    def _find_integer(self, number: int) -> int | None:
-        """Return the index of `number` in the intset, or None if it is absent."""
-        store = self.store
-        assert isinstance(store, array)
-        index = bisect_left(store, number)
-        return index if index < len(store) and store[index] == number else None
-
     def remove(self, member: bytes, limits: SetLimits) -> bool:
         """Remove `member`. Return False if it was not present."""
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
-        if not isinstance(store, (bytes, array)):
-            if member not in store:
-                return False
-            del store[member]
-            if self._sampling_index is not None:
-                self.on_removed(member)
-            return True
-        if isinstance(store, bytes):
-            if member not in self:
-                return False
-            self.store = store.replace(b"\0%b\0" % member, b"\0", 1)
-            return True
-        number = parse_int(member)
-        index = None if number is None else self._find_integer(number)
-        if index is None:
+        if type(store) is bytes:
+            position = find_element(store, member)
+            if position >= 0:
+                self.store = splice(store, position, position + len(member) + 1, b"")
+            return position >= 0
+        if type(store) is array:
+            number = parse_int(member)
+            index = -1 if number is None else find_integer(store, number)
+            if index >= 0:
+                del store[index]
+            return index >= 0
+        if member not in store:
             return False
-        del store[index]
+        del store[member]
+        if self._sampling_index is not None:
+            self.on_removed(member)
         return True
 
     # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
         """Return `count` random members, possibly with repeats. On a large set, each takes O(1) after the first call."""
-        store = self.store
-        if not isinstance(store, (bytes, array)):
-            return self._sample(store, count, random)
+        if self._has_mapping():
+            return self._sample(self.store, count, random)
+        size = len(self)
+        if count == 1:
+            return [self._get_member_at(draw_index(size, random), size)]
         members = self.members()
-        size = len(members)
-        return [members[random.randrange(size)] for _ in range(count)]
+        return [members[draw_index(size, random)] for _ in range(count)]
+
+    def _get_member_at(self, index: int, size: int) -> bytes:
+        """Return the member at `index` of an intset or a packed set, which has `size` members."""
+        if type(self.store) is array:
+            return format_int(self.store[index])
+        return split_elements(self.store, locate_element(self.store, size, index), 1)[0]
 
     def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
         """Return `count` distinct random members, or all members if there are no more than `count`."""
-        store = self.store
-        if not isinstance(store, (bytes, array)):
-            return self._sample_distinct(store, count, random)
+        if self._has_mapping():
+            return self._sample_distinct(self.store, count, random)
         members = self.members()
         if count < len(members):
             shuffle_front(members, count, random)
@@ -365,14 +334,8 @@ class Set(RandomSampling):
         """Remove and return a uniformly random member (SPOP). On a large set, this takes O(1) after the first call."""
         if self.loaded:
             self.normalize_encoding(limits)
-        store = self.store
-        if not isinstance(store, (bytes, array)):
-            sampling_index = self._sampling_index
-            if sampling_index is None:
-                return self._pop_random(store, random)
-            name = sampling_index.pop_random(random)
-            del store[name]
-            return name
+        if self._has_mapping():
+            return self._pop_random(self.store, random)
         member = self.sample_members(1, random)[0]
         self.remove(member, limits)
         return member
@@ -385,37 +348,28 @@ class Set(RandomSampling):
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
-        if not isinstance(store, (bytes, array)) and count * 3 < len(store):
+        if self._has_mapping() and count * 3 < len(store):
             return [self._pop_random(store, random) for _ in range(count)]
         members = self.members()
-        if count * 2 <= len(members):
-            shuffle_front(members, count, random)
-            removed, remaining = members[:count], None
-        else:
-            remaining_count = len(members) - count
-            shuffle_front(members, remaining_count, random)
-            removed, remaining = members[remaining_count:], set(members[:remaining_count])
-        self._remove_members(removed, remaining)
-        return removed
+        shuffled = members[:]
+        shuffle_front(shuffled, count, random)
+        removed = set(shuffled[:count])
+        self._replace_members([member for member in members if member not in removed])
+        return shuffled[:count]
 
-    def _remove_members(self, removed: list[bytes], remaining: set[bytes] | None) -> None:
-        """Remove the members in `removed` by rebuilding the set, preserving the order of the others.
-
-        `remaining` is None, or the members to keep. Passing it speeds up the membership tests when most members are
-        removed.
-        """
-        store = self.store
-        removed_set = set(removed)
-        rest = [
-            member for member in self.members() if (member not in removed_set if remaining is None else member in remaining)
-        ]
-        if isinstance(store, array):
-            self.store = array(store.typecode, map(int, rest))
-        elif isinstance(store, bytes):
-            self._pack(rest)
+    def _replace_members(self, members: list[bytes]) -> None:
+        """Replace the contents with some of the present `members`, in their order. The encoding stays."""
+        if type(self.store) is array:
+            self.store = array(self.store.typecode, map(int, members))
+        elif self.table:
+            self.store, self._sampling_index = to_table(dict.fromkeys(members)), None
         else:
-            self.store = to_table(dict.fromkeys(rest)) if self.table else dict.fromkeys(rest)
-            self._sampling_index = None
+            self.store, self._sampling_index = _pack_members(members), None
+
+
+def _pack_members(members: list[bytes]) -> Store:
+    """Return the store of a listpack with `members`: packed bytes, or a dict if one contains a zero byte."""
+    return join_elements(members) or dict.fromkeys(members)
 
 
 def make_narrowest_array(numbers: list[int]) -> array[int]:
@@ -428,39 +382,46 @@ def make_narrowest_array(numbers: list[int]) -> array[int]:
     return array("q", numbers)
 
 
+def _select_members(members: list[bytes], other: Set, is_member: bool, limit: int) -> list[bytes]:
+    """Return those of `members` for which `member in other` equals `is_member`. A nonzero `limit` caps their number."""
+    selected = []
+    for member in members:
+        if other.contains(member) == is_member:
+            selected.append(member)
+            if len(selected) == limit:
+                break
+    return selected
+
+
 def intersection(sets: list[Set], limit: int = 0) -> list[bytes]:
     """Return the members common to all `sets`, in the order of the smallest set. A nonzero `limit` caps their number."""
-    smallest, *others = sorted(sets, key=len)
+    by_size = sorted(sets, key=len)
+    smallest: Set = by_size[0]
     common = smallest.members()
-    for other in others:
-        if other is not smallest:
-            mapping = other.as_mapping()
-            if limit and other is others[-1]:
-                return list(islice((member for member in common if member in mapping), limit))
-            common = [member for member in common if member in mapping]
+    index: Int64
+    for index in range(1, len(by_size)):
+        common = _select_members(common, by_size[index], True, limit if index == len(by_size) - 1 else 0)
     return common[:limit] if limit else common
 
 
 def union(sets: list[Set]) -> list[bytes]:
     """Return the members of any of `sets`: ascending if all are intsets, otherwise in order of first appearance."""
-    if len(sets) == 1:
-        return sets[0].members()
-    members: dict[bytes, Any] = {}
+    members: dict[bytes, None] = {}
+    has_only_intsets = True
+    source: Set
     for source in sets:
-        members.update(source.as_mapping())
-    if all(isinstance(source.store, array) for source in sets):
-        return [b"%d" % number for number in sorted(map(int, members))]
-    return list(members)
+        members.update(dict.fromkeys(source.members()))
+        has_only_intsets = has_only_intsets and type(source.store) is array
+    return sorted(members, key=int) if has_only_intsets else list(members)
 
 
 def difference(first: Set, others: list[Set]) -> list[bytes]:
     """Return the members of `first` that are in none of `others`, in the order of `first`."""
-    if any(other is first for other in others):
+    if first in others:
         return []
     members = first.members()
     for other in sorted(others, key=len, reverse=True):
-        mapping = other.as_mapping()
-        members = [member for member in members if member not in mapping]
+        members = _select_members(members, other, False, 0)
     return members
 
 
@@ -477,7 +438,7 @@ def pack_set(value: Set, limits: SetLimits) -> bytes | None:
     store = value.store
     if type(store) is bytes:
         return store
-    return store.typecode.encode() + store.tobytes() if isinstance(store, array) else None
+    return store.typecode.encode() + store.tobytes() if type(store) is array else None
 
 
 def unpack_set(data: bytes) -> Set:
@@ -485,4 +446,8 @@ def unpack_set(data: bytes) -> Set:
 
     The first byte of `data` is zero for a listpack, and the `array` typecode for an intset.
     """
-    return Set(array(chr(data[0]), data[1:]) if data[0] else data)
+    if not data[0]:
+        return Set(data)
+    numbers = _EMPTY_ARRAYS[data[0]].__copy__()
+    numbers.frombytes(copy_range(data, 1, len(data)))
+    return Set(numbers)

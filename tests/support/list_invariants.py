@@ -19,7 +19,7 @@ def check(value: List) -> list[bytes]:
         for block in value.blocks:
             assert block.size == LISTPACK_OVERHEAD + sum(map(compute_entry_size, block))
     if value.fill is None:
-        assert value.size == LISTPACK_OVERHEAD + sum(map(compute_entry_size, elements))
+        assert value.get_listpack_size() == LISTPACK_OVERHEAD + sum(map(compute_entry_size, elements))
     for at in range(0, len(elements), max(1, len(elements) // 7)):
         assert value.get_element(at) == elements[at]
     return elements

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from hashslot.node.commands.arguments import parse_integer, parse_timeout_ms
-from hashslot.node.commands.lists.commands import KEYS_MOVE, PUSH_EVENTS, parse_direction, record_pop
+from hashslot.node.commands.lists.commands import KEYS_MOVE, parse_direction, record_pop
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NULL_ARRAY, Reply
@@ -72,7 +72,7 @@ def _move_elements(ctx: Context, move: _Move) -> list[bytes] | None:
         destination = List()
         ctx.set(move.destination, destination)
     destination.push(values, move.to_head, limits)
-    ctx.notify(PUSH_EVENTS[move.to_head], move.destination)
+    ctx.notify("lpush" if move.to_head else "rpush", move.destination)
     record_pop(ctx, move.source, source, move.from_head, len(values))
     return values[::-1] if move.to_head else values
 

@@ -1,11 +1,9 @@
-"""Set commands (https://redis.io/docs/data-types/sets/)."""
+"""Commands on the members of a set (https://redis.io/docs/data-types/sets/). `operations.py` has those on whole sets."""
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between, parse_non_negative_integer
-from hashslot.node.commands.collection_scan import scan_page, start_scan
-from hashslot.node.commands.lists.commands import parse_numkeys
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.commands.arguments import parse_integer_between, parse_non_negative_integer
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import (
     KEY_ACCESS_DELETE,
@@ -20,30 +18,24 @@ from hashslot.node.protocol.registry import (
 )
 from hashslot.node.protocol.resp import OrderedSet, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LONG_MAX, parse_int
-from hashslot.node.types.set import Set, difference, intersection, union
+from hashslot.node.text.numbers import LONG_MAX
+from hashslot.node.types.set import Set
 
 group = CommandGroup("set")
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
-_WRITE = Flag.WRITE | Flag.DENYOOM
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _ANY_ORDER = ("nondeterministic_output_order",)
 _RANDOM = ("nondeterministic_output",)
 
-_KEYS_READ = (KeySpec("RO access", last=-1),)
-_KEYS_STORE = (KeySpec("OW update"), KeySpec("RO access", begin=2, last=-1))
-_KEYS_COUNTED = (KeySpec("RO access", begin=1, count_at=0),)
 _KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 
-_ALL_SETS_COMPLEXITY = "O(N) for N members in all the sets together."
-_INTERSECTION_COMPLEXITY = "O(N*M) at worst, for M sets, the smallest of N members."
 _MULTIPLE_MEMBERS_HISTORY = "Accepts more than one `member`."
 
 _RANDOM_MEMBERS_MAX = 1 << 23
 """The most members in an SRANDMEMBER reply. A negative count repeats members, and could otherwise exhaust memory."""
-_SREM_BATCH_SIZE = shared_constant("SREM_BATCH_SIZE", 1024)
+_SREM_BATCH_SIZE = 1024
 """SPOP with a count is propagated as SREM commands of at most this many members each."""
 
 
@@ -71,16 +63,12 @@ def _delete_if_empty(ctx: Context, key: bytes, set_value: Set) -> None:
 def sadd(ctx: Context, args: Args) -> Reply:
     key = args[1]
     limits = ctx.config
-    set_value = ctx.write_as(key, Set)
+    set_value: Set | None = ctx.write_as(key, Set)
     if set_value is None:
         set_value = Set.create_for(args[2], len(args) - 2, limits)
         ctx.set(key, set_value)
-    if len(args) == 3:
-        if not set_value.add(args[2], limits):
-            return 0
-        ctx.modified("sadd", key)
-        return 1
-    set_value.prepare_to_add(len(args) - 2, limits)
+    if len(args) > 3:
+        set_value.prepare_to_add(len(args) - 2, limits)
     added = set_value.update(args[2:], limits)
     if added:
         ctx.modified("sadd", key)
@@ -100,11 +88,12 @@ def sadd(ctx: Context, args: Args) -> Reply:
 )
 def srem(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    set_value = ctx.write_as(key, Set)
+    set_value: Set | None = ctx.write_as(key, Set)
     if set_value is None:
         return 0
-    limits = ctx.config
-    removed = sum([set_value.remove(member, limits) for member in args[2:]])
+    removed: Int64 = 0
+    for member in args[2:]:
+        removed += set_value.remove(member, ctx.config)
     if removed:
         ctx.modified("srem", key)
         ctx.dirty += removed - 1
@@ -154,7 +143,7 @@ def smove(ctx: Context, args: Args) -> Reply:
     summary="Counts the members of a set.",
 )
 def scard(ctx: Context, args: Args) -> Reply:
-    set_value = ctx.read_as(args[1], Set)
+    set_value: Set | None = ctx.read_as(args[1], Set)
     return 0 if set_value is None else len(set_value)
 
 
@@ -167,8 +156,8 @@ def scard(ctx: Context, args: Args) -> Reply:
     summary="Tests whether a set contains a member.",
 )
 def sismember(ctx: Context, args: Args) -> Reply:
-    set_value = ctx.read_as(args[1], Set)
-    return 0 if set_value is None else int(args[2] in set_value)
+    set_value: Set | None = ctx.read_as(args[1], Set)
+    return 1 if set_value is not None and set_value.contains(args[2]) else 0
 
 
 @group.command(
@@ -182,10 +171,10 @@ def sismember(ctx: Context, args: Args) -> Reply:
 )
 def smismember(ctx: Context, args: Args) -> Reply:
     """Handle SMISMEMBER: reply for each member with 1 if it is in the set, otherwise with 0."""
-    set_value = ctx.read_as(args[1], Set)
+    set_value: Set | None = ctx.read_as(args[1], Set)
     if set_value is None:
         return [0] * (len(args) - 2)
-    return [int(member in set_value) for member in args[2:]]
+    return [1 if set_value.contains(member) else 0 for member in args[2:]]
 
 
 @group.command(
@@ -199,11 +188,11 @@ def smismember(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a set of N members.",
 )
 def smembers(ctx: Context, args: Args) -> Reply:
-    set_value = ctx.read_as(args[1], Set)
+    set_value: Set | None = ctx.read_as(args[1], Set)
     return OrderedSet(() if set_value is None else set_value.members())
 
 
-# Random members and scanning ------------------------------------------------------------------------------------------
+# Random members -------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -225,18 +214,13 @@ def spop(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if len(args) > 2:
         return _spop_with_count(ctx, args)
-    set_value = ctx.write_as(key, Set)
+    set_value: Set | None = ctx.write_as(key, Set)
     if set_value is None:
         return None
-    node = ctx.node
-    member = set_value.pop_random(node.random, node.config)
-    ctx.dirty += 1
-    if ctx.observers:
-        node.observers.notify(ctx.database, "spop", key)
-    if node.replication.is_feeding or node.flags.mask:  # Skip building the SREM if nothing consumes it.
-        ctx.propagate(b"SREM", key, member)
-    if len(set_value.store) < 2:  # A cheap test first: in every encoding, an empty set's store is this short.
-        _delete_if_empty(ctx, key, set_value)
+    member = set_value.pop_random(ctx.random, ctx.config)
+    ctx.modified("spop", key)
+    ctx.propagate(b"SREM", key, member)
+    _delete_if_empty(ctx, key, set_value)
     return member
 
 
@@ -249,7 +233,7 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     key = args[1]
     count = parse_non_negative_integer(args[2])
-    set_value = ctx.write_as(key, Set)
+    set_value: Set | None = ctx.write_as(key, Set)
     if set_value is None or not count:
         return OrderedSet()
     config = ctx.config
@@ -285,7 +269,7 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     """
     random = ctx.random
     if len(args) == 2:
-        set_value = ctx.read_as(args[1], Set)
+        set_value: Set | None = ctx.read_as(args[1], Set)
         return None if set_value is None else set_value.sample_members(1, random)[0]
     if len(args) > 3:
         raise CommandError(SYNTAX)
@@ -300,253 +284,3 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     return set_value.sample_members(-count, random)
 
 
-@group.command(
-    "SSCAN key cursor [MATCH pattern] [COUNT count]",
-    arity=-3,
-    flags=_READ,
-    keys=KEY_READ,
-    hints=_RANDOM,
-    since="2.8.0",
-    summary="Reads a set one page at a time, using a cursor.",
-    complexity="O(1) per call, O(N) for a full scan of N elements.",
-)
-def sscan(ctx: Context, args: Args) -> Reply:
-    set_value, start_cursor = start_scan(ctx, args, Set)
-    if set_value is None:
-        return [b"0", []]
-    is_hashtable = set_value.encoding(ctx.config) == "hashtable"
-    cursor, members, _ = scan_page(ctx, args, start_cursor, set_value.as_mapping() if is_hashtable else set_value.members())
-    return [cursor, members]
-
-
-# Set operations -------------------------------------------------------------------------------------------------------
-
-
-def _lookup_sets(ctx: Context, keys: list[bytes]) -> list[Set | None]:
-    """Return the sets at `keys`, with None for missing keys.
-
-    Raises: CommandError if any key holds another type, even one that follows a missing key.
-    """
-    return [ctx.read_as(key, Set) for key in keys]
-
-
-def _compute_intersection(ctx: Context, keys: list[bytes], limit: int = 0) -> list[bytes]:
-    """Return the members that all sets at `keys` share. A non-zero `limit` caps how many are returned."""
-    sets = _lookup_sets(ctx, keys)
-    present = [set_value for set_value in sets if set_value is not None]
-    return intersection(present, limit) if len(present) == len(sets) else []
-
-
-def _compute_union(ctx: Context, keys: list[bytes]) -> list[bytes]:
-    """Return the distinct members of the sets at `keys`."""
-    return union([set_value for set_value in _lookup_sets(ctx, keys) if set_value is not None])
-
-
-def _parse_cardinality_request(args: Args, *, allows_approx: bool = False) -> tuple[list[bytes], int]:
-    """Return the keys of SINTERCARD, SUNIONCARD or SDIFFCARD, and its LIMIT, which is 0 if there is none.
-
-    Raises: CommandError if an argument is invalid.
-    """
-    count = parse_numkeys(args, 1)
-    if count > len(args) - 2:
-        raise CommandError("ERR Number of keys can't be greater than number of args")
-    limit = 0
-    options = OptionReader(args, 2 + count)
-    for option in options:
-        if option == b"LIMIT":
-            limit = parse_integer(options.next_value(), "ERR LIMIT can't be negative", low=0)
-        elif option != b"APPROX" or not allows_approx:
-            raise CommandError(SYNTAX)
-    return args[2 : 2 + count], limit
-
-
-def _store_result(ctx: Context, key: bytes, event: str, result: Set) -> int:
-    """Store the set `result` at `key`, send the keyspace notification `event`, and return the set's size.
-
-    If `result` is empty, `key` is deleted instead.
-    """
-    size = len(result)
-    if size:
-        ctx.set(key, result)
-        ctx.modified(event, key)
-    elif ctx.delete(key):
-        ctx.modified("del", key)
-    return size
-
-
-@group.command(
-    "SINTER key [key ...]",
-    arity=-2,
-    flags=_READ,
-    keys=_KEYS_READ,
-    hints=_ANY_ORDER,
-    since="1.0.0",
-    summary="Computes the intersection of sets.",
-    complexity=_INTERSECTION_COMPLEXITY,
-)
-def sinter(ctx: Context, args: Args) -> Reply:
-    return OrderedSet(_compute_intersection(ctx, args[1:]))
-
-
-@group.command(
-    "SINTERCARD numkeys key [key ...] [LIMIT limit]",
-    arity=-3,
-    flags=_READ | Flag.MOVABLEKEYS,
-    keys=_KEYS_COUNTED,
-    since="7.0.0",
-    summary="Counts the members in the intersection of sets. LIMIT stops counting early.",
-    complexity=_INTERSECTION_COMPLEXITY,
-)
-def sintercard(ctx: Context, args: Args) -> Reply:
-    """Handle SINTERCARD: reply with the number of members that all given sets share, counting at most up to LIMIT."""
-    return len(_compute_intersection(ctx, *_parse_cardinality_request(args)))
-
-
-@group.command(
-    "SINTERSTORE destination key [key ...]",
-    arity=-3,
-    flags=_WRITE,
-    keys=_KEYS_STORE,
-    since="1.0.0",
-    summary="Computes the intersection of sets and stores it.",
-    complexity=_INTERSECTION_COMPLEXITY,
-)
-def sinterstore(ctx: Context, args: Args) -> Reply:
-    """Handle SINTERSTORE: store the intersection of sets at the destination key, and reply with its size.
-
-    The result is built so that it gets the same encoding as in Redis.
-    """
-    limits = ctx.config
-    sets = [set_value for set_value in _lookup_sets(ctx, args[2:]) if set_value is not None]
-    if len(sets) < len(args) - 2:
-        return _store_result(ctx, args[1], "sinterstore", Set.empty(integers=True))
-    members = intersection(sets)
-    result = Set.empty(integers=min(sets, key=len).encoding(limits) == "intset")
-    result.update(members, limits)
-    if all(parse_int(member) is not None for member in members):
-        result.try_convert_to_intset(limits)
-    return _store_result(ctx, args[1], "sinterstore", result)
-
-
-@group.command(
-    "SUNION key [key ...]",
-    arity=-2,
-    flags=_READ,
-    keys=_KEYS_READ,
-    hints=_ANY_ORDER,
-    since="1.0.0",
-    summary="Computes the union of sets.",
-    complexity=_ALL_SETS_COMPLEXITY,
-)
-def sunion(ctx: Context, args: Args) -> Reply:
-    return OrderedSet(_compute_union(ctx, args[1:]))
-
-
-@group.command(
-    "SUNIONCARD numkeys key [key ...] [APPROX] [LIMIT limit]",
-    arity=-3,
-    flags=_READ,
-    keys=_KEYS_COUNTED,
-    since="8.10.0",
-    summary="Counts the members in the union of sets. LIMIT stops counting early.",
-    complexity=_ALL_SETS_COMPLEXITY,
-)
-def sunioncard(ctx: Context, args: Args) -> Reply:
-    """Handle SUNIONCARD: reply with the number of distinct members, at most LIMIT. It is exact even with APPROX."""
-    keys, limit = _parse_cardinality_request(args, allows_approx=True)
-    sets = sorted((set_value for set_value in _lookup_sets(ctx, keys) if set_value is not None), key=len, reverse=True)
-    count = len(sets[0]) if sets else 0
-    others: set[bytes] = set()
-    for set_value in sets[1:]:
-        if 0 < limit <= count + len(others):
-            break
-        others.update(difference(set_value, sets[:1]))
-    return min(count + len(others), limit or LONG_MAX)
-
-
-@group.command(
-    "SUNIONSTORE destination key [key ...]",
-    arity=-3,
-    flags=_WRITE,
-    keys=_KEYS_STORE,
-    since="1.0.0",
-    summary="Computes the union of sets and stores it.",
-    complexity=_ALL_SETS_COMPLEXITY,
-)
-def sunionstore(ctx: Context, args: Args) -> Reply:
-    result = Set.empty(integers=True)
-    result.update(_compute_union(ctx, args[2:]), ctx.config)
-    return _store_result(ctx, args[1], "sunionstore", result)
-
-
-@group.command(
-    "SDIFF key [key ...]",
-    arity=-2,
-    flags=_READ,
-    keys=_KEYS_READ,
-    hints=_ANY_ORDER,
-    since="1.0.0",
-    summary="Finds the members of the first set that are in none of the others.",
-    complexity=_ALL_SETS_COMPLEXITY,
-)
-def sdiff(ctx: Context, args: Args) -> Reply:
-    first, *others = _lookup_sets(ctx, args[1:])
-    return OrderedSet(
-        () if first is None else difference(first, [set_value for set_value in others if set_value is not None])
-    )
-
-
-@group.command(
-    "SDIFFCARD numkeys key [key ...] [LIMIT limit]",
-    arity=-3,
-    flags=_READ,
-    keys=_KEYS_COUNTED,
-    since="8.10.0",
-    summary="Counts the members of the first set that are in none of the others, at most up to LIMIT.",
-    complexity=_ALL_SETS_COMPLEXITY,
-)
-def sdiffcard(ctx: Context, args: Args) -> Reply:
-    keys, limit = _parse_cardinality_request(args)
-    first, *others = _lookup_sets(ctx, keys)
-    members = [] if first is None else difference(first, [set_value for set_value in others if set_value is not None])
-    return min(len(members), limit or LONG_MAX)
-
-
-@group.command(
-    "SDIFFSTORE destination key [key ...]",
-    arity=-3,
-    flags=_WRITE,
-    keys=_KEYS_STORE,
-    since="1.0.0",
-    summary="Stores the members of the first set that are in none of the others.",
-    complexity=_ALL_SETS_COMPLEXITY,
-)
-def sdiffstore(ctx: Context, args: Args) -> Reply:
-    """Handle SDIFFSTORE: store the members of the first set that are in none of the others, and reply with their number.
-
-    It uses the algorithm that Redis would choose, so that the encoding of the result is the same.
-    """
-    limits = ctx.config
-    first, *other_inputs = _lookup_sets(ctx, args[2:])
-    result = Set.empty(integers=True)
-    if first is not None:
-        others = [set_value for set_value in other_inputs if set_value is not None]
-        if _should_copy_and_subtract(first, others):
-            result.update(first.members(), limits)
-            for other in others:
-                for member in other.members():
-                    result.remove(member, limits)
-        else:
-            result.update(difference(first, others), limits)
-    return _store_result(ctx, args[1], "sdiffstore", result)
-
-
-def _should_copy_and_subtract(first: Set, others: list[Set]) -> bool:
-    """Return whether Redis's SDIFF would copy `first` and subtract `others`, instead of testing each member of `first`.
-
-    The choice affects the encoding of the stored result.
-    """
-    if any(other is first for other in others):
-        return False
-    size = len(first)
-    return size * (len(others) + 1) // 2 > size + sum(map(len, others))

@@ -11,17 +11,23 @@ from collections.abc import Iterable
 from typing import Any
 
 from hashslot.gossip.ids import RandomSource
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.types.tables.field_tables import AnyFieldTable
 
 _SAMPLING_INDEX_ABOVE = 128
 
 
-class _SamplingIndex:
-    """The keys of a large collection as a list, plus the set of those that have since been removed.
+def draw_index(size: int, random: RandomSource) -> int:
+    """Return a uniformly random index below `size`.
 
-    A position is drawn by scaling a random fraction. That takes half the time of `randrange` and is just as uniform for
-    any list that fits in memory.
+    Scaling a fraction is much faster than `randrange`, and is just as uniform for anything that fits in memory.
     """
+    fraction: float = random.random()
+    return int(fraction * size)
+
+
+class _SamplingIndex:
+    """The keys of a large collection as a list, plus the set of those that have since been removed."""
 
     __slots__ = ("names", "removed")
 
@@ -48,7 +54,7 @@ class _SamplingIndex:
         """
         names, removed = self.names, self.removed
         while True:
-            name = names[int(random.random() * len(names))]
+            name = names[draw_index(len(names), random)]
             if name not in removed:
                 return name
 
@@ -56,7 +62,7 @@ class _SamplingIndex:
         """Remove a uniformly random key from the index and return it."""
         names, removed = self.names, self.removed
         while True:
-            position = int(random.random() * len(names))
+            position = draw_index(len(names), random)
             name = names[position]
             names[position] = names[-1]
             del names[-1]
@@ -110,12 +116,10 @@ class RandomSampling:
         """
         if not isinstance(entries, dict):
             size = len(entries)
-            return [entries.get_key_at(int(random.random() * size)) for _ in range(count)]
+            return [entries.get_key_at(draw_index(size, random)) for _ in range(count)]
         if len(entries) <= _SAMPLING_INDEX_ABOVE:
             names = list(entries)
-            size = len(names)
-            randrange = random.randrange
-            return [names[randrange(size)] for _ in range(count)]
+            return [names[draw_index(len(names), random)] for _ in range(count)]
         index = self._ensure_sampling_index(entries)
         return [index.sample(random) for _ in range(count)]
 
@@ -136,10 +140,10 @@ class RandomSampling:
     def _pop_random(self, entries: AnyFieldTable, random: RandomSource) -> bytes:
         """Remove a uniformly random key from `entries` and return it."""
         if not isinstance(entries, dict):
-            name = entries.get_key_at(int(random.random() * len(entries)))
+            name = entries.get_key_at(draw_index(len(entries), random))
         elif len(entries) <= _SAMPLING_INDEX_ABOVE and self._sampling_index is None:
             names = list(entries)
-            name = names[random.randrange(len(names))]
+            name = names[draw_index(len(names), random)]
         else:
             name = (self._sampling_index or self._ensure_sampling_index(entries)).pop_random(random)
         del entries[name]
@@ -148,8 +152,7 @@ class RandomSampling:
 
 def shuffle_front(items: list[Any], count: int, random: RandomSource) -> None:
     """Move a random selection of `count` items, in random order, to the front of `items`. Requires count <= len(items)."""
-    size = len(items)
-    fraction = random.random
+    position: Int64
     for position in range(count):
-        other = position + int(fraction() * (size - position))
+        other = position + draw_index(len(items) - position, random)
         items[position], items[other] = items[other], items[position]
