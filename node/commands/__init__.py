@@ -8,7 +8,7 @@ from hashslot.node.native import choice  # noqa: F401  # It decides whether the 
 # isort: split
 from hashslot.node.commands.arrays import commands as array_commands
 from hashslot.node.commands.arrays import ranges as array_ranges
-from hashslot.node.commands.bitmaps import bitfields
+from hashslot.node.commands.bitmaps import bitfields, bitwise
 from hashslot.node.commands.bitmaps import commands as bitmap_commands
 from hashslot.node.commands.cluster import discarded, scan, slot_stats, trimslots
 from hashslot.node.commands.connection import commands as connection_commands
@@ -21,6 +21,7 @@ from hashslot.node.commands.hashes import commands as hash_commands
 from hashslot.node.commands.hashes import field_expiry
 from hashslot.node.commands.hashes import sampling as hash_sampling
 from hashslot.node.commands.hyperloglog import commands as hyperloglog_commands
+from hashslot.node.commands.hyperloglog import debugging as hyperloglog_debugging
 from hashslot.node.commands.json import arrays as json_arrays
 from hashslot.node.commands.json import commands as json_commands
 from hashslot.node.commands.json import values as json_values
@@ -86,7 +87,9 @@ GROUPS = [
     field_expiry.group,
     bitmap_commands.group,
     bitfields.group,
+    bitwise.group,
     hyperloglog_commands.group,
+    hyperloglog_debugging.group,
     list_commands.group,
     list_searches.group,
     list_moves.group,

@@ -10,6 +10,9 @@ from array import array
 from bisect import bisect_left
 from operator import and_, or_, xor
 from struct import pack, unpack_from
+from sys import float_info
+
+from hashslot.node.kernels.scalars import parse_double
 
 AND, OR, XOR, AND_NOT = range(4)
 """The operators of `combine_bits`."""
@@ -42,9 +45,9 @@ def insert_element(packed: bytes, position: int, element: bytes) -> bytes:
     return b"".join((packed[: position + 1], element, packed[position:]))
 
 
-def find_element(packed: bytes, element: bytes) -> int:
-    """Return the first position of `element` in `packed`, or -1."""
-    return -1 if 0 in element else packed.find(b"\0%b\0" % element)
+def find_element(packed: bytes, element: bytes, start: int) -> int:
+    """Return the first position of `element` in `packed` from position `start` on, or -1."""
+    return -1 if 0 in element else packed.find(b"\0%b\0" % element, start)
 
 
 def prepend_counts(first: int, second: int, packed: bytes) -> bytes:
@@ -69,6 +72,25 @@ def find_integer(numbers: array[int], number: int) -> int:
     """Return the index of `number` in the ascending `numbers`. If it is absent, return `~index` of where it belongs."""
     index = bisect_left(numbers, number)
     return index if index < len(numbers) and numbers[index] == number else ~index
+
+
+def parse_normal_doubles(texts: list[bytes]) -> list[float] | None:
+    """Return `parse_double` of each of `texts`, or None if any is not a number, or is subnormal."""
+    numbers = [number for number in map(parse_double, texts) if number is not None and not 0 < abs(number) < float_info.min]
+    return numbers if len(numbers) == len(texts) else None
+
+
+def read_bits(data: bytes | bytearray, offset: int, count: int) -> int:
+    """Return `count` bits of `data`, at most 64, from bit `offset` on, the highest first. Bits past the end are 0."""
+    start, stop = offset >> 3, (offset + count + 7) >> 3
+    return int.from_bytes(data[start:stop].ljust(stop - start, b"\0")) >> (-(offset + count) & 7) & (1 << count) - 1
+
+
+def write_bits(buffer: bytearray, offset: int, count: int, bits: int) -> None:
+    """Replace the bits of `buffer` that `read_bits` would return with `bits`."""
+    start, stop = offset >> 3, (offset + count + 7) >> 3
+    changes = (read_bits(buffer, offset, count) ^ bits) << (-(offset + count) & 7)
+    buffer[start:stop] = (int.from_bytes(buffer[start:stop]) ^ changes).to_bytes(stop - start)
 
 
 def count_bits(data: bytes | bytearray, start: int, stop: int) -> int:

@@ -4,10 +4,13 @@ from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.list cimport PyList_New, PyList_SET_ITEM
 from cpython.ref cimport Py_INCREF
+from libc.float cimport DBL_MIN
 from libc.stdint cimport int16_t, int32_t
 from libc.string cimport memchr, memcmp, memcpy, strlen
 
 from c_engine cimport Slice
+
+from hashslot.node.kernels.scalars cimport parse_double
 
 cdef extern from "store/packed_sequence.h":
     const char *find_delimited(const char *ptr, size_t size, char first, const Slice *text, char last)
@@ -80,9 +83,10 @@ cpdef bytes insert_element(bytes packed, Py_ssize_t position, bytes element):
     return result
 
 
-cpdef Py_ssize_t find_element(bytes packed, bytes element) except -2:
+cpdef Py_ssize_t find_element(bytes packed, bytes element, Py_ssize_t start) except -2:
+    check_range(start, start, len(packed))
     cdef Slice wanted = Slice(element, len(element))
-    cdef const char *found = find_delimited(packed, len(packed), 0, &wanted, 0)
+    cdef const char *found = find_delimited(PyBytes_AS_STRING(packed) + start, len(packed) - start, 0, &wanted, 0)
     return -1 if found == NULL or memchr(wanted.data, 0, wanted.size) else found - PyBytes_AS_STRING(packed)
 
 
@@ -132,6 +136,33 @@ cpdef Py_ssize_t find_integer(numbers, int64_t number) except? -1:
         else:
             high = middle
     return ~low
+
+
+cpdef list parse_normal_doubles(list texts):
+    cdef list numbers = [parse_double(text) for text in texts]
+    for number in numbers:
+        if number is None or 0 < abs(<double>number) < DBL_MIN:
+            return None
+    return numbers
+
+
+cpdef uint64_t read_bits(data, uint64_t offset, int count) except? -1:
+    cdef const unsigned char *text = data
+    cdef uint64_t bits = 0, end = 8 * len(data), position
+    for position in range(offset, offset + count):
+        bits <<= 1
+        if position < end:
+            bits |= text[position >> 3] >> (~position & 7) & 1
+    return bits
+
+
+cpdef write_bits(bytearray buffer, int64_t offset, int count, uint64_t bits):
+    cdef unsigned char *text = buffer
+    cdef int64_t position
+    check_range(offset, offset + count, 8 * len(buffer))
+    for position in reversed(range(offset, offset + count)):
+        text[position >> 3] = text[position >> 3] & ~(128 >> (position & 7)) | (bits & 1) << (~position & 7)
+        bits >>= 1
 
 
 cpdef int64_t count_bits(data, Py_ssize_t start, Py_ssize_t stop) except -1:

@@ -26,9 +26,6 @@ def register_packed_type(
 ) -> None:
     """Let small values of class `cls` be stored packed in their entries, with entry kind `kind`."""
 
-def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
-    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/probabilistic/hyperloglog.py."""
-
 def append_sample(chunk: bytearray, timestamp: int, value: float, bits_max: int, count_max: int) -> bool:
     """Append a sample to `chunk` if it fits, as in node/types/series/sample_chunks.py."""
 
@@ -60,6 +57,27 @@ def format_samples(timestamps: array[int], values: array[float], resp: int) -> b
 
 def murmur64(text: bytes, seed: int) -> int:
     """Return the 64-bit MurmurHash2 of `text`, as in node/types/probabilistic/murmur.py."""
+
+def hll_add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
+    """`add_all` of node/types/probabilistic/hyperloglog.py."""
+
+def hll_check_header(data: bytes | bytearray) -> bool:
+    """`is_valid` of node/types/probabilistic/hyperloglog.py."""
+
+def hll_collect(registers: bytearray, data: bytes | bytearray) -> None:
+    """`collect_registers` of node/types/probabilistic/hyperloglog.py."""
+
+def hll_estimate_registers(registers: bytearray) -> int:
+    """`count_registers` of node/types/probabilistic/hyperloglog.py."""
+
+def hll_get_cached(data: bytes | bytearray) -> int | None:
+    """`get_cached_count` of node/types/probabilistic/hyperloglog.py."""
+
+def hll_refresh(buffer: bytearray) -> int:
+    """`refresh_cached_count` of node/types/probabilistic/hyperloglog.py."""
+
+def hll_store(buffer: bytearray, registers: bytearray, make_dense: bool, sparse_max: int) -> None:
+    """`store_registers` of node/types/probabilistic/hyperloglog.py."""
 
 def murmur32(text: bytes, seed: int) -> int:
     """Return the 32-bit MurmurHash2 of `text`, as in node/types/probabilistic/murmur.py."""
@@ -214,6 +232,8 @@ class FieldTable(MutableMapping[bytes, Any]):
     def __getitem__(self, name: bytes) -> bytes: ...
     def __setitem__(self, name: bytes, value: bytes | None) -> None: ...
     def __delitem__(self, name: bytes) -> None: ...
+    def list_names(self) -> list[bytes]:
+        """Return all names. This is faster than iterating."""
     def flatten(self) -> list[bytes]:
         """Return all names and values, alternating."""
     def copy(self) -> FieldTable:

@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from hashslot.node.kernels.elements cimport find_element, find_item, insert_element, join_elements, locate_element
+from hashslot.node.kernels.elements cimport find_element, insert_element, join_elements, locate_element
 from hashslot.node.kernels.elements cimport prepend_counts, read_count, split_elements
 from hashslot.node.kernels.packed cimport copy_range, find_byte, splice
 from hashslot.node.types.list_blocks cimport ListBlock, compute_entry_size, exceeds_node_limit, is_within_half_limit

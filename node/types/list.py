@@ -18,7 +18,6 @@ from itertools import accumulate, chain
 
 from hashslot.node.kernels.elements import (
     find_element,
-    find_item,
     insert_element,
     join_elements,
     locate_element,
@@ -109,7 +108,7 @@ class List:
 
     def nodes(self) -> list[ListBlock]:
         """Return the list as Redis's quicklist nodes. The caller must not modify them."""
-        return [ListBlock(self.elements(), self._packed_size)] if self.packed is not None else self.blocks
+        return self.blocks if self.packed is None else [ListBlock.from_packed(self.packed, self.count, self._packed_size)]
 
     def copy(self) -> List:
         """Return an independent copy."""
@@ -137,7 +136,7 @@ class List:
     def normalize_encoding(self, limits: ListLimits) -> None:
         """Give a list that was loaded from a file the encoding that Redis would have chosen under `limits`."""
         self.loaded = False
-        fill = limits.list_max_listpack_size
+        fill: Int64 = limits.list_max_listpack_size
         if self.fill is not None:
             self.fill = fill
         elif exceeds_node_limit(fill, self.get_listpack_size(), self.count):
@@ -149,8 +148,9 @@ class List:
         if self.loaded:
             self.normalize_encoding(limits)
         if self.fill is None:
-            fill = limits.list_max_listpack_size
-            size = self.get_listpack_size()
+            fill: Int64 = limits.list_max_listpack_size
+            size: Int64 = self.get_listpack_size()
+            value: bytes
             for value in values:
                 size += len(value)
             if exceeds_node_limit(fill, size, self.count + len(values)):
@@ -160,7 +160,7 @@ class List:
     def _unpack(self) -> None:
         """Move the elements of a packed list to a block. This does not change the encoding."""
         if self.packed is not None:
-            self.blocks = self.nodes() if self.count else []
+            self.blocks = [ListBlock(self.elements(), self._packed_size)] if self.count else []
             self.packed = None
 
     def _unpack_unless_packable(self, value: bytes) -> None:
@@ -257,21 +257,21 @@ class List:
             if not len(block):
                 del self.blocks[0 if head else -1]
             return value
-        position = locate_element(self.packed, self.count, 0 if head else self.count - 1)
+        position: Int64 = locate_element(self.packed, self.count, 0 if head else self.count - 1)
         value = copy_range(self.packed, position + 1, find_byte(self.packed, 0, position + 1))
         self._remove_packed(self.packed, position, value)
         return value
 
     def _insert_packed(self, packed: bytes, position: int, value: bytes) -> None:
         """Insert `value` at `position` of the list's `packed` form, which can hold it."""
-        size = compute_entry_size(value)
+        size: Int64 = compute_entry_size(value)
         self.packed = insert_element(packed, position, value)
         self._packed_size += size
         self.count += 1
 
     def _remove_packed(self, packed: bytes, position: int, value: bytes) -> None:
         """Remove the element `value`, which is at `position` of the list's `packed` form."""
-        size = compute_entry_size(value)
+        size: Int64 = compute_entry_size(value)
         self.packed = splice(packed, position, position + len(value) + 1, b"")
         self._packed_size -= size
         self.count -= 1
@@ -305,8 +305,8 @@ class List:
             return
         packed = self.packed
         if packed is not None:
-            cut = locate_element(packed, self.count, count if head else self.count - count)
-            removed_bytes = sum_entry_sizes(split_elements(packed, 0 if head else cut, count))
+            cut: Int64 = locate_element(packed, self.count, count if head else self.count - count)
+            removed_bytes: Int64 = sum_entry_sizes(split_elements(packed, 0 if head else cut, count))
             self.packed = copy_range(packed, cut, len(packed)) if head else copy_range(packed, 0, cut + 1)
             self._packed_size -= removed_bytes
             self.count -= count
@@ -379,9 +379,9 @@ class List:
         self._unpack_unless_packable(value)
         packed = self.packed
         if packed is not None:
-            start = locate_element(packed, self.count, index) + 1
+            start: Int64 = locate_element(packed, self.count, index) + 1
             old = copy_range(packed, start, find_byte(packed, 0, start))
-            growth = compute_entry_size(value) - compute_entry_size(old)
+            growth: Int64 = compute_entry_size(value) - compute_entry_size(old)
             self.packed = splice(packed, start, start + len(old), value)
             self._packed_size += growth
             return
@@ -404,19 +404,19 @@ class List:
         """
         self._unpack_unless_packable(value)
         if self.packed is not None:
-            position = find_element(self.packed, pivot)
+            position: Int64 = find_element(self.packed, pivot, 0)
             if position < 0:
                 return False
             self._insert_packed(self.packed, position + len(pivot) + 1 if after else position, value)
             return True
         block: ListBlock
         for block_index, block in enumerate(self.blocks):
-            if pivot in block:
+            offset: Int64 = block.find(pivot, 0)
+            if offset >= 0:
                 items = self.unseal_block(block_index)
-                offset = find_item(items, pivot, 0)
                 self._block_ends = None
                 if self.fill is None or block.can_insert(value, self.fill):
-                    size = compute_entry_size(value)
+                    size: Int64 = compute_entry_size(value)
                     items.insert(offset + after, value)
                     block.size += size
                     self.count += 1
@@ -437,7 +437,7 @@ class List:
         if self.packed is None:
             self._remove_from_blocks(value, limit, count < 0)
         while self.packed is not None and count_before - self.count < limit:
-            position = find_element(self.packed, value)
+            position: Int64 = find_element(self.packed, value, 0)
             if position < 0:
                 break
             self._remove_packed(self.packed, self.packed.rfind(b"\0%b\0" % value) if count < 0 else position, value)
@@ -454,7 +454,7 @@ class List:
             block: ListBlock = blocks[block_index]
             if value in block:
                 self.unseal_block(block_index)
-                removed = block.remove(value, limit, from_tail)
+                removed: Int64 = block.remove(value, limit, from_tail)
                 self.count -= removed
                 self._block_ends = None
                 limit -= removed
@@ -477,10 +477,9 @@ class List:
         indexes: list[int] = []
         block: ListBlock
         for block in reversed(self.nodes()) if rank < 0 else self.nodes():
-            elements = block.elements() if value in block else []
-            if rank < 0:
-                elements = elements[::-1]
-            offset = find_item(elements, value, 0)
+            if rank < 0 and value in block:
+                block = ListBlock(reversed(block.elements()), block.size)
+            offset: Int64 = block.find(value, 0)
             while offset >= 0 and compared + offset < compared_max:
                 if skipped:
                     skipped -= 1
@@ -488,7 +487,7 @@ class List:
                     indexes.append(self.count - 1 - compared - offset if rank < 0 else compared + offset)
                     if len(indexes) == count:
                         return indexes
-                offset = find_item(elements, value, offset + 1)
+                offset = block.find(value, offset + 1)
             compared += len(block)
             if compared >= compared_max:
                 break

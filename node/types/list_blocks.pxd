@@ -4,6 +4,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from hashslot.node.kernels.elements cimport find_element, find_item, join_elements, locate_element, split_elements
+from hashslot.node.kernels.packed cimport copy_range, count_byte
 from hashslot.node.kernels.scalars cimport parse_int
 
 cdef int64_t _ENTRY_OVERHEAD_ESTIMATE, _SAFE_SIZE
@@ -25,6 +26,7 @@ cdef class ListBlock:
 
     cpdef list elements(self)
     cpdef list unseal(self)
+    cdef int64_t find(self, bytes element, int64_t start) except -2
     cdef list get_slice(self, int64_t start, int64_t stop)
     cpdef bint can_insert(self, bytes element, int64_t fill) except -1
     cpdef push(self, bytes element, bint head)

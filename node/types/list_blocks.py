@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import Protocol
 
 from hashslot.node.kernels.elements import find_element, find_item, join_elements, locate_element, split_elements
+from hashslot.node.kernels.packed import copy_range, count_byte
 from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.native.compiled_modules import Int64
 
@@ -167,8 +168,16 @@ class ListBlock:
 
     def __contains__(self, element: bytes) -> bool:
         if self.items is None:
-            return find_element(self.packed, element) >= 0
+            return find_element(self.packed, element, 0) >= 0
         return find_item(self.items, element, 0) >= 0
+
+    def find(self, element: bytes, start: int) -> int:
+        """Return the first index of `element` from `start` on, or -1. `start` is at most the number of elements."""
+        if self.items is not None:
+            return find_item(self.unseal(), element, start)
+        position: Int64 = locate_element(self.packed, self._count, start)
+        found: Int64 = find_element(self.packed, element, position)
+        return start + count_byte(copy_range(self.packed, position, found), 0) if found >= 0 else -1
 
     def get_slice(self, start: int, stop: int) -> list[bytes]:
         """Return a new list of the elements from index `start` up to but not including `stop`."""
@@ -191,7 +200,7 @@ class ListBlock:
 
     def push(self, element: bytes, head: bool) -> None:
         """Add `element` at the head if `head` is true, otherwise at the tail."""
-        size = compute_entry_size(element)
+        size: Int64 = compute_entry_size(element)
         if not head:
             self.unseal().append(element)
         elif self.backwards and self.items is not None:
@@ -204,7 +213,7 @@ class ListBlock:
         """Remove and return the first element if `head` is true, otherwise the last."""
         items = self.items if head and self.backwards and self.items else self.unseal()
         index: Int64 = 0 if head and not self.backwards else len(items) - 1
-        size = compute_entry_size(items[index])
+        size: Int64 = compute_entry_size(items[index])
         element = items.pop(index)
         self.size -= size
         return element
@@ -213,14 +222,14 @@ class ListBlock:
         """Remove `count` elements from the head if `head` is true, otherwise from the tail. More must remain."""
         items = self.unseal()
         start: Int64 = 0 if head else len(items) - count
-        removed_bytes = sum_entry_sizes(items[start : start + count])
+        removed_bytes: Int64 = sum_entry_sizes(items[start : start + count])
         del items[start : start + count]
         self.size -= removed_bytes
 
     def remove(self, element: bytes, limit: int, from_tail: bool) -> int:
-        """Remove the first `limit` occurrences of `element`, or the last if `from_tail` is true. Return how many it found."""
+        """Remove the first `limit` occurrences of `element`, or the last if `from_tail` is true. Return their number."""
         items = self.unseal()
-        size = compute_entry_size(element)
+        size: Int64 = compute_entry_size(element)
         removed: Int64 = 0
         if from_tail:
             items.reverse()

@@ -1,4 +1,4 @@
-"""Insertion into a full block of a list, which may split it and merge its neighbours exactly as Redis's `quicklist.c` does."""
+"""Insertion into a full block of a list, which may split it and merge its neighbours as Redis's `quicklist.c` does."""
 
 from __future__ import annotations
 

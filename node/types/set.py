@@ -34,6 +34,8 @@ _WIDER = {"h": "i", "i": "q"}
 _EMPTY_ARRAYS = {ord(code): array(code) for code in "hiq"}
 """An empty array for each type code. Copying one is much faster than calling `array`."""
 _EMPTY_PACK = b"\0"
+_MAPPING_LOOKUPS_MIN = 32
+"""From this many membership tests on, it pays to copy an intset or a packed set to a dict."""
 
 Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
 
@@ -112,7 +114,7 @@ class Set(RandomSampling):
         """Return whether the set has `member`."""
         store = self.store
         if type(store) is bytes:
-            return find_element(store, member) >= 0
+            return find_element(store, member, 0) >= 0
         if type(store) is not array:
             return member in store
         number = parse_int(member)
@@ -132,7 +134,9 @@ class Set(RandomSampling):
         store = self.store
         if type(store) is bytes:
             return split_elements(store, 0, len(self))
-        return [format_int(number) for number in store] if type(store) is array else list(store)
+        if type(store) is array:
+            return [format_int(number) for number in store]
+        return list(store) if type(store) is dict else store.list_names()
 
     def as_mapping(self) -> AnyFieldTable:
         """Return a mapping whose keys are the members, for repeated membership tests. The caller must not modify it."""
@@ -286,7 +290,7 @@ class Set(RandomSampling):
             self.normalize_encoding(limits)
         store = self.store
         if type(store) is bytes:
-            position = find_element(store, member)
+            position: Int64 = find_element(store, member, 0)
             if position >= 0:
                 self.store = splice(store, position, position + len(member) + 1, b"")
             return position >= 0
@@ -384,9 +388,10 @@ def make_narrowest_array(numbers: list[int]) -> array[int]:
 
 def _select_members(members: list[bytes], other: Set, is_member: bool, limit: int) -> list[bytes]:
     """Return those of `members` for which `member in other` equals `is_member`. A nonzero `limit` caps their number."""
+    lookup = other if len(members) < _MAPPING_LOOKUPS_MIN else other.as_mapping()
     selected = []
     for member in members:
-        if other.contains(member) == is_member:
+        if (member in lookup) == is_member:
             selected.append(member)
             if len(selected) == limit:
                 break

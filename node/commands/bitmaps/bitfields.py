@@ -10,11 +10,12 @@ from msgspec import Struct
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.bitmaps.commands import get_or_create_bitmap, lookup_bitmap, parse_bit_offset
+from hashslot.node.kernels.elements import read_bits, write_bits
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.string_snapshot import before_overwrite
 
 group = CommandGroup("bitmap")
@@ -25,20 +26,12 @@ _ARGUMENT_COUNTS = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 
 
 class _FieldType(Struct, frozen=True):
-    """The signedness and width of a bit field, such as i8 or u63."""
+    """The signedness and width of a bit field, such as i8 or u63, and the lowest and highest integer that it can hold."""
 
     signed: bool
     bits: int
-
-    @property
-    def min_value(self) -> int:
-        """The lowest integer that a BITFIELD field of this width and signedness can hold."""
-        return -(1 << self.bits - 1) if self.signed else 0
-
-    @property
-    def max_value(self) -> int:
-        """The highest integer that a BITFIELD field of this width and signedness can hold."""
-        return (1 << self.bits - 1) - 1 if self.signed else (1 << self.bits) - 1
+    min_value: int
+    max_value: int
 
     def wrap(self, number: int) -> int:
         """Wrap `number` around into the range of this signed or unsigned field type, by keeping only its low bits."""
@@ -50,19 +43,13 @@ class _FieldType(Struct, frozen=True):
 
         Bits past the end of `text` read as zero.
         """
-        first, end = offset >> 3, (offset + self.bits + 7) >> 3
-        number = int.from_bytes(text[first:end].ljust(end - first, b"\0"), "big")
-        return self.wrap(number >> (-(offset + self.bits) & 7))
+        number = read_bits(text, offset, self.bits)
+        return number if number <= self.max_value else self.wrap(number)
 
     def write(self, buffer: bytearray, offset: int, number: int) -> None:
         """Store `number` in the field at bit `offset`. The number must fit, and `buffer` must be long enough."""
-        first, end = offset >> 3, (offset + self.bits + 7) >> 3
-        shift = -(offset + self.bits) & 7
-        mask = (1 << self.bits) - 1
-        surrounding = int.from_bytes(buffer[first:end], "big")
-        surrounding = surrounding & ~(mask << shift) | (number & mask) << shift
-        before_overwrite(buffer, first, end)
-        buffer[first:end] = surrounding.to_bytes(end - first, "big")
+        before_overwrite(buffer, offset >> 3, (offset + self.bits + 7) >> 3)
+        write_bits(buffer, offset, self.bits, number if number >= 0 else number + (1 << self.bits))
 
     def resolve_overflow(self, number: int, overflow: bytes, *, too_high: bool) -> int | None:
         """Return the value to store for an out-of-range `number`: wrapped (WRAP), clamped (SAT), or None (FAIL).
@@ -87,16 +74,10 @@ class _FieldOperation(Struct, frozen=True):
     overflow: bytes
 
 
-def _parse_field_type(text: bytes) -> _FieldType:
-    """Parse a field encoding such as `i16` or `u8`.
-
-    Raises: CommandError unless it is i1 to i64 or u1 to u63.
-    """
-    signed = text[:1] == b"i"
-    bits = parse_int(text[1:])
-    if text[:1] not in (b"i", b"u") or bits is None or not 1 <= bits <= (64 if signed else 63):
-        raise CommandError(_BAD_TYPE)
-    return _FieldType(signed, bits)
+_FIELD_TYPES = {
+    **{b"i%d" % bits: _FieldType(True, bits, -(1 << bits - 1), (1 << bits - 1) - 1) for bits in range(1, 65)},
+    **{b"u%d" % bits: _FieldType(False, bits, 0, (1 << bits) - 1) for bits in range(1, 64)},
+}
 
 
 def _parse_operations(ctx: Context, args: Args) -> list[_FieldOperation]:
@@ -117,7 +98,9 @@ def _parse_operations(ctx: Context, args: Args) -> list[_FieldOperation]:
             if overflow not in _OVERFLOW_MODES:
                 raise CommandError("ERR Invalid OVERFLOW type specified")
         else:
-            field_type = _parse_field_type(args[position + 1])
+            field_type = _FIELD_TYPES.get(args[position + 1])
+            if field_type is None:
+                raise CommandError(_BAD_TYPE)
             offset = parse_bit_offset(ctx, args[position + 2], field_type.bits)
             amount = parse_integer(args[position + 3]) if argument_count == 3 else 0
             operations.append(_FieldOperation(subcommand, field_type, offset, amount, overflow))

@@ -7,11 +7,14 @@ puts all its keys in the slot of the sorted key.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.base.version import Releases, is_later
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.engine.emulation import get_client_version
+from hashslot.node.kernels.elements import parse_normal_doubles
+from hashslot.node.kernels.scalars import parse_double
 from hashslot.node.keyspace.database import find_pattern_slot
 from hashslot.node.protocol.changes import NewRule
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
@@ -20,7 +23,6 @@ from hashslot.node.protocol.repeats import FREE_USES, RepeatCounter, check_repea
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import parse_double
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
@@ -200,10 +202,11 @@ def _sort_elements(
     The values are compared as bytes if `alpha` is true, otherwise as numbers. `options` gives the direction.
     """
     if not alpha:
-        weights = elements if by is None else list(map(_build_pattern_lookup(ctx, by, RepeatCounter()), elements))
-        numbers = [0.0 if weight is None else _parse_weight(weight) for weight in weights]
-        pairs = sorted(zip(numbers, elements, strict=True), reverse=options.descending)
-        return [element for _, element in pairs]
+        texts = elements
+        if by is not None:
+            texts = [text or b"0" for text in map(_build_pattern_lookup(ctx, by, RepeatCounter()), elements)]
+        weights = parse_normal_doubles(texts) or map(_parse_weight, texts)
+        return list(map(itemgetter(1), sorted(zip(weights, elements, strict=True), reverse=options.descending)))
     if by is None:
         return sorted(elements, reverse=options.descending)
     find = _build_pattern_lookup(ctx, by, RepeatCounter())
@@ -225,9 +228,10 @@ def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes
     """
     value = ctx.read(args[1])
     elements = _list_elements(ctx, value)
-    must_be_ordered = isinstance(value, Set) and (options.store is not None or ctx.node.script_runner.is_running)
+    is_unordered = options.skip_sort and isinstance(value, Set)
+    must_be_ordered = is_unordered and (options.store is not None or ctx.node.script_runner.is_running)
     if options.skip_sort and not must_be_ordered:
-        if options.descending and not isinstance(value, Set):
+        if options.descending and not is_unordered:
             elements.reverse()
     elif options.skip_sort:
         # A stored result, and what a script does with it, must not depend on the set's internal order.

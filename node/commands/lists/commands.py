@@ -7,7 +7,12 @@ in `searches.py` and `moves.py`.
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import parse_integer, parse_integer_between, parse_non_negative_integer, parse_timeout_ms
+from hashslot.node.commands.arguments import (
+    parse_integer,
+    parse_integer_between,
+    parse_non_negative_integer,
+    parse_timeout_ms,
+)
 from hashslot.node.kernels.scalars import to_upper
 from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, arity_error
@@ -350,8 +355,6 @@ def brpoplpush(ctx: Context, args: Args) -> Reply:
     return value
 
 
-
-
 # Editing --------------------------------------------------------------------------------------------------------------
 
 
@@ -395,7 +398,7 @@ def lrem(ctx: Context, args: Args) -> Reply:
     list_value: List | None = ctx.write_as(key, List)
     if list_value is None:
         return 0
-    removed = list_value.remove(args[3], count, ctx.config)
+    removed: Int64 = list_value.remove(args[3], count, ctx.config)
     if removed:
         ctx.modified("lrem", key)
         ctx.dirty += removed - 1
@@ -487,5 +490,3 @@ def lrange(ctx: Context, args: Args) -> Reply:
         start = max(start + size, 0)
     stop = min(stop + size if stop < 0 else stop, size - 1)
     return BulkStrings(list_value.range(start, stop))
-
-

@@ -69,7 +69,7 @@ def sadd(ctx: Context, args: Args) -> Reply:
         ctx.set(key, set_value)
     if len(args) > 3:
         set_value.prepare_to_add(len(args) - 2, limits)
-    added = set_value.update(args[2:], limits)
+    added: Int64 = set_value.update(args[2:], limits)
     if added:
         ctx.modified("sadd", key)
         ctx.dirty += added - 1
@@ -282,5 +282,3 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     if count < -_RANDOM_MEMBERS_MAX:
         raise CommandError("ERR value is out of range")
     return set_value.sample_members(-count, random)
-
-

@@ -277,5 +277,3 @@ def sscan(ctx: Context, args: Args) -> Reply:
     is_hashtable = set_value.encoding(ctx.config) == "hashtable"
     cursor, members, _ = scan_page(ctx, args, start_cursor, set_value.as_mapping() if is_hashtable else set_value.members())
     return [cursor, members]
-
-

@@ -77,6 +77,16 @@ cdef class FieldTable(KeyTables):
     def items(self):
         return FieldIterator(self, True, True)
 
+    def list_names(self):
+        """Return all names. This is faster than iterating."""
+        cdef list names = []
+        cdef TableIterator it = iterator_at(&self.slots, 0, 1, 0)
+        cdef uint64_t *bucket = iterator_next(&it)
+        while bucket != NULL:
+            names.append(entry_to_key(bucket_entry(bucket[0])))
+            bucket = iterator_next(&it)
+        return names
+
     def flatten(self):
         """Return all names and values, alternating."""
         cdef list items = []

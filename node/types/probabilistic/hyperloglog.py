@@ -10,6 +10,8 @@ stores the registers consecutively, the first in the lowest bits. The sparse enc
 
 The opcode boundaries depend on the order of updates, so `SparseWriter` follows the same steps as Redis 7.2's
 `hyperloglog.c`. The cardinality estimator is Ertl's (arXiv:1702.01284).
+
+The native engine has C forms of the functions that the commands keep busy (`native/algorithms/probabilistic.pxi`).
 """
 
 from __future__ import annotations
@@ -88,9 +90,11 @@ def get_cached_count(data: bytes | bytearray) -> int | None:
     return None if data[_STALE] & 0x80 else int.from_bytes(data[_CACHE:HEADER_SIZE], "little")
 
 
-def set_cached_count(buffer: bytearray, count: int) -> None:
-    """Store `count` in the header as the cached cardinality."""
-    buffer[_CACHE:HEADER_SIZE] = count.to_bytes(8, "little")
+def refresh_cached_count(buffer: bytearray) -> int:
+    """Estimate the cardinality, store it in the header, and return it. Raises CorruptedError as `count` does."""
+    cardinality = count(buffer)
+    buffer[_CACHE:HEADER_SIZE] = cardinality.to_bytes(8, "little")
+    return cardinality
 
 
 def invalidate_cached_count(buffer: bytearray) -> None:
@@ -168,11 +172,17 @@ def add(buffer: bytearray, element: bytes, sparse_max: int) -> bool:
 def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
     """Add `elements` to the HyperLogLog `buffer` in place, and return how many of them changed a register.
 
-    A sparse buffer becomes dense if it would exceed `sparse_max` bytes. The native engine has a C version.
+    A sparse buffer becomes dense if it would exceed `sparse_max` bytes. A change invalidates the cached cardinality.
 
-    Raises: CorruptedError if invalid opcodes are encountered.
+    Raises: CorruptedError if invalid opcodes are encountered. Nothing has changed then.
     """
-    return sum([add(buffer, element, sparse_max) for element in elements])
+    draft = buffer[:] if is_sparse(buffer) else buffer
+    changes = sum([add(draft, element, sparse_max) for element in elements])
+    if changes:
+        invalidate_cached_count(draft)
+        if draft is not buffer:
+            buffer[:] = draft
+    return changes
 
 
 def _raise_dense_register(buffer: bytearray, index: int, value: int) -> bool:
@@ -189,35 +199,35 @@ def _raise_dense_register(buffer: bytearray, index: int, value: int) -> bool:
     return True
 
 
-def merge_registers(buffer: bytearray, values: bytes, sparse_max: int) -> None:
-    """Merge `values` (one byte per register) into the HyperLogLog `buffer` in place, keeping the maximum of each register.
-
-    Registers are updated in ascending order, as PFMERGE does. A sparse buffer becomes dense if it would exceed
-    `sparse_max` bytes.
+def collect_registers(registers: bytearray, data: bytes | bytearray) -> None:
+    """Raise each of `registers`, which take one byte each, to its value in the valid HyperLogLog `data`.
 
     Raises: CorruptedError if its sparse opcodes are invalid.
     """
-    current = decode_registers(buffer)
-    merged = max_registers(current, values)
-    if is_sparse(buffer):
+    # All registers at once: with its high bit set, a byte keeps that bit unless a larger register is subtracted.
+    left, right = int.from_bytes(registers), int.from_bytes(decode_registers(data))
+    keeps_left = (((left | _HIGH_BITS) - right & _HIGH_BITS) >> 7) * 0xFF
+    registers[:] = (right ^ (left ^ right) & keeps_left).to_bytes(REGISTERS)
+
+
+def store_registers(buffer: bytearray, registers: bytearray, make_dense: bool, sparse_max: int) -> None:
+    """Store `registers` in the HyperLogLog `buffer`, which has been collected into them, and invalidate its cached count.
+
+    Registers are updated in ascending order, as PFMERGE does. A sparse buffer becomes dense if `make_dense` is true, or if
+    it would exceed `sparse_max` bytes.
+    """
+    invalidate_cached_count(buffer)
+    if is_sparse(buffer) and not make_dense:
         writer = SparseWriter(buffer, sparse_max)
-        changes = (int.from_bytes(current) ^ int.from_bytes(merged)).to_bytes(REGISTERS)
+        changes = (int.from_bytes(decode_registers(buffer)) ^ int.from_bytes(registers)).to_bytes(REGISTERS)
         for change in _NONZERO.finditer(changes):
             index = change.start()
-            writer.raise_register(index, merged[index])
+            writer.raise_register(index, registers[index])
             if not is_sparse(buffer):
                 break
         else:
             return
-    set_dense(buffer, merged)
-
-
-def max_registers(first: bytes, second: bytes) -> bytes:
-    """Return the maximum of each register of `first` and `second`, which have one byte per register."""
-    # All registers at once: with its high bit set, a byte keeps that bit unless a larger register is subtracted.
-    left, right = int.from_bytes(first), int.from_bytes(second)
-    keeps_left = (((left | _HIGH_BITS) - right & _HIGH_BITS) >> 7) * 0xFF
-    return (right ^ (left ^ right) & keeps_left).to_bytes(REGISTERS)
+    set_dense(buffer, bytes(registers))
 
 
 def _encode_zero_run(length: int) -> bytes:
@@ -379,7 +389,7 @@ def count(data: bytes | bytearray) -> int:
     return count_registers(decode_registers(data))
 
 
-def count_registers(values: bytes) -> int:
+def count_registers(values: bytes | bytearray) -> int:
     """Return the estimated cardinality for the register `values`, one byte each."""
     return _estimate([values.count(value) for value in range(64)])
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from hashslot.node.types.string_snapshot import StringSnapshot
 from tests.support.harness import Harness, record_events
 
 
@@ -83,3 +84,22 @@ def test_bitop_supports_the_redis_8_operations(redis: Harness, operation: str, e
 def test_binary_bitop_operations_require_two_sources(redis: Harness, operation: str) -> None:
     text = f"ERR BITOP {operation} must be called with at least two source keys."
     assert redis.error("BITOP", operation.lower(), "r", "a") == text
+
+
+@pytest.mark.parametrize("request_", ["SETBIT k 1 0", "BITFIELD k SET u8 0 1", "PFADD k b", "PFCOUNT k", "PFMERGE k other"])
+def test_a_snapshot_keeps_the_bytes_that_a_request_overwrites(redis: Harness, request_: str) -> None:
+    redis.run("PFADD", "k", "a")
+    redis.run("PFADD", "other", "c")
+    before = bytes(redis.run("GET", "k"))
+    snapshot = StringSnapshot(redis.node.databases[0].slots[0][b"k"])
+    redis.run(*request_.split())
+    assert snapshot.read_chunk() == before != redis.run("GET", "k")
+
+
+def test_the_extreme_integers_do_not_wrap(redis: Harness) -> None:
+    low, high = -(2**63), 2**63 - 1
+    redis.run("SET", "k", b"\x0f\xff")
+    for unit in ("BYTE", "BIT"):
+        assert [redis.run("BITCOUNT", "k", start, high, unit) for start in (low, 2**61, high)] == [12, 0, 0]
+        assert [redis.run("BITPOS", "k", 1, start, high, unit) for start in (low, 2**61, high)] == [4, -1, -1]
+    assert "bit offset" in redis.error("BITFIELD", "k", "GET", "u8", f"#{2**61}")

@@ -86,22 +86,28 @@ def test_merge_gives_the_bytes_of_raising_every_register_in_order(sparse_max: in
         for _ in range(rng.randrange(400)):
             values[first + rng.randrange(300)] = rng.randint(1, top)
         expected, highest = buffer[:], bytes(map(max, hll.decode_registers(buffer), values))
-        assert hll.max_registers(hll.decode_registers(buffer), bytes(values)) == highest
+        collected = values[:]
+        hll.collect_registers(collected, buffer)
+        assert collected == highest
         for index in range(first, first + 300):
             if values[index] and hll.is_sparse(expected):
                 hll.SparseWriter(expected, sparse_max).raise_register(index, values[index])
         if not hll.is_sparse(expected):
             hll.set_dense(expected, highest)
-        hll.merge_registers(buffer, bytes(values), sparse_max)
+        hll.invalidate_cached_count(expected)
+        hll.store_registers(buffer, collected, False, sparse_max)
         assert buffer == expected
 
 
-def test_merge_searches_the_opcodes_only_for_registers_that_change(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    redis.run("PFADD", "k", *range(700))
-    redis.run("PFADD", "other", *range(699), "new")
+def test_merge_searches_the_opcodes_only_for_registers_that_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    target, other, registers = hll.create_empty(), hll.create_empty(), bytearray(hll.REGISTERS)
+    hll.add_all(target, [b"%d" % number for number in range(700)], 3000)
+    hll.add_all(other, [*(b"%d" % number for number in range(699)), b"new"], 3000)
     raised: list[int] = []
     monkeypatch.setattr(hll.SparseWriter, "raise_register", lambda self, index, value: raised.append(index))
-    redis.run("PFMERGE", "k", "other")
+    hll.collect_registers(registers, target)
+    hll.collect_registers(registers, other)
+    hll.store_registers(target, registers, False, 3000)
     assert raised == [hll.hash_element(b"new")[0]]
 
 
@@ -114,3 +120,12 @@ def test_pfadd_that_finds_a_corrupt_value_changes_nothing() -> None:
         with pytest.raises(CommandError, match="INVALIDOBJ"):
             redis.run("PFADD", "h", *map(str, numbers))
     assert redis.run("GET", "h") == half
+
+
+@pytest.mark.parametrize("value", [1, 50, 51, 63])
+def test_extreme_registers_give_a_count_within_64_bits(redis: Harness, value: int) -> None:
+    dense = hll.create_empty()
+    hll.set_dense(dense, bytes([value]) * hll.REGISTERS)
+    hll.invalidate_cached_count(dense)
+    redis.run("SET", "k", bytes(dense))
+    assert 0 < redis.run("PFCOUNT", "k", "k") == redis.run("PFCOUNT", "k") == hll.count(dense) < 2**63

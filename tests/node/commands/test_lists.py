@@ -137,3 +137,25 @@ def test_copies_are_independent(redis: Harness) -> None:
         assert redis.run("LLEN", "m") == size - size // 2
         redis.run("RENAME", "l", "n")
         assert redis.run("LLEN", "n") == size + 1
+
+
+@pytest.mark.parametrize("element", [b"job", b"job" * 700, b"\0pickle" * 20])
+def test_a_queue_delivers_its_jobs_in_order_while_it_grows_and_drains(redis: Harness, element: bytes) -> None:
+    jobs = [b"%b%d" % (element, number) for number in range(1500)]
+    for job in jobs:
+        redis.run("LPUSH", "queue", job)
+    for job in jobs:
+        assert redis.run("BLMOVE", "queue", "busy", "RIGHT", "LEFT", 1) == job
+        assert redis.run("LREM", "busy", -1, job) == 1
+    assert redis.run("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("size", [3, 3000])
+def test_the_extreme_integers_do_not_wrap(redis: Harness, size: int) -> None:
+    low, high = -(2**63), 2**63 - 1
+    redis.run("RPUSH", "k", *["a"] * size)
+    assert [len(redis.run("LRANGE", "k", *span)) for span in ((low, high), (high, low), (high, high))] == [size, 0, 0]
+    assert redis.run("LINDEX", "k", low) is redis.run("LINDEX", "k", high) is None
+    assert redis.run("LPOS", "k", "a", "RANK", -high, "COUNT", high, "MAXLEN", high) == []
+    redis.run("LTRIM", "k", low, high)
+    assert redis.run("LREM", "k", -high, "a") == size

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 
 import pytest
 from hypothesis import given, settings
@@ -179,3 +180,36 @@ def test_same_seed_gives_the_same_random_members(redis: Harness) -> None:
         harness.run("SADD", "s", *range(1000))
         draws.append([harness.run("SPOP", "s"), harness.run("SPOP", "s", 5), harness.run("SRANDMEMBER", "s", -5)])
     assert draws[0] == draws[1]
+
+
+_FORMS = {
+    "intset": [b"%d" % number for number in range(100)],
+    "listpack": [b"m%d" % number for number in range(100)],
+    "listpack with zero bytes": [b"\0%d" % number for number in range(100)],
+    "hashtable": [b"m%d" % number for number in range(300)],
+}
+
+
+@pytest.mark.parametrize("form", _FORMS)
+def test_each_member_is_equally_likely_to_be_popped(redis: Harness, form: str) -> None:
+    redis.run("SADD", "k", *_FORMS[form])
+    drawn: Counter[bytes] = Counter()
+    for _ in range(100 * len(_FORMS[form])):
+        member = redis.run("SPOP", "k")
+        drawn[member] += 1
+        redis.run("SADD", "k", member)
+    assert drawn.keys() == set(_FORMS[form])
+    assert 40 < min(drawn.values()) <= max(drawn.values()) < 180  # 100 expected; about six standard deviations
+
+
+@pytest.mark.parametrize("form", _FORMS)
+def test_a_count_chooses_distinct_members_unless_it_is_negative(redis: Harness, form: str) -> None:
+    members = set(_FORMS[form])
+    redis.run("SADD", "k", *_FORMS[form])
+    assert set(redis.run("SRANDMEMBER", "k", -20_000)) == members
+    for count in (1, 20, 70):
+        assert len(set(redis.run("SRANDMEMBER", "k", count)) & members) == count
+        popped = set(redis.run("SPOP", "k", count))
+        assert len(popped & members) == count
+        members -= popped
+        assert set(redis.run("SMEMBERS", "k")) == members

@@ -247,3 +247,13 @@ def test_a_full_block_is_not_sealed_and_opened_with_each_push_and_pop() -> None:
         value.pop(False, DEFAULT)
         value.push([b"%09d" % 5], False, DEFAULT)
     assert [block.items is None for block in value.blocks] == states
+
+
+def test_a_trimmed_block_is_freed_although_it_was_edited_last() -> None:
+    limits = ListSettings(4)
+    value = make_list([b"element"] * 40, limits)
+    assert value._open_inner_block is None
+    value.replace(20, b"edited", limits)
+    assert value._open_inner_block is not None
+    value.trim(0, 30, limits)
+    assert value._open_inner_block is None

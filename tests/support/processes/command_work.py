@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from hashslot.node.commands.hyperloglog import commands as hyperloglog
+from hashslot.node.commands.hyperloglog import debugging as hyperloglog
 from hashslot.node.net import clock
 from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
