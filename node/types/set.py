@@ -35,7 +35,7 @@ _EMPTY_ARRAYS = {ord(code): array(code) for code in "hiq"}
 """An empty array for each type code. Copying one is much faster than calling `array`."""
 _EMPTY_PACK = b"\0"
 _MAPPING_LOOKUPS_MIN = 32
-"""From this many membership tests on, it pays to copy an intset or a packed set to a dict."""
+"""From this many membership tests on, it pays to copy a packed set to a dict."""
 
 Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
 
@@ -388,7 +388,7 @@ def make_narrowest_array(numbers: list[int]) -> array[int]:
 
 def _select_members(members: list[bytes], other: Set, is_member: bool, limit: int) -> list[bytes]:
     """Return those of `members` for which `member in other` equals `is_member`. A nonzero `limit` caps their number."""
-    lookup = other if len(members) < _MAPPING_LOOKUPS_MIN else other.as_mapping()
+    lookup = other if len(members) < _MAPPING_LOOKUPS_MIN or type(other.store) is array else other.as_mapping()
     selected = []
     for member in members:
         if (member in lookup) == is_member:

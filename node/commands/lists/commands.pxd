@@ -8,7 +8,7 @@ from hashslot.node.kernels.scalars cimport to_upper
 from hashslot.node.state.context cimport Context
 from hashslot.node.types.list cimport List
 
-cdef object BulkStrings, OK
+cdef object OK
 cdef int64_t LONG_MAX
 
 cpdef bint parse_direction(bytes text) except -1

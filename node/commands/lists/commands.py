@@ -28,7 +28,7 @@ from hashslot.node.protocol.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.protocol.resp import NULL_ARRAY, OK, BulkStrings, Reply
+from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LONG_MAX
 from hashslot.node.types.list import List
@@ -52,8 +52,8 @@ def parse_direction(text: bytes) -> bool:
 
     Raises: CommandError for anything else.
     """
-    direction = to_upper(text)
-    if direction not in (b"LEFT", b"RIGHT"):
+    direction: bytes = to_upper(text)
+    if direction != b"LEFT" and direction != b"RIGHT":
         raise CommandError(SYNTAX)
     return direction == b"LEFT"
 
@@ -489,4 +489,4 @@ def lrange(ctx: Context, args: Args) -> Reply:
     if start < 0:
         start = max(start + size, 0)
     stop = min(stop + size if stop < 0 else stop, size - 1)
-    return BulkStrings(list_value.range(start, stop))
+    return list_value.range(start, stop)

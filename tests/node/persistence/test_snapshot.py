@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from sys import getrefcount
 from typing import Any
 
@@ -18,7 +17,7 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import EndOfFile, KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
-from hashslot.node.types import sizes, string_snapshot
+from hashslot.node.types import copy_value, sizes, string_snapshot
 from hashslot.node.types.field_expiries import FieldExpiries
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
@@ -60,7 +59,7 @@ def plain(value: Any) -> Any:
 
 def content_of(databases: list[Database]) -> Content:
     return {
-        (database.index, key): (plain(copy.deepcopy(value)), database.expires.get(key))
+        (database.index, key): (plain(copy_value(value)), database.expires.get(key))
         for database in databases
         for keys in database.slots
         for key, value in keys.items()
