@@ -18,6 +18,8 @@ _OPERATORS = {b"AND": AND, b"OR": OR, b"XOR": XOR, b"DIFF": AND_NOT}
 """The operations that apply one operator from left to right."""
 _NEED_TWO_SOURCES = (b"DIFF", b"DIFF1", b"ANDOR")
 _OPERATIONS = frozenset((*_OPERATORS, b"ANDOR", b"DIFF1", b"NOT", b"ONE"))
+_CHUNK_BYTES = 1 << 15
+"""ONE works on this many bytes at a time, because it needs a second buffer."""
 
 
 def _reduce(operator: int, texts: Sequence[bytes | bytearray], size: int) -> bytearray:
@@ -30,6 +32,17 @@ def _reduce(operator: int, texts: Sequence[bytes | bytearray], size: int) -> byt
     return result
 
 
+def _select_bits_set_once(texts: Sequence[bytes | bytearray], size: int) -> bytearray:
+    """Return the `size` bytes whose bits are set in exactly one of `texts`."""
+    seen, repeated = bytearray(size), bytearray(size)
+    for text in texts:
+        combine_bits(repeated, OR, text)
+        combine_bits(repeated, AND, seen)
+        combine_bits(seen, OR, text)
+    combine_bits(seen, AND_NOT, repeated)
+    return seen
+
+
 def _compute(operation: bytes, texts: Sequence[bytes | bytearray], size: int) -> bytearray:
     """Return the result of `operation` on `texts`, the longest of which has `size` bytes."""
     if operation in _OPERATORS:
@@ -38,11 +51,10 @@ def _compute(operation: bytes, texts: Sequence[bytes | bytearray], size: int) ->
         result = bytearray(b"\xff") * size
         combine_bits(result, XOR, texts[0])
     elif operation == b"ONE":
-        result, repeated = bytearray(size), bytearray(size)
-        for text in texts:
-            combine_bits(repeated, OR, _reduce(AND, (result, text), size))
-            combine_bits(result, OR, text)
-        combine_bits(result, AND_NOT, repeated)
+        result = bytearray(size)
+        for start in range(0, size, _CHUNK_BYTES):
+            stop = min(start + _CHUNK_BYTES, size)
+            result[start:stop] = _select_bits_set_once([text[start:stop] for text in texts], stop - start)
     else:
         result = _reduce(OR, texts[1:], size)
         combine_bits(result, AND if operation == b"ANDOR" else AND_NOT, texts[0])

@@ -7,6 +7,7 @@ puts all its keys in the slot of the sorted key.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from heapq import nlargest, nsmallest
 from operator import itemgetter
 
 from hashslot.cluster.slots import key_slot
@@ -35,6 +36,8 @@ _SPACES = b" \t\n\v\f\r"
 _SMALLEST_NORMAL = 2.2250738585072014e-308
 _RESULT_BYTES = 32
 """What any result of GET counts toward the limit on repeated data, so that short ones need not be counted one by one."""
+_PARTIAL_SORT_RATIO = 64
+"""A heap is faster than sorting if there are this many times more elements than LIMIT reaches."""
 _NOT_NUMBERS = "ERR One or more scores can't be converted into double"
 _OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
 
@@ -199,14 +202,21 @@ def _sort_elements(
 ) -> list[bytes]:
     """Return `elements` sorted by their own values, or by the values that the `by` pattern looks up for them.
 
-    The values are compared as bytes if `alpha` is true, otherwise as numbers. `options` gives the direction.
+    The values are compared as bytes if `alpha` is true, otherwise as numbers. `options` gives the direction. Elements
+    beyond its LIMIT may be left out.
     """
     if not alpha:
         texts = elements
         if by is not None:
             texts = [text or b"0" for text in map(_build_pattern_lookup(ctx, by, RepeatCounter()), elements)]
         weights = parse_normal_doubles(texts) or map(_parse_weight, texts)
-        return list(map(itemgetter(1), sorted(zip(weights, elements, strict=True), reverse=options.descending)))
+        pairs = zip(weights, elements, strict=True)
+        wanted = options.get_limit_slice(len(elements)).stop
+        if 0 < wanted * _PARTIAL_SORT_RATIO < len(elements):
+            ordered = (nlargest if options.descending else nsmallest)(wanted, pairs)
+        else:
+            ordered = sorted(pairs, reverse=options.descending)
+        return list(map(itemgetter(1), ordered))
     if by is None:
         return sorted(elements, reverse=options.descending)
     find = _build_pattern_lookup(ctx, by, RepeatCounter())
