@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hashslot.node.commands.bitmaps import bitfields
+from hashslot.node.commands.bitmaps import bitfields, bitwise
 from hashslot.node.commands.bitmaps import commands as bitmaps
 from tests.support.oracle.command_metadata import fetch_metadata, get_declared_metadata
 from tests.support.oracle.oracle import KnownDifference, Oracle
@@ -383,7 +383,7 @@ def test_generated_sequences_match(oracle: Oracle) -> None:
     run()
 
 
-COMMANDS = {item.name: item for group in (bitmaps.group, bitfields.group) for item in group.commands}
+COMMANDS = {item.name: item for group in (bitmaps.group, bitfields.group, bitwise.group) for item in group.commands}
 _NEWER_METADATA = {"bitop": ("history",)}
 """Metadata of ours that is newer than both servers."""
 

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.commands.hyperloglog import commands as hyperloglog
+from hashslot.node.commands.hyperloglog import debugging
 from hashslot.node.types.probabilistic import hyperloglog as hll
 from tests.support.oracle.command_metadata import fetch_metadata, get_declared_metadata
 from tests.support.oracle.oracle import SEED, Oracle
@@ -255,7 +256,7 @@ def test_corrupt_values_give_a_result_or_a_corruption_error(text: bytes, element
     assert len(buffer) <= max(len(text), 3000, hll.DENSE_SIZE)
 
 
-COMMANDS = {command.name: command for command in hyperloglog.group.commands}
+COMMANDS = {command.name: command for command in (*hyperloglog.group.commands, *debugging.group.commands)}
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from hashslot.node.commands.lists import commands as lists
+from hashslot.node.commands.lists import searches
 from hashslot.node.protocol.registry import Command
 from tests.support.oracle.command_metadata import (
     fetch_arguments,
@@ -463,8 +464,11 @@ def test_small_list_uses_less_than_twice_the_memory(oracle: Oracle, size: int) -
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
+NONBLOCKING_COMMANDS = [item for item in (*lists.group.commands, *searches.group.commands) if not item.name.startswith("b")]
+
+
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("command", lists.group.commands, ids=lambda command: command.name)
+@pytest.mark.parametrize("command", NONBLOCKING_COMMANDS, ids=lambda command: command.name)
 def test_metadata_matches(servers: ReferenceServers, kind: str, command: Command) -> None:
     theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
     ours = get_declared_metadata(command)

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from hashslot.node.commands.sets import commands as sets
+from hashslot.node.commands.sets import operations
 from hashslot.node.protocol.registry import Command
 from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import (
@@ -134,7 +135,7 @@ def test_small_set_uses_less_than_twice_the_memory(oracle: Oracle, prefix: str, 
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("command", sets.group.commands, ids=lambda command: command.name)
+@pytest.mark.parametrize("command", [*sets.group.commands, *operations.group.commands], ids=lambda command: command.name)
 def test_metadata_matches(servers: ReferenceServers, kind: str, command: Command) -> None:
     theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
     ours = get_declared_metadata(command)
