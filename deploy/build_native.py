@@ -420,7 +420,7 @@ def _choose_annotations(tree: ast.Module, declarations: str, types: dict[str, st
 
     `declarations` is the text of the module's `.pxd` file, and `types` has the annotations that are types for Cython.
     """
-    local_types = types | {"bytes": "bytes", "bytes | None": "bytes", "bool": "bint", "float": "float"}
+    local_types = types | {"bytes": "bytes", "bytes | None": "bytes", "float": "float"}
     local_types |= {f"{name} | None": name for name, replacement in types.items() if name == replacement}
     blocks = dict(re.findall(r"(?m)^cdef class (\w+).*\n((?:(?: .*)?\n)*)", declarations))
     blocks[""] = "\n".join(re.findall(r"(?m)^cp?def .*", declarations))

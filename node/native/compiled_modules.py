@@ -7,7 +7,7 @@ The `.pxd` file declares the classes and functions that compiled code uses witho
 annotations in the module, Cython sees only these:
 
 - `Args`, `Int64`, and a class that the `.pxd` file declares or cimports. A parameter is typed only if it cannot be None.
-- For a local variable, also `bytes`, `bool` and `float`. `bytes` then excludes its subclasses.
+- For a local variable, also `bytes` and `float`. `bytes` then excludes its subclasses.
 """
 
 from __future__ import annotations

@@ -143,7 +143,12 @@ cdef class HandlerAdapter:
         elif type(reply) is self.deferred_class and not engine.atomic_depth:
             status = SUSPENDED
         elif self.traits & (IS_STATEFUL | CHANGES_OWN_CLIENT):  # it may have changed how its client's replies are encoded
-            self.append_encoded(self.context.client.encode(reply))
+            encode = self.context.client.encode
+            if encode is self.encode2 or encode is self.encode3:
+                engine.call.resp = 3 if encode is self.encode3 else 2
+                reply_python_value(&engine.call, reply, encode)
+            else:
+                self.append_encoded(encode(reply))
         else:
             reply_python_value(&engine.call, reply, self.encode3 if engine.call.resp == 3 else self.encode2)
         if self.context.dirty or self.context.effects is not None:
