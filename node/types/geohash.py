@@ -5,15 +5,22 @@ Web Mercator). Its geohash interleaves the bits of column and row, so points wit
 With geohashes as sorted set scores, each cell of a coarser grid is a score range. Redis 7.2's `geohash.c`,
 `geohash_helper.c` and `geo.c` define which cells a search visits and in what order, and therefore the order of its
 results.
+
+The functions under "Kernels" also exist in C (`native/algorithms/geo_cells.c`), which gives the same results.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from typing import NamedTuple
+from itertools import islice
+from operator import itemgetter
+from typing import ClassVar, NamedTuple
 
 from msgspec import Struct
+
+from hashslot.node.native.choice import prefer_native
+from hashslot.node.types.zset import ZSet
 
 LONGITUDE_MAX = 180.0
 LATITUDE_MAX = 85.05112878
@@ -23,11 +30,15 @@ STEP_MAX = 26
 _EARTH_RADIUS_M = 6372797.560856
 _MERCATOR_MAX_M = 20037726.37
 _RADIANS = math.pi / 180.0
-_ALPHABET = "0123456789bcdefghjkmnpqrstuvwxyz"
-_TEXT_LENGTH = 11
+_ALPHABET = b"0123456789bcdefghjkmnpqrstuvwxyz"
+_LETTER_SHIFTS = range(47, 0, -5)
 _WORD = (1 << 64) - 1
 _OUT_OF_RANGE = 1 << 63
 """The result in C on x86 of converting an out-of-range double to a 64-bit integer."""
+
+
+Position = tuple[float, float]
+"""A longitude and a latitude. It is much faster to create than a `GeoPoint`, which can be used in its place."""
 
 
 class GeoPoint(NamedTuple):
@@ -104,14 +115,14 @@ def _compute_cell_area(cell: Cell) -> _Area:
     )
 
 
-def is_valid_point(point: GeoPoint) -> bool:
+def is_valid_point(point: Position) -> bool:
     """Return whether `point` is within the range of coordinates that can be stored."""
-    return abs(point.longitude) <= LONGITUDE_MAX and abs(point.latitude) <= LATITUDE_MAX
+    return abs(point[0]) <= LONGITUDE_MAX and abs(point[1]) <= LATITUDE_MAX
 
 
-def encode(point: GeoPoint) -> int:
+def _encode(point: Position, latitude_max: float = LATITUDE_MAX) -> int:
     """Return the 52-bit geohash of `point`, which is its score in the sorted set."""
-    return _find_cell(point.longitude, point.latitude, STEP_MAX).bits
+    return _find_cell(*point, STEP_MAX, latitude_max).bits
 
 
 def _cast_score_to_bits(score: float) -> int:
@@ -121,12 +132,17 @@ def _cast_score_to_bits(score: float) -> int:
     return int(score) & _WORD
 
 
-def decode(score: float) -> GeoPoint:
+def _decode_coordinates(score: float) -> Position:
     """Return the longitude and latitude that a geohash `score` stands for: the center of its grid cell."""
     area = _compute_cell_area(Cell(_cast_score_to_bits(score), STEP_MAX))
     longitude = (area.west + area.east) / 2
     latitude = (area.south + area.north) / 2
-    return GeoPoint(max(-LONGITUDE_MAX, min(longitude, LONGITUDE_MAX)), max(-LATITUDE_MAX, min(latitude, LATITUDE_MAX)))
+    return max(-LONGITUDE_MAX, min(longitude, LONGITUDE_MAX)), max(-LATITUDE_MAX, min(latitude, LATITUDE_MAX))
+
+
+def decode(score: float) -> GeoPoint:
+    """Return the position that a geohash `score` stands for."""
+    return GeoPoint(*decode_coordinates(score))
 
 
 def format_geohash(score: float) -> bytes:
@@ -134,10 +150,8 @@ def format_geohash(score: float) -> bytes:
 
     Unlike the score, the string is based on latitudes from -90 to 90. Its last character is always 0.
     """
-    point = decode(score)
-    bits = _find_cell(point.longitude, point.latitude, STEP_MAX, 90.0).bits
-    letters = [_ALPHABET[bits >> (52 - 5 * (index + 1)) & 31] for index in range(_TEXT_LENGTH - 1)]
-    return "".join([*letters, "0"]).encode()
+    bits = encode(decode_coordinates(score), 90.0)
+    return bytes([_ALPHABET[bits >> shift & 31] for shift in _LETTER_SHIFTS]) + b"0"
 
 
 # Distances ------------------------------------------------------------------------------------------------------------
@@ -148,15 +162,21 @@ def _latitude_distance_m(first: float, second: float) -> float:
     return _EARTH_RADIUS_M * abs(second * _RADIANS - first * _RADIANS)
 
 
-def distance_m(first: GeoPoint, second: GeoPoint) -> float:
+def _distance_m(first: Position, second: Position) -> float:
     """Return the great-circle distance between two points in metres (haversine formula)."""
-    longitude_sine = math.sin((second.longitude * _RADIANS - first.longitude * _RADIANS) / 2)
+    (first_longitude, first_latitude), (second_longitude, second_latitude) = first, second
+    longitude_sine = math.sin((second_longitude * _RADIANS - first_longitude * _RADIANS) / 2)
     if longitude_sine == 0.0:
-        return _latitude_distance_m(first.latitude, second.latitude)
-    south, north = first.latitude * _RADIANS, second.latitude * _RADIANS
+        return _latitude_distance_m(first_latitude, second_latitude)
+    south, north = first_latitude * _RADIANS, second_latitude * _RADIANS
     latitude_sine = math.sin((north - south) / 2)
     haversine = latitude_sine * latitude_sine + math.cos(south) * math.cos(north) * longitude_sine * longitude_sine
     return 2.0 * _EARTH_RADIUS_M * math.asin(math.sqrt(min(haversine, 1.0)))
+
+
+def _format_distance(distance: float) -> bytes:
+    """Format a distance with four decimal places, as Redis does."""
+    return b"%.4f" % distance
 
 
 # Shapes ---------------------------------------------------------------------------------------------------------------
@@ -165,7 +185,8 @@ def distance_m(first: GeoPoint, second: GeoPoint) -> float:
 class Circle(Struct, frozen=True):
     """All points within `radius` units of `center`. `unit_m` is the number of metres per unit."""
 
-    center: GeoPoint
+    is_box: ClassVar[bool] = False
+    center: Position
     radius: float
     unit_m: float
 
@@ -188,7 +209,8 @@ class Circle(Struct, frozen=True):
 class Box(Struct, frozen=True):
     """A rectangle of `width` by `height` units around `center`. `unit_m` is the number of metres per unit."""
 
-    center: GeoPoint
+    is_box: ClassVar[bool] = True
+    center: Position
     width: float
     height: float
     unit_m: float
@@ -206,7 +228,7 @@ class Box(Struct, frozen=True):
 
     def distance_m(self, point: GeoPoint) -> float | None:
         """Return the distance of `point` from the center in metres, or None if it is outside the box."""
-        center = self.center
+        center = GeoPoint(*self.center)
         if _latitude_distance_m(point.latitude, center.latitude) > self.height * self.unit_m / 2:
             return None
         beside = GeoPoint(center.longitude, point.latitude)
@@ -359,3 +381,37 @@ def iter_score_ranges(shape: Shape) -> Iterator[tuple[int, int]]:
         previous = cell.bits
         shift = 2 * (STEP_MAX - cell.step)
         yield cell.bits << shift, cell.bits + 1 << shift
+
+
+Match = tuple[bytes, float, float]
+"""A member inside a shape, its distance from the center in metres, and its score."""
+
+
+def _iter_matches(zset: ZSet, shape: Shape) -> Iterator[Match]:
+    """Yield the members of `zset` that are inside `shape`, in the order of the search."""
+    for low, high in iter_score_ranges(shape):
+        start, stop = zset.find_ranks_by_score((float(low), float(high), False, True))
+        for member, score in zip(*zset.slice(start, stop), strict=True):
+            distance = shape.distance_m(decode(score))
+            if distance is not None:
+                yield member, distance, score
+
+
+def find_in_any_shape(zset: ZSet, shape: Shape, limit: int, step: int, kept: int) -> list[Match]:
+    """Find up to `limit` members of `zset` inside `shape`, sort them, and return the first `kept`. 0 means all for both.
+
+    They are in ascending order of distance if `step` is 1, in descending order if it is -1, and unsorted if it is 0.
+    """
+    matches = list(islice(_iter_matches(zset, shape), limit or None))
+    if step:
+        matches.sort(key=itemgetter(1), reverse=step < 0)
+    return matches[: kept or None]
+
+
+# Kernels --------------------------------------------------------------------------------------------------------------
+
+encode = prefer_native("encode_geohash", _encode)
+decode_coordinates = prefer_native("decode_geohash", _decode_coordinates)
+distance_m = prefer_native("measure_distance_m", _distance_m)
+format_distance = prefer_native("format_distance", _format_distance)
+find_in_circle_or_box = prefer_native("find_in_shape", find_in_any_shape)

@@ -2,32 +2,38 @@
 
 A small sorted set, which Redis would store as a listpack, is packed into one bytes object: the 8-byte scores, then the
 members in the same order with a zero byte before, between and after them. Python objects would take six times as much,
-and a member lookup is a single substring search in C. A larger set, or one with a member that contains a zero byte, is
-a `ScoreTable` (`score_tables.py`).
+and a member lookup is a single substring search (`kernels/scores.py`). A larger set, or one with a member that contains a
+zero byte, is a `ScoreTable` (`score_tables.py`).
 """
 
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
-from struct import Struct
-from typing import NamedTuple, Protocol
+from typing import Any, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.kernels.packed import find_byte
+from hashslot.node.kernels.scores import (
+    count_below_score,
+    delete_ranks,
+    find_rank,
+    get_score,
+    insert_member,
+    narrow_scores,
+    read_ranks,
+    widen_scores,
+)
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.types.tables.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
 
 _SAMPLE_FROM_LIST_MAX = 128
-_PACKED_MEMBERS_MAX = shared_constant("ZSET_PACKED_MEMBERS_MAX", 256)
-_PACKED_BYTES_MAX = shared_constant("ZSET_PACKED_BYTES_MAX", 16 * 1024)
-_REMOVED_IN_PLACE_MAX = shared_constant("REMOVED_IN_PLACE_MAX", 10_000)
-_REMOVALS_PER_COPY = shared_constant("REMOVALS_PER_COPY", 4)
+_PACKED_MEMBERS_MAX = 256
+_PACKED_BYTES_MAX = 16 * 1024
+_REMOVED_IN_PLACE_MAX = 10_000
+_REMOVALS_PER_COPY = 4
 """Copying a member costs as much as removing about four."""
-_SCORE_BYTES = 8
 _EMPTY_PACK = b"\0"
-
-_score_at = Struct("=d").unpack_from
 
 
 class ZSetLimits(Protocol):
@@ -42,50 +48,47 @@ class ZSetLimits(Protocol):
         """The longest member, in bytes, that a sorted set may have in the listpack encoding (`zset-max-listpack-value`)."""
 
 
-class ScoreRange(NamedTuple):
-    """A range of scores. `without_low` and `without_high` make the bounds exclusive."""
-
-    low: float
-    high: float
-    without_low: bool = False
-    without_high: bool = False
+ScoreRange = tuple[float, float, bool, bool]
+"""A range of scores: its low bound, its high bound, and for each whether it is exclusive."""
 
 
-class LexBound(NamedTuple):
+class LexBound:
     """One end of a lexical range. `infinite` is -1 for "-" (before all members), 1 for "+" (after all), otherwise 0."""
 
-    member: bytes
-    excluded: bool = False
-    infinite: int = 0
+    __slots__ = ("excluded", "infinite", "member")
+
+    def __init__(self, member: bytes, excluded: bool = False, infinite: int = 0) -> None:
+        self.member, self.excluded, self.infinite = member, excluded, infinite
 
 
-class LexRange(NamedTuple):
+class LexRange:
     """A bytewise range of members, for sorted sets whose scores are all equal."""
 
-    low: LexBound
-    high: LexBound
+    __slots__ = ("high", "low")
 
-    @property
+    def __init__(self, low: LexBound, high: LexBound) -> None:
+        self.low, self.high = low, high
+
     def is_empty(self) -> bool:
-        """Whether the range cannot contain any member."""
+        """Return whether the range cannot contain any member."""
         low, high = self.low, self.high
         if low.infinite or high.infinite:
-            return low.infinite > high.infinite or low.infinite == high.infinite
-        return low.member > high.member or (low.member == high.member and (low.excluded or high.excluded))
+            return low.infinite >= high.infinite
+        return low.member >= high.member if low.excluded or high.excluded else low.member > high.member
 
     def is_above_min(self, member: bytes) -> bool:
         """Return whether `member` satisfies the lower bound."""
         low = self.low
         if low.infinite:
             return low.infinite < 0
-        return member > low.member or (member == low.member and not low.excluded)
+        return member > low.member if low.excluded else member >= low.member
 
     def is_below_max(self, member: bytes) -> bool:
         """Return whether `member` satisfies the upper bound."""
         high = self.high
         if high.infinite:
             return high.infinite > 0
-        return member < high.member or (member == high.member and not high.excluded)
+        return member < high.member if high.excluded else member <= high.member
 
 
 class ZSet:
@@ -114,7 +117,7 @@ class ZSet:
         """
         if not listpack:
             return cls.from_loaded_table(create_score_table(scores))
-        zset = cls()
+        zset = ZSet()
         zset._store_scores(scores)
         zset.skiplist = None
         return zset
@@ -125,7 +128,7 @@ class ZSet:
 
         The encoding stays undecided until `normalize_encoding` is called.
         """
-        zset = cls()
+        zset = ZSet()
         zset._packed, zset._table, zset.skiplist = None, table, None
         return zset
 
@@ -136,7 +139,7 @@ class ZSet:
     @classmethod
     def from_scores(cls, scores: dict[bytes, float], limits: ZSetLimits) -> ZSet:
         """Build a sorted set from a command's complete result, as for ZUNIONSTORE. It takes ownership of `scores`."""
-        zset = cls()
+        zset = ZSet()
         zset.skiplist = not fits_listpack(scores, limits)
         zset._store_scores(scores)
         return zset
@@ -146,13 +149,25 @@ class ZSet:
 
         They are packed into one bytes object if the encoding is listpack and they fit; otherwise they go in a table.
         """
-        if not self.skiplist and len(scores) <= _PACKED_MEMBERS_MAX:
-            entries = sorted(zip(scores.values(), scores, strict=True))
-            if self._try_pack([member for _, member in entries], array("d", [score for score, _ in entries])):
-                return
         if not self.skiplist:
+            if len(scores) <= _PACKED_MEMBERS_MAX and self._try_pack(scores):
+                return
             _normalize_negative_zeros(scores)
         self._store_as_table(scores)
+
+    def _try_pack(self, scores: dict[bytes, float]) -> bool:
+        """Replace the contents with the member-to-score mapping `scores`, packed into one bytes object, and return True.
+
+        Return False, changing nothing, if they are too large for that or a member contains a zero byte.
+        """
+        entries = sorted(zip(scores.values(), scores, strict=True))
+        names = b"\0".join([b"", *[member for _, member in entries], b""])
+        if len(names) > _PACKED_BYTES_MAX or names.count(b"\0") != len(entries) + 1:
+            return False
+        self._packed = array("d", [score or 0.0 for score, _ in entries]).tobytes() + names
+        self._count = len(entries)
+        self._table = _NO_TABLE
+        return True
 
     def _store_as_table(self, scores: dict[bytes, float]) -> None:
         """Replace the contents with a table of the member-to-score mapping `scores`, taking ownership of it."""
@@ -162,6 +177,12 @@ class ZSet:
     def __len__(self) -> int:
         return self._count if self._packed is not None else len(self._table)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ZSet, (), (self._packed, self._count, self._table, self.skiplist)
+
+    def __setstate__(self, state: tuple[bytes | None, int, ScoreTable, bool | None]) -> None:
+        self._packed, self._count, self._table, self.skiplist = state
+
     def copy(self) -> ZSet:
         """Return an independent copy."""
         clone = ZSet()
@@ -170,13 +191,9 @@ class ZSet:
             clone._table = self._table.copy()
         return clone
 
-    @property
-    def packed(self) -> bytes | None:
-        """The one bytes object that stores a small sorted set's scores and members, or None if the set is stored as a table.
-
-        Every change to the set replaces this object.
-        """
-        return self._packed
+    def get_storage(self) -> tuple[bytes | ScoreTable, int]:
+        """Return the packed form or the table, and the number of members, for a kernel to read."""
+        return self._table if self._packed is None else self._packed, len(self)
 
     # Encoding -----------------------------------------------------------------------------------------------------
 
@@ -212,98 +229,7 @@ class ZSet:
         self.normalize_encoding(limits)
         return "skiplist" if self.skiplist else "listpack"
 
-    # The packed representation ----------------------------------------------------------------------------------------
-
-    def _try_pack(self, members: list[bytes], scores: array[float]) -> bool:
-        """Replace the contents with the sorted `members` and their `scores`, packed into one bytes object, and return True.
-
-        Return False, changing nothing, if they are too large for that or a member contains a zero byte.
-        """
-        count = len(members)
-        names = b"\0".join((b"", *members, b""))
-        if count > _PACKED_MEMBERS_MAX or len(names) > _PACKED_BYTES_MAX or names.count(b"\0") != count + 1:
-            return False
-        if 0.0 in scores:
-            scores = array("d", [score or 0.0 for score in scores])
-        self._packed = scores.tobytes() + names
-        self._count = count
-        self._table = _NO_TABLE
-        return True
-
-    def _decode_packed(self, packed: bytes) -> tuple[list[bytes], array[float]]:
-        """Return the members and the scores, in rank order, from `packed`, the bytes object that holds this small set."""
-        size = self._count * _SCORE_BYTES
-        scores = array("d")
-        scores.frombytes(packed[:size])
-        return (packed[size + 1 : -1].split(b"\0") if size else []), scores
-
-    def _decode_members(self, packed: bytes) -> list[bytes]:
-        """Return the members, in rank order, from `packed`, the bytes object that holds this small set."""
-        count = self._count
-        return packed[count * _SCORE_BYTES + 1 : -1].split(b"\0") if count else []
-
-    def set_packed(self, packed: bytes, count: int) -> None:
-        """Replace a small set's contents with `packed`: `count` 8-byte scores, then the members delimited by zero bytes."""
-        self._packed, self._count = packed, count
-
-    def _repack(self, members: list[bytes], scores: array[float]) -> None:
-        """Pack the `members` and `scores` that remain after a removal into the one bytes object that stores this small set.
-
-        They must be in rank order, and come from the set's previous packed contents, because size and zero bytes are
-        not checked.
-        """
-        self.set_packed(scores.tobytes() + b"\0".join((b"", *members, b"")), len(members))
-
-    def _put_packed(self, packed: bytes, member: bytes, old_score: float | None, score: float) -> None:
-        """Add `member` with `score`, or change its score, in a small sorted set that is packed into one bytes object.
-
-        `packed` is the set's current bytes object. `old_score` is the member's current score, or None if the member is
-        new.
-        """
-        count = self._count
-        size = count * _SCORE_BYTES
-        scores = array("d")
-        scores.frombytes(packed[:size])
-        names = packed[size:]
-        if old_score is not None:
-            pos = names.index(b"\0%b\0" % member)
-            del scores[names.count(b"\0", 0, pos)]
-            names = names[:pos] + names[pos + len(member) + 1 :]
-            count -= 1
-        rank = bisect_left(scores, score)
-        if rank == count:
-            names = b"%b%b\0" % (names, member)
-        else:
-            if rank * 2 < count:
-                rest = names.split(b"\0", rank + 1)[-1]
-            else:
-                rest = names[len(names.rsplit(b"\0", count - rank + 1)[0]) + 1 :]
-            if scores[rank] == score:
-                for other in rest[:-1].split(b"\0"):
-                    if rank == count or scores[rank] != score or other > member:
-                        break
-                    rank += 1
-                    rest = rest[len(other) + 1 :]
-            names = b"%b%b\0%b" % (names[: len(names) - len(rest)], member, rest)
-        scores.insert(rank, score or 0.0)  # A listpack stores 0 as an integer, so -0 loses its sign.
-        self._packed = scores.tobytes() + names
-        self._count = count + 1
-
     # Writing ----------------------------------------------------------------------------------------------------------
-
-    def add(self, member: bytes, score: float, limits: ZSetLimits) -> bool | None:
-        """Set the score of `member`. Return True if it is new, False if its score changed, and None if nothing changed.
-
-        On a set that was loaded from a file, call `normalize_encoding` first.
-        """
-        old_score = self._table.get(member) if self.skiplist else self.get(member)
-        if old_score == score:
-            return None
-        if self.skiplist:  # A hot path on the Python engine.
-            self._table.put(member, score)
-        else:
-            self.put(member, old_score, score, limits)
-        return old_score is None
 
     def put(self, member: bytes, old_score: float | None, score: float, limits: ZSetLimits) -> None:
         """Set the score of `member`, whose current score the caller has looked up as `old_score` (None if it is absent).
@@ -315,32 +241,29 @@ class ZSet:
                 len(self) >= limits.zset_max_listpack_entries or len(member) > limits.zset_max_listpack_value
             ):
                 self.convert_to_skiplist()
-            else:
-                packed = self._packed
-                if packed is not None:
-                    if (
-                        b"\0" not in member
-                        and self._count < _PACKED_MEMBERS_MAX
-                        and len(packed) + len(member) < _PACKED_BYTES_MAX
-                    ):
-                        self._put_packed(packed, member, old_score, score)
-                        return
-                    self._store_as_table(dict(self.as_mapping()))
-                score = score or 0.0
-        self._table.put(member, score)
+            elif score == 0:
+                score = 0.0  # A listpack stores 0 as an integer, so -0 loses its sign.
+        packed, count = self._packed, self._count
+        if packed is None:
+            self._table.put(member, score)
+        elif count >= _PACKED_MEMBERS_MAX or len(packed) + len(member) >= _PACKED_BYTES_MAX or find_byte(member, 0, 0) >= 0:
+            self._store_as_table(dict(self.as_mapping()))
+            self._table.put(member, score)
+        elif old_score is None:
+            self._packed = insert_member(packed, count, member, score)
+            self._count += 1
+        else:
+            rank: Int64 = find_rank(packed, count, member)
+            self._packed = insert_member(delete_ranks(packed, count, rank, rank + 1), count - 1, member, score)
 
     def remove(self, member: bytes) -> bool:
         """Remove `member`. Return False if it was not present."""
-        packed = self._packed
-        if packed is not None:
-            rank = self._find_packed_rank(packed, member)
-            if rank is None:
-                return False
-            members, scores = self._decode_packed(packed)
-            del members[rank], scores[rank]
-            self._repack(members, scores)
-            return True
-        return self._table.remove(member)
+        if self._packed is None:
+            return self._table.remove(member)
+        rank: Int64 = find_rank(self._packed, self._count, member)
+        if rank >= 0:
+            self.remove_ranks(rank, rank + 1)
+        return rank >= 0
 
     def remove_ranks(self, start: int, stop: int) -> ScoreTable | None:
         """Remove the members from rank `start` up to but not including `stop`.
@@ -349,65 +272,57 @@ class ZSet:
         """
         if start >= stop:
             return None
-        packed, table = self._packed, self._table
-        if packed is None and stop - start > _REMOVALS_PER_COPY * (len(table) - (stop - start)) + _REMOVED_IN_PLACE_MAX:
-            self._table = create_score_table({})
-            for ranks in ((0, start), (stop, len(table))):
-                for member, score in zip(*table.slice(*ranks), strict=True):
-                    self._table.put(member, score)
-            return table
-        if packed is None:
+        if self._packed is not None:
+            self._packed = delete_ranks(self._packed, self._count, start, stop)
+            self._count -= stop - start
+            return None
+        table = self._table
+        if stop - start <= _REMOVALS_PER_COPY * (len(table) - (stop - start)) + _REMOVED_IN_PLACE_MAX:
             table.remove_ranks(start, stop)
             return None
-        members, scores = self._decode_packed(packed)
-        del members[start:stop], scores[start:stop]
-        self._repack(members, scores)
-        return None
+        self._table = create_score_table(self.copy_ranks(0, start) | self.copy_ranks(stop, len(table)))
+        return table
 
     # Searching ----------------------------------------------------------------------------------------------------
 
     def get(self, member: bytes) -> float | None:
         """Return the score of `member`, or None if it is absent."""
-        packed = self._packed
-        if packed is None:
+        if self._packed is None:
             return self._table.get(member)
-        rank = self._find_packed_rank(packed, member)
-        if rank is None:
+        rank = find_rank(self._packed, self._count, member)
+        if rank < 0:
             return None
-        score: float = _score_at(packed, rank * _SCORE_BYTES)[0]
-        return score
-
-    def _find_packed_rank(self, packed: bytes, member: bytes) -> int | None:
-        """Return the 0-based rank of `member` in `packed`, the bytes object that holds this small set, or None if it is
-        absent.
-        """
-        start = self._count * _SCORE_BYTES
-        pos = packed.find(b"\0%b\0" % member, start)
-        if pos < 0 or b"\0" in member or not self._count:
-            return None
-        return packed.count(b"\0", start, pos)
+        return get_score(self._packed, rank)
 
     def rank(self, member: bytes) -> int | None:
         """Return the 0-based rank of `member`, or None if it is absent."""
-        packed = self._packed
-        if packed is not None:
-            return self._find_packed_rank(packed, member)
-        return self._table.rank(member)
+        if self._packed is None:
+            return self._table.rank(member)
+        rank = find_rank(self._packed, self._count, member)
+        return None if rank < 0 else rank
+
+    def read_ranks(self, start: int, stop: int, with_scores: bool, reverse: bool) -> list[Any]:
+        """Return the members from rank `start` up to but not including `stop`, each followed by its score if requested.
+
+        `reverse` gives them in descending order. Here and below, 0 <= start <= stop <= size must hold.
+        """
+        if self._packed is None:
+            return self._table.read_ranks(start, stop, with_scores, reverse)
+        return read_ranks(self._packed, self._count, start, stop, with_scores, reverse)
 
     def members(self, start: int, stop: int) -> list[bytes]:
-        """Return the members from rank `start` up to but not including `stop`. Requires 0 <= start <= stop <= size."""
-        packed = self._packed
-        if packed is None:
-            return self._table.slice(start, stop)[0]
-        return self._decode_members(packed)[start:stop]
+        """Return the members from rank `start` up to but not including `stop`."""
+        return self.read_ranks(start, stop, False, False)
 
     def slice(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
         """Return the members from rank `start` up to but not including `stop`, and their scores."""
-        packed = self._packed
-        if packed is None:
-            return self._table.slice(start, stop)
-        members, scores = self._decode_packed(packed)
-        return members[start:stop], scores[start:stop].tolist()
+        items = self.read_ranks(start, stop, True, False)
+        return items[::2], items[1::2]
+
+    def copy_ranks(self, start: int, stop: int) -> dict[bytes, float]:
+        """Return the scores of the members from rank `start` up to but not including `stop`, by member."""
+        items = self.read_ranks(start, stop, True, False)
+        return {items[index]: items[index + 1] for index in range(0, len(items), 2)}
 
     def snapshot(self) -> ScoreSnapshot:
         """Return a snapshot of the members, for saving them incrementally.
@@ -422,24 +337,19 @@ class ZSet:
 
     def as_mapping(self) -> Mapping[bytes, float]:
         """Return a mapping from members to scores, in no particular order. The caller must not modify it."""
-        packed = self._packed
-        return self._table.as_mapping() if packed is None else dict(zip(*self._decode_packed(packed), strict=True))
+        return self._table.as_mapping() if self._packed is None else self.copy_ranks(0, self._count)
 
     def find_ranks_by_score(self, bounds: ScoreRange) -> tuple[int, int]:
         """Return the half-open range of ranks whose scores are within `bounds`. Both ranks are equal if there are none."""
         low, high, without_low, without_high = bounds
-        if low > high or (low == high and (without_low or without_high)):
-            return 0, 0
-        packed = self._packed
-        if packed is None:
-            table = self._table
-            start, stop = table.count_below_score(low, without_low), table.count_below_score(high, not without_high)
-        else:
-            scores = array("d")
-            scores.frombytes(packed[: self._count * _SCORE_BYTES])
-            start = (bisect_right if without_low else bisect_left)(scores, low)
-            stop = (bisect_left if without_high else bisect_right)(scores, high)
-        return start, max(start, stop)
+        start = self._count_below_score(low, without_low)
+        return start, max(start, self._count_below_score(high, not without_high))
+
+    def _count_below_score(self, score: float, or_equal: bool) -> int:
+        """Return the number of members whose score is below `score`, or also equal to it if `or_equal`."""
+        if self._packed is None:
+            return self._table.count_below_score(score, or_equal)
+        return count_below_score(self._packed, self._count, score, or_equal)
 
     def find_ranks_by_lex(self, bounds: LexRange) -> tuple[int, int]:
         """Return the ranks (start, exclusive stop) of the members within the lexicographical `bounds` (ZRANGEBYLEX).
@@ -447,14 +357,14 @@ class ZSet:
         The result is unspecified if the members have different scores. For a listpack it matches Redis even then: the
         range runs from the first member that satisfies the lower bound to the first that exceeds the upper bound.
         """
-        if bounds.is_empty:
+        if bounds.is_empty():
             return 0, 0
         if self.is_compact:
             return _scan_lex_range(self.members(0, len(self)), bounds)
         table = self._table
-        low, high = bounds
-        start = 0 if low.infinite else table.count_below_member(low.member, low.excluded)
-        stop = len(table) if high.infinite else table.count_below_member(high.member, not high.excluded)
+        low, high = bounds.low, bounds.high
+        start: Int64 = 0 if low.infinite else table.count_below_member(low.member, low.excluded)
+        stop: Int64 = len(table) if high.infinite else table.count_below_member(high.member, not high.excluded)
         return start, max(start, stop)
 
     # Random sampling --------------------------------------------------------------------------------------------------
@@ -462,26 +372,22 @@ class ZSet:
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
         """Return `count` random members, possibly with repeats. On a large set, each takes at most O(log N)."""
         size = len(self)
-        packed = self._packed
-        if packed is not None:
-            members = self._decode_members(packed)
-        elif size > _SAMPLE_FROM_LIST_MAX:
+        if self._packed is None and size > _SAMPLE_FROM_LIST_MAX:
             return self._table.sample_members(count, random)
-        else:
-            members = list(self.as_mapping())
+        members = self.members(0, size)
         return [members[random.randrange(size)] for _ in range(count)]
 
     def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
         """Return `count` distinct random members, or all members in descending order if there are no more than `count`."""
         size = len(self)
         if count >= size:
-            return self.members(0, size)[::-1]
+            return self.read_ranks(0, size, False, True)
         if count * 3 < size and size > _SAMPLE_FROM_LIST_MAX:
             sampled: dict[bytes, None] = {}
             while len(sampled) < count:
                 sampled.update(dict.fromkeys(self.sample_members(count - len(sampled), random)))
             return list(sampled)
-        members = list(self.as_mapping())
+        members = self.members(0, size)
         for pos in range(count):
             other = pos + random.randrange(size - pos)
             members[pos], members[other] = members[other], members[pos]
@@ -513,18 +419,16 @@ def _scan_lex_range(members: list[bytes], bounds: LexRange) -> tuple[int, int]:
     """
     if not members or not bounds.is_above_min(members[-1]) or not bounds.is_below_max(members[0]):
         return 0, 0
-    start = next((index for index, member in enumerate(members) if bounds.is_above_min(member)), len(members))
-    stop = start
+    start: Int64 = 0
+    while not bounds.is_above_min(members[start]):
+        start += 1
+    stop: Int64 = start
     while stop < len(members) and bounds.is_below_max(members[stop]):
         stop += 1
     return start, stop
 
 
 # The form in an entry of the native keyspace (`native_entries.py`) --------------------------------------------------------
-
-_ZSET_HEAD = Struct("=I")
-"""The number of members, with `_FLOAT32_FLAG` set if the scores are stored as 32-bit floats."""
-_FLOAT32_FLAG = 1 << 31
 
 
 def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
@@ -533,15 +437,7 @@ def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
     Return None if it must stay a Python object, because it is too large or a member contains a zero byte.
     """
     value.normalize_encoding(limits)
-    packed = value.packed
-    if packed is None or value.skiplist:
-        return None
-    count = len(value)
-    scores = array("d", packed[: count * _SCORE_BYTES])
-    narrow = array("f", scores)
-    if array("d", narrow) != scores:
-        return _ZSET_HEAD.pack(count) + packed
-    return _ZSET_HEAD.pack(count | _FLOAT32_FLAG) + narrow.tobytes() + packed[count * _SCORE_BYTES :]
+    return None if value._packed is None else narrow_scores(value._packed, value._count)
 
 
 def unpack_zset(data: bytes) -> ZSet:
@@ -549,11 +445,5 @@ def unpack_zset(data: bytes) -> ZSet:
     `pack_zset`).
     """
     value = ZSet()
-    (count,) = _ZSET_HEAD.unpack_from(data)
-    packed = data[_ZSET_HEAD.size :]
-    if count & _FLOAT32_FLAG:
-        count ^= _FLOAT32_FLAG
-        scores = count * _SCORE_BYTES // 2
-        packed = array("d", array("f", packed[:scores])).tobytes() + packed[scores:]
-    value.set_packed(packed, count)
+    value._packed, value._count = widen_scores(data)
     return value

@@ -6,16 +6,17 @@ is in `node/types/geohash.py`.
 
 from __future__ import annotations
 
-from hashslot.node.commands.sorted_sets.commands import zadd
-from hashslot.node.commands.sorted_sets.common import parse_score
+from hashslot.node.commands.sorted_sets.commands import execute_zadd
+from hashslot.node.commands.sorted_sets.common import lookup_for_read, parse_score
+from hashslot.node.kernels.scalars import format_int, to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewUsage
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NULL_ARRAY, HumanDouble, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types import geohash
-from hashslot.node.types.geohash import GeoPoint
-from hashslot.node.types.zset import ZSet
+from hashslot.node.types.geohash import LATITUDE_MAX, LONGITUDE_MAX, Position, decode_coordinates, distance_m, format_distance
 
 group = CommandGroup("geo")
 
@@ -40,21 +41,21 @@ def parse_unit(text: bytes) -> float:
 
     Raises: CommandError for any other unit.
     """
-    unit = _METERS_PER_UNIT.get(text.upper())
+    unit = _METERS_PER_UNIT.get(to_upper(text))
     if unit is None:
         raise CommandError(_BAD_UNIT)
     return unit
 
 
-def parse_coordinates(longitude: bytes, latitude: bytes) -> GeoPoint:
+def parse_coordinates(longitude_text: bytes, latitude_text: bytes) -> Position:
     """Parse a longitude and a latitude.
 
     Raises: CommandError if they are not numbers or are outside the area that geohashes cover.
     """
-    position = GeoPoint(parse_score(longitude), parse_score(latitude))
-    if not geohash.is_valid_point(position):
-        raise CommandError(f"ERR invalid longitude,latitude pair {position.longitude:f},{position.latitude:f}")
-    return position
+    longitude, latitude = parse_score(longitude_text), parse_score(latitude_text)
+    if abs(longitude) > LONGITUDE_MAX or abs(latitude) > LATITUDE_MAX:
+        raise CommandError(f"ERR invalid longitude,latitude pair {longitude:f},{latitude:f}")
+    return longitude, latitude
 
 
 # Commands -------------------------------------------------------------------------------------------------------------
@@ -75,9 +76,9 @@ def geoadd(ctx: Context, args: Args) -> Reply:
 
     It is run and propagated as a ZADD whose scores are the members' geohashes.
     """
-    first = 2
+    first: Int64 = 2
     options: list[bytes] = []
-    while first < len(args) and (option := args[first].upper()) in (b"NX", b"XX", b"CH"):
+    while first < len(args) and (option := to_upper(args[first])) in (b"NX", b"XX", b"CH"):
         options.append(option)
         first += 1
     if (len(args) - first) % 3 or (b"NX" in options and b"XX" in options):
@@ -85,10 +86,10 @@ def geoadd(ctx: Context, args: Args) -> Reply:
     request = [b"zadd", *args[1:first]]
     for index in range(first, len(args), 3):
         score = geohash.encode(parse_coordinates(args[index], args[index + 1]))
-        request += (b"%d" % score, args[index + 2])
+        request += (format_int(score), args[index + 2])
     if len(request) == first:
         raise CommandError(SYNTAX)
-    added = zadd(ctx, request)
+    added = execute_zadd(ctx, request, increment=False)
     if ctx.dirty:
         ctx.propagate(*request)
     return added
@@ -109,18 +110,13 @@ def geodist(ctx: Context, args: Args) -> Reply:
     if len(args) > 5:
         raise CommandError(SYNTAX)
     unit_m = parse_unit(args[4]) if len(args) == 5 else 1.0
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     if zset is None:
         return None
     first_score, second_score = zset.get(args[2]), zset.get(args[3])
     if first_score is None or second_score is None:
         return None
-    return format_distance(geohash.distance_m(geohash.decode(first_score), geohash.decode(second_score)) / unit_m)
-
-
-def format_distance(distance: float) -> bytes:
-    """Format a distance with four decimal places, as Redis does."""
-    return b"%.4f" % distance
+    return format_distance(distance_m(decode_coordinates(first_score), decode_coordinates(second_score)) / unit_m)
 
 
 @group.command(
@@ -134,7 +130,7 @@ def format_distance(distance: float) -> bytes:
 )
 def geohash_texts(ctx: Context, args: Args) -> Reply:
     """Handle GEOHASH: reply with the standard geohash string of each member, or nil for a missing member."""
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     scores = [None if zset is None else zset.get(member) for member in args[2:]]
     return [None if score is None else geohash.format_geohash(score) for score in scores]
 
@@ -150,11 +146,12 @@ def geohash_texts(ctx: Context, args: Args) -> Reply:
 )
 def geopos(ctx: Context, args: Args) -> Reply:
     """Handle GEOPOS: reply with the [longitude, latitude] of each member, or nil for a missing member."""
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     scores = [None if zset is None else zset.get(member) for member in args[2:]]
-    return [NULL_ARRAY if score is None else coordinates_reply(geohash.decode(score)) for score in scores]
+    return [NULL_ARRAY if score is None else coordinates_reply(score) for score in scores]
 
 
-def coordinates_reply(position: GeoPoint) -> list[HumanDouble]:
-    """Return a position as a [longitude, latitude] reply."""
-    return [HumanDouble(position.longitude), HumanDouble(position.latitude)]
+def coordinates_reply(score: float) -> list[HumanDouble]:
+    """Return the position that `score` stands for as a [longitude, latitude] reply."""
+    longitude, latitude = decode_coordinates(score)
+    return [HumanDouble(longitude), HumanDouble(latitude)]

@@ -2,29 +2,22 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from typing import Any
 
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.commands.geo.commands import (
-    READ,
-    UPPER_CASE_UNITS,
-    WRITE,
-    coordinates_reply,
-    format_distance,
-    parse_coordinates,
-    parse_unit,
-)
-from hashslot.node.commands.sorted_sets.common import store_result
+from hashslot.node.commands.geo.commands import READ, UPPER_CASE_UNITS, WRITE, coordinates_reply, parse_coordinates, parse_unit
+from hashslot.node.commands.sorted_sets.common import lookup_for_read, store_result
+from hashslot.node.kernels.scalars import parse_double, to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, KeySpec
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import parse_double
 from hashslot.node.types import geohash
-from hashslot.node.types.geohash import Box, Circle, GeoPoint, Polygon, Shape
-from hashslot.node.types.zset import ScoreRange, ZSet
+from hashslot.node.types.geohash import Box, Circle, GeoPoint, Match, Polygon, Position, format_distance
+from hashslot.node.types.zset import ZSet
 
 group = CommandGroup("geo")
 
@@ -48,14 +41,6 @@ def _parse_length(text: bytes, name: str) -> float:
     return number
 
 
-def _parse_radius(amount: bytes, unit: bytes) -> tuple[float, float]:
-    """Parse a radius and its unit. Return the radius and the unit's length in meters."""
-    radius = _parse_length(amount, "radius")
-    if radius < 0:
-        raise CommandError("ERR radius cannot be negative")
-    return radius, parse_unit(unit)
-
-
 def _parse_polygon(args: Args, index: int) -> Polygon:
     """Parse the arguments of BYPOLYGON, starting with the vertex count at `args[index]`.
 
@@ -64,53 +49,45 @@ def _parse_polygon(args: Args, index: int) -> Polygon:
     count = parse_integer(args[index], "ERR invalid number of vertices", _INT_MIN, _INT_MAX)
     if count < 3 or 2 * count > len(args) - index - 1:
         raise CommandError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
-    return Polygon.from_vertices(
-        tuple(
-            parse_coordinates(args[vertex_index], args[vertex_index + 1])
-            for vertex_index in range(index + 1, index + 1 + 2 * count, 2)
-        )
-    )
+    starts = range(index + 1, index + 1 + 2 * count, 2)
+    return Polygon.from_vertices(tuple([GeoPoint(*parse_coordinates(args[start], args[start + 1])) for start in starts]))
 
 
-class _GeoSearch(Struct):
+class _GeoSearch:
     """The parsed options of a GEOSEARCH or GEORADIUS request.
 
     `size` is `(radius,)` or `(width, height)`. `unit_m` is the length in meters of the unit of `size` and of the
-    distances in the result. A `count` of 0 means no limit, and `stop_at_count` is the ANY option.
+    distances in the result. A `count` of 0 means no limit, and `stop_at_count` is the ANY option. `sort_step` is 1
+    for ASC, -1 for DESC and 0 for neither.
     """
 
-    center: GeoPoint | None = None
-    size: tuple[float, ...] = ()
-    unit_m: float = 1.0
-    with_distance: bool = False
-    with_hash: bool = False
-    with_coordinates: bool = False
-    stop_at_count: bool = False
-    sort: bytes = b""
-    count: int = 0
-    destination: bytes | None = None
-    store_distances: bool = False
-    from_member: bool = False
-    from_coordinates: bool = False
-    polygon: Polygon | None = None
+    def __init__(self) -> None:
+        """Start with no options."""
+        self.center: Position | None = None
+        self.size: tuple[float, ...] = ()
+        self.polygon: Polygon | None = None
+        self.unit_m = 1.0
+        self.count = self.sort_step = 0
+        self.destination: bytes | None = None
+        self.with_distance = self.with_hash = self.with_coordinates = self.stop_at_count = False
+        self.store_distances = self.from_member = self.from_coordinates = False
 
-    @property
-    def shape(self) -> Shape:
-        """The area to search: the polygon if there is one, otherwise a circle or a box around `center`."""
+    def find_matches(self, zset: ZSet) -> list[Match]:
+        """Return the members inside the polygon, circle or box, sorted and limited as the options specify."""
+        limit = self.count if self.stop_at_count else 0
         if self.polygon is not None:
-            return self.polygon
-        assert self.center is not None
-        if len(self.size) == 1:
-            return Circle(self.center, self.size[0], self.unit_m)
-        width, height = self.size
-        return Box(self.center, width, height, self.unit_m)
+            return geohash.find_in_any_shape(zset, self.polygon, limit, self.sort_step, self.count)
+        center, size = self.center, self.size
+        assert center is not None
+        shape = Circle(center, size[0], self.unit_m) if len(size) == 1 else Box(center, size[0], size[1], self.unit_m)
+        return geohash.find_in_circle_or_box(zset, shape, limit, self.sort_step, self.count)
 
     def parse_common_option(self, args: Args, index: int) -> int:
         """Record the option at `args[index]` in this search if it is a WITH* option, ANY, ASC, DESC or COUNT.
 
         All geo search commands accept these. Return the number of arguments consumed, or 0 for any other option.
         """
-        option = args[index].upper()
+        option = to_upper(args[index])
         if option == b"WITHDIST":
             self.with_distance = True
         elif option == b"WITHHASH":
@@ -120,7 +97,7 @@ class _GeoSearch(Struct):
         elif option == b"ANY":
             self.stop_at_count = True
         elif option in (b"ASC", b"DESC"):
-            self.sort = option
+            self.sort_step = 1 if option == b"ASC" else -1
         elif option == b"COUNT" and index + 1 < len(args):
             number = parse_integer(args[index + 1])
             if number <= 0:
@@ -137,7 +114,7 @@ class _GeoSearch(Struct):
         Return the number of arguments consumed, or 0 if it is another option or conflicts with an earlier one.
         FROMMEMBER is looked up in the searched set `zset`, which is None if the key does not exist.
         """
-        option = args[index].upper()
+        option = to_upper(args[index])
         remaining = len(args) - index - 1
         if option == b"BYPOLYGON" and remaining >= 2 and not (self.from_member or self.from_coordinates or self.size):
             self.polygon = _parse_polygon(args, index + 1)
@@ -164,8 +141,7 @@ class _GeoSearch(Struct):
         """Record BYRADIUS or BYBOX at `args[index]`. Return the number of arguments consumed, which may be 0."""
         remaining = len(args) - index - 1
         if option == b"BYRADIUS" and remaining >= 2 and len(self.size) != 2:
-            radius, self.unit_m = _parse_radius(args[index + 1], args[index + 2])
-            self.size = (radius,)
+            self.parse_radius(args[index + 1], args[index + 2])
             return 3
         if option == b"BYBOX" and remaining >= 3 and len(self.size) != 1:
             width, height = _parse_length(args[index + 1], "width"), _parse_length(args[index + 2], "height")
@@ -175,6 +151,13 @@ class _GeoSearch(Struct):
             self.size = (width, height)
             return 4
         return 0
+
+    def parse_radius(self, amount: bytes, unit: bytes) -> None:
+        """Record a radius and its unit."""
+        radius = _parse_length(amount, "radius")
+        if radius < 0:
+            raise CommandError("ERR radius cannot be negative")
+        self.size, self.unit_m = (radius,), parse_unit(unit)
 
     def check_store_options(self, name: str) -> None:
         """Raise CommandError if this search both stores its result and has WITHDIST, WITHHASH or WITHCOORD.
@@ -191,11 +174,11 @@ class _GeoSearch(Struct):
         """
         if self.stop_at_count and not self.count:
             raise CommandError("ERR the ANY argument requires COUNT argument")
-        if self.count and not self.sort and not self.stop_at_count:
-            self.sort = b"ASC"
+        if self.count and not self.sort_step and not self.stop_at_count:
+            self.sort_step = 1
 
 
-def _get_member_position(zset: ZSet, member: bytes) -> GeoPoint:
+def _get_member_position(zset: ZSet, member: bytes) -> Position:
     """Return the coordinates of `member`.
 
     Raises: CommandError if it is not in the sorted set.
@@ -203,37 +186,7 @@ def _get_member_position(zset: ZSet, member: bytes) -> GeoPoint:
     score = zset.get(member)
     if score is None:
         raise CommandError(_NO_SUCH_MEMBER)
-    return geohash.decode(score)
-
-
-_SearchResult = tuple[float, bytes, float, GeoPoint]
-"""Distance from the center in meters, member, score and coordinates."""
-
-
-def _find_members(zset: ZSet, search: _GeoSearch) -> list[_SearchResult]:
-    """Return the members inside the search area, sorted and limited as `search` specifies."""
-    shape = search.shape
-    stop_count = search.count if search.stop_at_count else 0
-    results: list[_SearchResult] = []
-    for low, high in geohash.iter_score_ranges(shape):
-        start, stop = zset.find_ranks_by_score(ScoreRange(float(low), float(high), without_high=True))
-        for member, score in zip(*zset.slice(start, stop), strict=True):
-            position = geohash.decode(score)
-            distance = shape.distance_m(position)
-            if distance is not None:
-                results.append((distance, member, score, position))
-                if len(results) == stop_count:
-                    break
-        if stop_count and len(results) >= stop_count:
-            break
-    if search.sort:
-        results.sort(key=_get_result_distance, reverse=search.sort == b"DESC")
-    return results[: search.count] if search.count else results
-
-
-def _get_result_distance(result: _SearchResult) -> float:
-    """Return a search result's distance from the center of the search, as a sort key."""
-    return result[0]
+    return geohash.decode_coordinates(score)
 
 
 def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str) -> Reply:
@@ -242,25 +195,24 @@ def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str)
     If `search` has a destination key, store the members there instead, send the keyspace notification `event`, and
     return their number.
     """
-    results = [] if zset is None else _find_members(zset, search)
+    matches = [] if zset is None else search.find_matches(zset)
     if search.destination is not None:
-        unit_m = search.unit_m
-        scores = {result[1]: result[0] / unit_m if search.store_distances else result[2] for result in results}
+        scores = {member: distance / search.unit_m if search.store_distances else score for member, distance, score in matches}
         stored = store_result(ctx, search.destination, event, scores)
         if stored:
             ctx.dirty += stored - 1
         return stored
     if not (search.with_distance or search.with_hash or search.with_coordinates):
-        return [member for _, member, _, _ in results]
+        return [match[0] for match in matches]
     reply = []
-    for distance, member, score, position in results:
-        row: list[object] = [member]
+    for member, distance, score in matches:
+        row: list[Any] = [member]
         if search.with_distance:
             row.append(format_distance(distance / search.unit_m))
         if search.with_hash:
             row.append(int(score))
         if search.with_coordinates:
-            row.append(coordinates_reply(position))
+            row.append(coordinates_reply(score))
         reply.append(row)
     return reply
 
@@ -287,7 +239,7 @@ def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str)
 )
 def geosearch(ctx: Context, args: Args) -> Reply:
     """Handle GEOSEARCH: reply with the members that are inside a circle, a box or a polygon."""
-    return _execute_geosearch(ctx, args, 1, _GeoSearch())
+    return _execute_geosearch(ctx, args, 1, None)
 
 
 @group.command(
@@ -309,31 +261,31 @@ def geosearch(ctx: Context, args: Args) -> Reply:
 )
 def geosearchstore(ctx: Context, args: Args) -> Reply:
     """Handle GEOSEARCHSTORE: store the members that are inside a circle, a box or a polygon, and reply with their number."""
-    return _execute_geosearch(ctx, args, 2, _GeoSearch(destination=args[1]))
+    return _execute_geosearch(ctx, args, 2, args[1])
 
 
-def _execute_geosearch(ctx: Context, args: Args, key_index: int, search: _GeoSearch) -> Reply:
+def _execute_geosearch(ctx: Context, args: Args, key_index: int, destination: bytes | None) -> Reply:
     """Run a GEOSEARCH or GEOSEARCHSTORE request, and return the matching members, or their number if they are stored.
 
-    The source key is `args[key_index]`. The options after it are parsed into `search`, in which the caller has already
-    set the destination key, if any.
+    The source key is `args[key_index]`, and the options follow it.
     """
-    zset = ctx.read_as(args[key_index], ZSet)
+    zset = lookup_for_read(ctx, args[key_index])
+    search = _GeoSearch()
+    search.destination = destination
     index = key_index + 1
     while index < len(args):
         consumed = search.parse_common_option(args, index) or search.parse_shape_option(args, index, zset)
-        if not consumed and search.destination is not None and args[index].upper() == b"STOREDIST":
+        if not consumed and search.destination is not None and to_upper(args[index]) == b"STOREDIST":
             search.store_distances = True
             consumed = 1
         if not consumed:
             raise CommandError(SYNTAX)
         index += consumed
     search.check_store_options("GEOSEARCHSTORE")
-    name = args[0].decode()
     if not (search.from_member or search.from_coordinates or search.polygon):
-        raise CommandError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}")
+        raise CommandError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {args[0].decode()}")
     if not (search.size or search.polygon):
-        raise CommandError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {name}")
+        raise CommandError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {args[0].decode()}")
     search.resolve_count_options()
     return _run_search(ctx, zset, search, "geosearchstore")
 
@@ -358,7 +310,7 @@ def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
     destination_index = 0
     index = first_option
     while index < len(args):
-        if args[index].upper() in (b"STORE", b"STOREDIST") and index + 1 < len(args):
+        if to_upper(args[index]) in (b"STORE", b"STOREDIST") and index + 1 < len(args):
             index += 1
             destination_index = index
         index += 1
@@ -450,10 +402,11 @@ def _search_around_coordinates(ctx: Context, args: Args, may_store: bool) -> Rep
 
     `may_store` allows the STORE and STOREDIST options. It is false for GEORADIUS_RO.
     """
-    zset = ctx.read_as(args[1], ZSet)
-    center = parse_coordinates(args[2], args[3])
-    radius, unit_m = _parse_radius(args[4], args[5])
-    return _execute_georadius(ctx, args, 6, zset, _GeoSearch(center, (radius,), unit_m), may_store)
+    zset = lookup_for_read(ctx, args[1])
+    search = _GeoSearch()
+    search.center = parse_coordinates(args[2], args[3])
+    search.parse_radius(args[4], args[5])
+    return _execute_georadius(ctx, args, 6, zset, search, may_store)
 
 
 def _search_around_member(ctx: Context, args: Args, may_store: bool) -> Reply:
@@ -461,12 +414,11 @@ def _search_around_member(ctx: Context, args: Args, may_store: bool) -> Reply:
 
     `may_store` allows the STORE and STOREDIST options. It is false for GEORADIUSBYMEMBER_RO.
     """
-    zset = ctx.read_as(args[1], ZSet)
-    search = _GeoSearch(size=(0.0,))
+    zset = lookup_for_read(ctx, args[1])
+    search = _GeoSearch()
     if zset is not None:
-        center = _get_member_position(zset, args[2])
-        radius, unit_m = _parse_radius(args[3], args[4])
-        search = _GeoSearch(center, (radius,), unit_m)
+        search.center = _get_member_position(zset, args[2])
+        search.parse_radius(args[3], args[4])
     return _execute_georadius(ctx, args, 5, zset, search, may_store)
 
 
@@ -480,9 +432,9 @@ def _execute_georadius(
     """
     while index < len(args):
         consumed = search.parse_common_option(args, index)
-        if not consumed and may_store and index + 1 < len(args) and args[index].upper() in (b"STORE", b"STOREDIST"):
+        if not consumed and may_store and index + 1 < len(args) and to_upper(args[index]) in (b"STORE", b"STOREDIST"):
             search.destination = args[index + 1]
-            search.store_distances = args[index].upper() == b"STOREDIST"
+            search.store_distances = to_upper(args[index]) == b"STOREDIST"
             consumed = 2
         if not consumed:
             raise CommandError(SYNTAX)

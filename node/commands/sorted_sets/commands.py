@@ -5,20 +5,23 @@ Range commands are in `ranges.py`; unions, intersections and differences are in 
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Any, cast
 
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.commands.arguments import parse_integer_between, parse_non_negative_integer
 from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.sorted_sets.common import (
-    delete_if_empty,
     interleave_scores,
+    lookup_for_read,
     lookup_for_write,
     parse_score,
     parse_zmpop_arguments,
     pop_for_zmpop,
     pop_members,
+    report_removal,
 )
+from hashslot.node.kernels.scalars import format_double, to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewArity, NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import (
@@ -33,9 +36,9 @@ from hashslot.node.protocol.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.protocol.resp import NULL_ARRAY, Reply
+from hashslot.node.protocol.resp import NULL_ARRAY, Reply, ScoredMembers
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
+from hashslot.node.text.numbers import LONG_MAX, format_double_17g
 from hashslot.node.types.tables.field_tables import AnyFieldTable
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
@@ -60,16 +63,16 @@ class _ZaddOptions:
 
     __slots__ = ("count_changed", "existing_only", "greater_only", "increment", "less_only", "new_only")
 
-    def __init__(self, increment: bool) -> None:
-        """Start with no ZADD options set, except INCR if `increment` is true (for ZINCRBY)."""
-        self.new_only = self.existing_only = self.greater_only = self.less_only = self.count_changed = False
-        self.increment = increment
+    def __init__(self) -> None:
+        """Start with no option set."""
+        self.new_only = self.existing_only = self.greater_only = self.less_only = False
+        self.count_changed = self.increment = False
 
     def parse(self, args: Args) -> int:
         """Record the ZADD options (NX, XX, GT, LT, CH, INCR) from `args[2]` on. Return the index of the first score."""
-        index = 2
+        index: Int64 = 2
         while index < len(args):
-            option = args[index].upper()
+            option = to_upper(args[index])
             if option == b"NX":
                 self.new_only = True
             elif option == b"XX":
@@ -136,27 +139,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
 
     With CH, updated members count too. With INCR, the reply is the new score.
     """
-    if len(args) != 4 or not ctx.config.zset_max_listpack_entries:  # With a limit of 0, any ZADD converts a listpack.
-        return _execute_zadd(ctx, args, increment=False)
-    _, key, text, member = args
-    if text.isdigit() and len(text) < _FAST_SCORE_DIGITS_MAX:
-        score = float(text)
-    else:
-        score = parse_score(text, SYNTAX if text.upper() in _ZADD_OPTIONS else "ERR value is not a valid float")
-    existing = lookup_for_write(ctx, key)
-    zset = ZSet() if existing is None else existing
-    added = zset.add(member, score, ctx.config)
-    if existing is None:
-        ctx.set(key, zset)
-    if added is None:
-        return 0
-    ctx.modified("zadd", key)
-    return 1 if added else 0
-
-
-_FAST_SCORE_DIGITS_MAX = 16
-"""A score that consists of fewer digits than this can be passed to `float` without validation."""
-_ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+    return execute_zadd(ctx, args, increment=False)
 
 
 @group.command(
@@ -170,51 +153,44 @@ _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 )
 def zincrby(ctx: Context, args: Args) -> Reply:
     """Run ZINCRBY: add to a member's score (0 if the member is missing), and reply with the new score."""
-    _, key, text, member = args
-    if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX or not ctx.config.zset_max_listpack_entries:
-        return _execute_zadd(ctx, args, increment=True)
-    existing = lookup_for_write(ctx, key)
-    zset = ZSet() if existing is None else existing
-    score = float(text) + (zset.get(member) or 0.0)
-    if zset.add(member, score, ctx.config) is not None:
-        if existing is None:
-            ctx.set(key, zset)
-        ctx.modified("zincr", key)
-    return score
+    return execute_zadd(ctx, args, increment=True)
 
 
-def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
+def execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
     """Run ZADD with any options, or ZINCRBY if `increment` is set: add members or update their scores.
 
     Replies with the number of members added (with CH, added or updated). For an increment, replies with the new score,
     or nil if an option forbids the change.
     """
-    options = _ZaddOptions(increment)
-    first = options.parse(args)
-    pair_count, rest = divmod(len(args) - first, 2)
-    if rest or not pair_count:
+    options = _ZaddOptions()
+    options.increment = increment
+    first: Int64 = options.parse(args)
+    pair_count: Int64 = (len(args) - first) // 2
+    if not pair_count or first + 2 * pair_count != len(args):
         raise CommandError(SYNTAX)
     options.check_compatible(pair_count)
-    scores = [parse_score(text) for text in args[first::2]]
+    scores = [parse_score(args[index]) for index in range(first, len(args), 2)]
     key = args[1]
-    limits = ctx.config
     existing = lookup_for_write(ctx, key)
     if existing is None and options.existing_only:
         return None if options.increment else 0
     zset = ZSet() if existing is None else existing
-    if pair_count > limits.zset_max_listpack_entries and not zset.skiplist:
+    if not zset.skiplist and pair_count > ctx.config.zset_max_listpack_entries:
         zset.convert_to_skiplist()
     changes: list[tuple[bytes, float | None]] = []
-    after: float | None = None
+    added: Int64 = 0
+    after = None
     try:
-        for score, member in zip(scores, args[first + 1 :: 2], strict=True):
+        for index in range(pair_count):
+            member = args[first + 2 * index + 1]
             before = zset.get(member)
-            after = options.compute_new_score(before, score)
-            if after is not None and after != before:
+            after = options.compute_new_score(before, scores[index])
+            if after is not None and (before is None or after != before):
                 changes.append((member, before))
-                zset.put(member, before, after, limits)
+                zset.put(member, before, after, ctx.config)
+                added += before is None
     except MemoryError:
-        _restore_scores(zset, changes, limits)
+        _restore_scores(zset, changes, ctx.config)
         raise
     if existing is None:
         ctx.set(key, zset)
@@ -223,7 +199,7 @@ def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
         ctx.dirty += len(changes) - 1
     if options.increment:
         return after
-    return len(changes) if options.count_changed else sum([before is None for _, before in changes])
+    return len(changes) if options.count_changed else added
 
 
 def _restore_scores(zset: ZSet, changes: list[tuple[bytes, float | None]], limits: ZSetLimits) -> None:
@@ -231,8 +207,8 @@ def _restore_scores(zset: ZSet, changes: list[tuple[bytes, float | None]], limit
     for member, before in reversed(changes):
         if before is None:
             zset.remove(member)
-        else:
-            zset.add(member, before, limits)
+        elif (score := zset.get(member)) != before:
+            zset.put(member, score, before, limits)
 
 
 # Removing -------------------------------------------------------------------------------------------------------------
@@ -253,11 +229,10 @@ def zrem(ctx: Context, args: Args) -> Reply:
     zset = lookup_for_write(ctx, key)
     if zset is None:
         return 0
-    removed = sum([zset.remove(member) for member in args[2:]])
-    if removed:
-        ctx.modified("zrem", key)
-        ctx.dirty += removed - 1
-        delete_if_empty(ctx, key, zset)
+    removed: Int64 = 0
+    for index in range(2, len(args)):
+        removed += zset.remove(args[index])
+    report_removal(ctx, key, zset, "zrem", removed)
     return removed
 
 
@@ -298,9 +273,7 @@ def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
     if zset is None or count == 0:
         return []
     popped = pop_members(ctx, args[1], zset, highest, count)
-    if len(args) == 2:
-        return list(popped[0])
-    return interleave_scores([member for member, _ in popped], [score for _, score in popped])
+    return popped if len(args) == 2 else ScoredMembers(popped)
 
 
 @group.command(
@@ -337,7 +310,7 @@ def zmpop(ctx: Context, args: Args) -> Reply:
     summary="Counts the members of a sorted set.",
 )
 def zcard(ctx: Context, args: Args) -> Reply:
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     return 0 if zset is None else len(zset)
 
 
@@ -350,7 +323,7 @@ def zcard(ctx: Context, args: Args) -> Reply:
     summary="Reads the score of one member.",
 )
 def zscore(ctx: Context, args: Args) -> Reply:
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     return None if zset is None else zset.get(args[2])
 
 
@@ -365,7 +338,7 @@ def zscore(ctx: Context, args: Args) -> Reply:
 )
 def zmscore(ctx: Context, args: Args) -> Reply:
     """Run ZMSCORE: reply with the score of each given member, or nil for a missing one."""
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     return [None if zset is None else zset.get(member) for member in args[2:]]
 
 
@@ -409,9 +382,9 @@ def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
     if len(args) > 4:
         raise arity_error(name)
     with_score = len(args) == 4
-    if with_score and args[3].upper() != b"WITHSCORE":
+    if with_score and to_upper(args[3]) != b"WITHSCORE":
         raise CommandError(SYNTAX)
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     rank = None if zset is None else zset.rank(args[2])
     if zset is None or rank is None:
         return NULL_ARRAY if with_score else None
@@ -440,15 +413,15 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     """
     random = ctx.random
     if len(args) == 2:
-        zset = ctx.read_as(args[1], ZSet)
+        zset = lookup_for_read(ctx, args[1])
         return None if zset is None else zset.sample_members(1, random)[0]
-    count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
-    with_scores = len(args) == 4 and args[3].upper() == b"WITHSCORES"
+    count: int = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
+    with_scores = len(args) == 4 and to_upper(args[3]) == b"WITHSCORES"
     if len(args) > 4 or (len(args) == 4 and not with_scores):
         raise CommandError(SYNTAX)
     if with_scores and abs(count) > LONG_MAX // 2:
         raise CommandError("ERR value is out of range")
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     if zset is None or count == 0:
         return []
     if count < -_RANDOM_MEMBERS_MAX:
@@ -456,8 +429,7 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     chosen = zset.sample_distinct_members(count, random) if count > 0 else zset.sample_members(-count, random)
     if not with_scores:
         return chosen
-    scores = zset.as_mapping()
-    return interleave_scores(chosen, [scores[member] for member in chosen])
+    return interleave_scores(chosen, [cast(float, zset.get(member)) for member in chosen])
 
 
 @group.command(
@@ -476,14 +448,19 @@ def zscan(ctx: Context, args: Args) -> Reply:
 
     As in Redis, the scores of a skiplist-encoded sorted set are formatted with 17 digits.
     """
+    zset: ZSet | None
     zset, start_cursor = start_scan(ctx, args, ZSet)
     if zset is None:
         return [b"0", []]
     is_skiplist = zset.encoding(ctx.config) == "skiplist"
-    scores = zset.as_mapping()
-    source = cast(AnyFieldTable, scores) if is_skiplist else zset.members(0, len(zset))  # A native table has `scan`.
+    # A native table has `scan`.
+    source = cast(AnyFieldTable, zset.as_mapping()) if is_skiplist else zset.members(0, len(zset))
     cursor, members, names_only = scan_page(ctx, args, start_cursor, source)
     if names_only:
         return [cursor, members]
-    format_score = format_double_17g if is_skiplist else format_double
-    return [cursor, [text for member in members for text in (member, format_score(scores[member]))]]
+    page = []
+    for member in members:
+        score: Any = zset.get(member)
+        page.append(member)
+        page.append(format_double_17g(score) if is_skiplist else format_double(score))
+    return [cursor, page]

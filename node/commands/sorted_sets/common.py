@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import Any
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer
+from hashslot.node.kernels.packed import copy_range
+from hashslot.node.kernels.scalars import parse_double, to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import NOT_A_FLOAT, SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, KeySpec
 from hashslot.node.protocol.resp import ScoredMembers
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 KEYS_COUNTED = (KeySpec("RO access", begin=1, count_at=0),)
 KEYS_STORE = (KeySpec("OW update"), KeySpec("RO access", begin=2, count_at=0))
 
-_PLAIN_NUMBER = b"0123456789.-"
-_PLAIN_DIGITS_MAX = 32
-"""Python and Redis parse a text of only these characters, up to this length, identically. It cannot overflow."""
 _BAD_SCORE_RANGE = "ERR min or max is not a float"
 _BAD_LEX_RANGE = "ERR min or max not valid string range item"
 _DECIMAL = re.compile(rb"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\Z")
@@ -34,11 +34,6 @@ def parse_score(text: bytes, error: str = NOT_A_FLOAT) -> float:
 
     Raises: CommandError with the text `error` if it is invalid.
     """
-    if len(text) <= _PLAIN_DIGITS_MAX and not text.strip(_PLAIN_NUMBER):
-        try:
-            return float(text)
-        except ValueError:
-            raise CommandError(error) from None
     score = parse_double(text)
     if score is None:
         raise CommandError(error)
@@ -50,13 +45,7 @@ def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
 
     Raises: CommandError if a bound is invalid.
     """
-    exclude_low, exclude_high = low[:1] == b"(", high[:1] == b"("
-    return ScoreRange(
-        _parse_score_bound(low[1:] if exclude_low else low),
-        _parse_score_bound(high[1:] if exclude_high else high),
-        exclude_low,
-        exclude_high,
-    )
+    return _parse_score_bound(low), _parse_score_bound(high), low.startswith(b"("), high.startswith(b"(")
 
 
 def _parse_score_bound(text: bytes) -> float:
@@ -64,6 +53,11 @@ def _parse_score_bound(text: bytes) -> float:
 
     An empty text is 0, leading spaces are allowed, and a number out of range is infinite.
     """
+    if text.startswith(b"("):
+        text = copy_range(text, 1, len(text))
+    number = parse_double(text)
+    if number is not None:
+        return number
     text = text.partition(b"\0")[0]
     if not text:
         return 0.0
@@ -86,11 +80,8 @@ def parse_lex_range(low: bytes, high: bytes) -> LexRange:
 
 def _parse_lex_bound(text: bytes) -> LexBound:
     """Parse one lexicographic bound: `[text` (inclusive), `(text` (exclusive), `-` or `+`."""
-    first = text[:1]
-    if first == b"[":
-        return LexBound(text[1:])
-    if first == b"(":
-        return LexBound(text[1:], excluded=True)
+    if text.startswith((b"[", b"(")):
+        return LexBound(copy_range(text, 1, len(text)), text.startswith(b"("))
     if text == b"-":
         return _LOWEST
     if text == b"+":
@@ -101,6 +92,14 @@ def _parse_lex_bound(text: bytes) -> LexBound:
 # Keys -----------------------------------------------------------------------------------------------------------------
 
 
+def lookup_for_read(ctx: Context, key: bytes) -> ZSet | None:
+    """Return the sorted set at `key`, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
+    return ctx.read_as(key, ZSet)
+
+
 def lookup_for_write(ctx: Context, key: bytes) -> ZSet | None:
     """Return the sorted set at `key` for modification in place, or None if the key does not exist.
 
@@ -108,14 +107,18 @@ def lookup_for_write(ctx: Context, key: bytes) -> ZSet | None:
 
     Raises: CommandError if the key holds another type.
     """
-    zset = ctx.write_as(key, ZSet)
+    zset: ZSet | None = ctx.write_as(key, ZSet)
     if zset is not None and zset.skiplist is None:
         zset.normalize_encoding(ctx.config)
     return zset
 
 
-def delete_if_empty(ctx: Context, key: bytes, zset: ZSet) -> None:
-    """Delete `key` and send the "del" notification if its sorted set is empty."""
+def report_removal(ctx: Context, key: bytes, zset: ZSet, event: str, count: int) -> None:
+    """Report that `count` members have been removed from `zset`, if any. Delete `key` if the sorted set is empty now."""
+    if not count:
+        return
+    ctx.modified(event, key)
+    ctx.dirty += count - 1
     if not len(zset):
         ctx.discard(key)
         ctx.notify("del", key)
@@ -155,11 +158,11 @@ def parse_zmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, in
 
     Raises: CommandError if an argument is invalid.
     """
-    number = parse_integer(args[index], "ERR numkeys should be greater than 0", low=1)
-    end = index + 1 + number
-    if end >= len(args):
+    number: Int64 = parse_integer(args[index], "ERR numkeys should be greater than 0", 1)
+    if number >= len(args) - index - 1:
         raise CommandError(SYNTAX)
-    side = args[end].upper()
+    end: Int64 = index + 1 + number
+    side = to_upper(args[end])
     if side not in (b"MIN", b"MAX"):
         raise CommandError(SYNTAX)
     count = 0
@@ -167,28 +170,21 @@ def parse_zmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, in
     for option in options:
         if option != b"COUNT" or count:
             raise CommandError(SYNTAX)
-        count = parse_int(options.next_value()) or 0
-        if count < 1:
-            raise CommandError("ERR count should be greater than 0")
+        count = parse_integer(options.next_value(), "ERR count should be greater than 0", 1)
     return args[index + 1 : end], side == b"MAX", count or 1
 
 
-def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int) -> list[tuple[bytes, float]]:
-    """Remove up to `count` members from `zset`, the sorted set at `key`, and return (member, score) pairs.
+def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int) -> list[Any]:
+    """Remove up to `count` members from `zset`, the sorted set at `key`, and return them, each followed by its score.
 
     Pops the lowest scores first, or the highest if `highest` is set. Sends the keyspace notification, and deletes the
     key if the sorted set becomes empty.
     """
-    size = len(zset)
-    count = min(count, size)
-    start = size - count if highest else 0
-    popped = list(zip(*zset.slice(start, start + count), strict=True))
+    count = min(count, len(zset))
+    start: Int64 = len(zset) - count if highest else 0
+    popped = zset.read_ranks(start, start + count, True, highest)
     zset.remove_ranks(start, start + count)
-    if highest:
-        popped.reverse()
-    ctx.modified("zpopmax" if highest else "zpopmin", key)
-    ctx.dirty += count - 1
-    delete_if_empty(ctx, key, zset)
+    report_removal(ctx, key, zset, "zpopmax" if highest else "zpopmin", count)
     return popped
 
 
@@ -198,5 +194,5 @@ def pop_for_zmpop(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: in
     Pops the lowest scores first, or the highest if `highest` is set. Propagated as ZPOPMIN or ZPOPMAX.
     """
     popped = pop_members(ctx, key, zset, highest, count)
-    ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key, b"%d" % len(popped))
-    return [key, [list(pair) for pair in popped]]
+    ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key, len(popped) // 2)
+    return [key, [[popped[index], popped[index + 1]] for index in range(0, len(popped), 2)]]

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.sorted_sets.common import (
-    delete_if_empty,
-    interleave_scores,
+    lookup_for_read,
     lookup_for_write,
     parse_lex_range,
     parse_score_range,
+    report_removal,
     store_result,
 )
+from hashslot.node.kernels.scalars import to_upper
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_DELETE, KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.protocol.resp import BulkStrings, Reply
+from hashslot.node.protocol.resp import Reply, ScoredMembers
 from hashslot.node.state.context import Context
 from hashslot.node.types.zset import ZSet
 
@@ -33,138 +33,109 @@ _NO_LIMIT_BY_RANK = "ERR syntax error, LIMIT is only supported in combination wi
 _NO_SCORES_BY_LEX = "ERR syntax error, WITHSCORES not supported in combination with BYLEX"
 
 
-class _RangeOptions(NamedTuple):
-    """The parsed options of a range command. `by` is RANK, SCORE or LEX. A negative `limit` means no limit."""
+class _RangeQuery:
+    """A request like ZRANGE: first its options, and after `find` the ranks that it selects, which exclude `stop`.
 
-    by: bytes
-    reverse: bool
-    with_scores: bool
-    offset: int
-    limit: int
-
-
-_ORDERS = {b"BYLEX": b"LEX", b"BYSCORE": b"SCORE"}
-_DEFAULT_OPTIONS = _RangeOptions(b"RANK", False, False, 0, -1)
-
-
-def _parse_range_options(args: Args, index: int, by: bytes | None, reverse: bool | None, stores: bool) -> _RangeOptions:
-    """Parse and return the options of a ZRANGE-like command (BYSCORE, BYLEX, REV, LIMIT, WITHSCORES).
-
-    They start at `args[index]`. `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to
-    let the options decide. `stores` is true for ZRANGESTORE, which always needs the scores and rejects WITHSCORES.
-
-    Raises: CommandError if an option is invalid.
+    `by` is BYRANK, BYSCORE or BYLEX. A negative `limit` means no limit.
     """
-    if by is None and not stores and len(args) == index:
-        return _DEFAULT_OPTIONS
-    with_scores = stores
-    offset, limit = 0, -1
-    while index < len(args):
-        option = args[index].upper()
-        index += 1
-        if option == b"WITHSCORES" and not stores:
-            with_scores = True
-        elif option == b"LIMIT" and index + 1 < len(args):
-            offset, limit = parse_integer(args[index]), parse_integer(args[index + 1])
-            index += 2
-        elif option == b"REV" and reverse is None:
-            reverse = True
-        elif option in _ORDERS and by is None:
-            by = _ORDERS[option]
-        else:
-            raise CommandError(SYNTAX)
-    by = by or b"RANK"
-    if limit != -1 and by == b"RANK":
-        raise CommandError(_NO_LIMIT_BY_RANK)
-    if with_scores and by == b"LEX" and not stores:
-        raise CommandError(_NO_SCORES_BY_LEX)
-    return _RangeOptions(by, bool(reverse), with_scores, offset, limit)
 
+    __slots__ = ("by", "limit", "offset", "reverse", "start", "stop", "with_scores")
 
-def _resolve_range(
-    ctx: Context, key: bytes, low: bytes, high: bytes, options: _RangeOptions
-) -> tuple[ZSet | None, int, int]:
-    """Find the members that a ZRANGE-like request selects, and return (sorted set at `key`, start, stop).
+    def parse(self, args: Args, index: int, by: bytes | None, reverse: bool, stores: bool) -> _RangeQuery:
+        """Record the options from `args[index]` on (BYSCORE, BYLEX, REV, LIMIT, WITHSCORES), and return this query.
 
-    The members are those with ranks in [start, stop). A missing key gives (None, 0, 0). `low` and `high` are the
-    unparsed bounds in request order: a reversed score or lexicographic range gives its high end first. `options`
-    supplies the kind of range, REV and LIMIT.
+        `by` and `reverse` are what the command's name implies. If `by` is None, the options decide both. `stores` is true
+        for ZRANGESTORE, which rejects WITHSCORES.
 
-    Raises: CommandError if a bound is invalid or, checked second, the key holds another type.
-    """
-    by, reverse, _, offset, limit = options
-    if by == b"RANK":
-        first, last = parse_integer(low), parse_integer(high)
-        zset = ctx.read_as(key, ZSet)
-        if zset is None:
-            return None, 0, 0
-        start, stop = _indexes_to_ranks(first, last, len(zset))
-        if reverse:
-            start, stop = len(zset) - stop, len(zset) - start
-    else:
-        if reverse:
+        Raises: CommandError if an option is invalid.
+        """
+        self.by, self.reverse, self.with_scores = by, reverse, False
+        self.start, self.stop, self.offset, self.limit = 0, 0, 0, -1
+        while index < len(args):
+            option = to_upper(args[index])
+            index += 1
+            if option == b"WITHSCORES" and not stores:
+                self.with_scores = True
+            elif option == b"LIMIT" and index + 1 < len(args):
+                self.offset, self.limit = parse_integer(args[index]), parse_integer(args[index + 1])
+                index += 2
+            elif option == b"REV" and by is None and not self.reverse:
+                self.reverse = True
+            elif option in (b"BYSCORE", b"BYLEX") and self.by is None:
+                self.by = option
+            else:
+                raise CommandError(SYNTAX)
+        if self.by is None:
+            self.by = b"BYRANK"
+        if self.limit != -1 and self.by == b"BYRANK":
+            raise CommandError(_NO_LIMIT_BY_RANK)
+        if self.with_scores and self.by == b"BYLEX":
+            raise CommandError(_NO_SCORES_BY_LEX)
+        return self
+
+    def find(self, ctx: Context, key: bytes, low: bytes, high: bytes) -> ZSet | None:
+        """Return the sorted set at `key`, or None if there is none, and set `start` and `stop`.
+
+        `low` and `high` are the unparsed bounds in request order: a reversed score or lexicographic range gives its high
+        end first.
+
+        Raises: CommandError if a bound is invalid or, checked second, the key holds another type.
+        """
+        if self.by == b"BYRANK":
+            first, last = parse_integer(low), parse_integer(high)
+            zset = lookup_for_read(ctx, key)
+            if zset is not None:
+                self.start, self.stop = _indexes_to_ranks(first, last, len(zset))
+                if self.reverse:
+                    self.start, self.stop = len(zset) - self.stop, len(zset) - self.start
+            return zset
+        if self.reverse:
             low, high = high, low
-        if by == b"SCORE":
+        if self.by == b"BYSCORE":
             score_range = parse_score_range(low, high)
-            zset = ctx.read_as(key, ZSet)
-            if zset is None:
-                return None, 0, 0
-            start, stop = zset.find_ranks_by_score(score_range)
+            zset = lookup_for_read(ctx, key)
+            if zset is not None:
+                self.start, self.stop = zset.find_ranks_by_score(score_range)
         else:
             lex_range = parse_lex_range(low, high)
-            zset = ctx.read_as(key, ZSet)
-            if zset is None:
-                return None, 0, 0
-            start, stop = zset.find_ranks_by_lex(lex_range)
-        start, stop = _apply_limit(start, stop, reverse, offset, limit)
-    return zset, start, stop
+            zset = lookup_for_read(ctx, key)
+            if zset is not None:
+                self.start, self.stop = zset.find_ranks_by_lex(lex_range)
+        self._apply_limit()
+        return zset
 
-
-def _read_range(zset: ZSet, start: int, stop: int, options: _RangeOptions) -> tuple[list[bytes], list[float]]:
-    """Return (members, scores) for the ranks [`start`, `stop`) of `zset`, reversed if `options` has REV.
-
-    The list of scores is empty unless `options` asks for scores.
-    """
-    members, scores = zset.slice(start, stop) if options.with_scores else (zset.members(start, stop), [])
-    if options.reverse:
-        members.reverse()
-        scores.reverse()
-    return members, scores
+    def _apply_limit(self) -> None:
+        """Narrow the ranks to the part that `LIMIT offset limit` selects. A negative offset selects nothing."""
+        if not 0 <= self.offset < self.stop - self.start:
+            self.stop = self.start
+            return
+        count: Int64 = self.stop - self.start - self.offset
+        if 0 <= self.limit < count:
+            count = self.limit
+        self.start = self.stop - self.offset - count if self.reverse else self.start + self.offset
+        self.stop = self.start + count
 
 
 def _indexes_to_ranks(first: int, last: int, size: int) -> tuple[int, int]:
     """Convert the inclusive indexes `first` and `last` (negative: from the end) to a half-open range within `size`."""
-    start = max(0, first + size if first < 0 else first)
-    stop = min(size, (last + size if last < 0 else last) + 1)
-    return (start, stop) if start < stop else (0, 0)
-
-
-def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) -> tuple[int, int]:
-    """Return the part of the rank range [`start`, `stop`) that `LIMIT offset limit` selects, as (start, stop).
-
-    With `reverse`, `offset` counts from the high end. A negative `offset` selects nothing, and a negative `limit` means
-    no limit.
-    """
-    if offset < 0 or offset >= stop - start:
+    first = max(0, first + size) if first < 0 else first
+    last = last + size if last < 0 else min(last, size - 1)
+    if first > last:
         return 0, 0
-    if reverse:
-        stop -= offset
-        return (start if limit < 0 else max(start, stop - limit)), stop
-    start += offset
-    return start, (stop if limit < 0 else min(stop, start + limit))
+    return first, last + 1
 
 
-def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> Reply:
+def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool) -> Reply:
     """Run ZRANGE or a variant such as ZREVRANGEBYSCORE, and reply with the members in the range.
 
-    `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to let the options decide.
+    `by` and `reverse` are what the command's name implies. If `by` is None, the options decide both.
     """
-    options = _parse_range_options(args, 4, by, reverse, stores=False)
-    zset, start, stop = _resolve_range(ctx, args[1], args[2], args[3], options)
+    query = _RangeQuery().parse(args, 4, by, reverse, stores=False)
+    zset = query.find(ctx, args[1], args[2], args[3])
     if zset is None:
         return []
-    members, scores = _read_range(zset, start, stop, options)
-    return interleave_scores(members, scores) if options.with_scores else BulkStrings(members)
+    items = zset.read_ranks(query.start, query.stop, query.with_scores, query.reverse)
+    return ScoredMembers(items) if query.with_scores else items
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -182,7 +153,7 @@ def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | N
 )
 def zrange(ctx: Context, args: Args) -> Reply:
     """Run ZRANGE: reply with the members in a range of ranks, scores (BYSCORE) or names (BYLEX)."""
-    return _execute_range(ctx, args, None, None)
+    return _execute_range(ctx, args, None, False)
 
 
 @group.command(
@@ -198,7 +169,7 @@ def zrange(ctx: Context, args: Args) -> Reply:
 )
 def zrevrange(ctx: Context, args: Args) -> Reply:
     """Run ZREVRANGE, the deprecated form of ZRANGE REV: reply with a range of ranks, highest score first."""
-    return _execute_range(ctx, args, b"RANK", True)
+    return _execute_range(ctx, args, b"BYRANK", True)
 
 
 @group.command(
@@ -215,7 +186,7 @@ def zrevrange(ctx: Context, args: Args) -> Reply:
 )
 def zrangebyscore(ctx: Context, args: Args) -> Reply:
     """Run ZRANGEBYSCORE, the deprecated form of ZRANGE BYSCORE: reply with the members in a score range."""
-    return _execute_range(ctx, args, b"SCORE", False)
+    return _execute_range(ctx, args, b"BYSCORE", False)
 
 
 @group.command(
@@ -232,7 +203,7 @@ def zrangebyscore(ctx: Context, args: Args) -> Reply:
 )
 def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
     """Run ZREVRANGEBYSCORE (deprecated): reply with the members in a score range, highest score first."""
-    return _execute_range(ctx, args, b"SCORE", True)
+    return _execute_range(ctx, args, b"BYSCORE", True)
 
 
 @group.command(
@@ -248,7 +219,7 @@ def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
 )
 def zrangebylex(ctx: Context, args: Args) -> Reply:
     """Run ZRANGEBYLEX, the deprecated form of ZRANGE BYLEX: reply with the members in a lexicographic range."""
-    return _execute_range(ctx, args, b"LEX", False)
+    return _execute_range(ctx, args, b"BYLEX", False)
 
 
 @group.command(
@@ -264,7 +235,7 @@ def zrangebylex(ctx: Context, args: Args) -> Reply:
 )
 def zrevrangebylex(ctx: Context, args: Args) -> Reply:
     """Run ZREVRANGEBYLEX (deprecated): reply with the members in a lexicographic range, in descending order."""
-    return _execute_range(ctx, args, b"LEX", True)
+    return _execute_range(ctx, args, b"BYLEX", True)
 
 
 @group.command(
@@ -278,10 +249,9 @@ def zrevrangebylex(ctx: Context, args: Args) -> Reply:
 )
 def zrangestore(ctx: Context, args: Args) -> Reply:
     """Run ZRANGESTORE: store the range that ZRANGE would return in the destination key, and reply with its size."""
-    options = _parse_range_options(args, 5, None, None, stores=True)
-    zset, start, stop = _resolve_range(ctx, args[2], args[3], args[4], options)
-    members, scores = ([], []) if zset is None else _read_range(zset, start, stop, options)
-    return store_result(ctx, args[1], "zrangestore", dict(zip(members, scores, strict=True)))
+    query = _RangeQuery().parse(args, 5, None, False, stores=True)
+    zset = query.find(ctx, args[2], args[3], args[4])
+    return store_result(ctx, args[1], "zrangestore", {} if zset is None else zset.copy_ranks(query.start, query.stop))
 
 
 # Counting -------------------------------------------------------------------------------------------------------------
@@ -299,7 +269,7 @@ def zrangestore(ctx: Context, args: Args) -> Reply:
 def zcount(ctx: Context, args: Args) -> Reply:
     """Run ZCOUNT: reply with the number of members in a score range."""
     score_range = parse_score_range(args[2], args[3])
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     if zset is None:
         return 0
     start, stop = zset.find_ranks_by_score(score_range)
@@ -318,7 +288,7 @@ def zcount(ctx: Context, args: Args) -> Reply:
 def zlexcount(ctx: Context, args: Args) -> Reply:
     """Run ZLEXCOUNT: reply with the number of members in a lexicographic range."""
     lex_range = parse_lex_range(args[2], args[3])
-    zset = ctx.read_as(args[1], ZSet)
+    zset = lookup_for_read(ctx, args[1])
     if zset is None:
         return 0
     start, stop = zset.find_ranks_by_lex(lex_range)
@@ -333,14 +303,12 @@ def _remove_rank_range(ctx: Context, key: bytes, zset: ZSet, ranks: tuple[int, i
 
     If any were removed, sends the keyspace notification `event` for `key`, and deletes the key if `zset` is now empty.
     """
-    if (old_table := zset.remove_ranks(*ranks)) is not None:
+    start, stop = ranks
+    old_table = zset.remove_ranks(start, stop)
+    if old_table is not None:
         ctx.node.io.free_later([old_table])
-    removed = ranks[1] - ranks[0]
-    if removed:
-        ctx.modified(event, key)
-        ctx.dirty += removed - 1
-        delete_if_empty(ctx, key, zset)
-    return removed
+    report_removal(ctx, key, zset, event, stop - start)
+    return stop - start
 
 
 @group.command(

@@ -298,7 +298,10 @@ def _count_common_members(members: Iterable[bytes], lookups: list[Mapping[bytes,
     """Count the `members` that are in all `lookups`, stopping at `limit` unless it is 0."""
     count = 0
     for member in members:
-        if all(member in lookup for lookup in lookups):
+        for lookup in lookups:
+            if lookup.get(member) is None:
+                break
+        else:
             count += 1
             if count == limit:
                 break

@@ -188,19 +188,6 @@ int format_double(char *to, double number) {
     return minus + format_digits(to, digits, count, exponent);
 }
 
-int format_double_17g(char *to, double number) {
-    if (fabs(number) < 1e17 && number == (double)(int64_t)number) return format_double(to, number);
-    char *text = PyOS_double_to_string(number, 'g', 17, 0, NULL);
-    if (!text) {
-        PyErr_Clear();
-        return 0;
-    }
-    size_t size = strlen(text);
-    memcpy(to, text, size);
-    PyMem_Free(text);
-    return (int)size;
-}
-
 int format_fixed(char *to, double number, int decimals) {
     int exponent, size = 0;
     uint64_t unit = 1;
@@ -229,11 +216,4 @@ int reply_double(Call *call, double number) {
     char text[DOUBLE_TEXT_MAX + 3];
     int size = format_double(text + 1, number);
     return size ? reply_formatted_double(call, text, size) : DECLINED;
-}
-
-int reply_human_double(Call *call, double number) {
-    char text[DOUBLE_TEXT_MAX + 3];
-    int size = format_fixed(text + 1, number, 17);
-    while (text[size] == '0') size--;
-    return reply_formatted_double(call, text, size - (text[size] == '.'));
 }

@@ -16,16 +16,10 @@ int init_double_formatting(void);
 /* Format a number as it appears in replies. Return its length, or 0 if Python must format it. */
 int format_double(char *to, double number);
 
-/* Like format_double, but with 17 significant digits, as in ZSCAN of a large sorted set. */
-int format_double_17g(char *to, double number);
-
 /* Reply with a score: a double in RESP3, a bulk string in RESP2. */
 int reply_double(Call *call, double number);
 
 /* Format a number with 1 to 17 `decimals`, like printf's %f, and return its length. Its digits must fit in 64 bits. */
 int format_fixed(char *to, double number, int decimals);
-
-/* Reply with a coordinate, like `HumanDouble` in node/protocol/resp.py. */
-int reply_human_double(Call *call, double number);
 
 #endif

@@ -1,5 +1,6 @@
 /* The geometry of the geo commands. algorithms/geo_cells.h documents the public functions. */
 #include "algorithms/geo_cells.h"
+#include "store/packed_sequence.h"
 #include <math.h>
 
 /* A fused multiply-add rounds differently from Python's two operations. */
@@ -10,6 +11,7 @@
 #endif
 
 #define STEP_MAX 26
+#define GEO_RANGES_MAX 9
 #define EARTH_RADIUS_M 6372797.560856
 #define MERCATOR_MAX_M 20037726.37
 #define RADIANS (3.141592653589793 / 180.0)
@@ -23,6 +25,11 @@ typedef struct {
 typedef struct {
     double west, east, south, north;
 } Area;
+
+/* The scores from `low` up to but not including `high`. */
+typedef struct {
+    double low, high;
+} GeoRange;
 
 /* Encoding and decoding ------------------------------------------------------------------------------------------------- */
 
@@ -95,7 +102,8 @@ static inline int is_clearly_beyond(GeoPoint first, GeoPoint second, double radi
     return x_sine * x_sine + y_sine * y_sine > limit * limit;
 }
 
-int geo_shape_contains(const GeoShape *shape, GeoPoint point, double *distance_m) {
+/* Return whether a point is inside a shape. If so, set *distance_m to its distance from the center. */
+static inline int shape_contains(const GeoShape *shape, GeoPoint point, double *distance_m) {
     double width_m = shape->width * shape->unit_m;
     if (shape->is_box) {
         GeoPoint beside = {shape->center.longitude, point.latitude};
@@ -142,7 +150,8 @@ static int neighbours_cover(Cell cell, Area bounds) {
              || cell_area(find_neighbour(cell, -1, 0)).west > bounds.west);
 }
 
-int geo_cover_shape(const GeoShape *shape, GeoRange ranges[GEO_RANGES_MAX]) {
+/* Store the score ranges that cover a shape in `ranges`, in the order of the search, and return their number. */
+static int cover_shape(const GeoShape *shape, GeoRange ranges[GEO_RANGES_MAX]) {
     static const int OFFSETS[GEO_RANGES_MAX][2] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
                                                    {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
     Area bounds = bounding_box(shape);
@@ -162,4 +171,59 @@ int geo_cover_shape(const GeoShape *shape, GeoRange ranges[GEO_RANGES_MAX]) {
         ranges[count++] = (GeoRange){(double)(bits << shift), (double)((bits + 1) << shift)};
     }
     return count;
+}
+
+/* Searching ------------------------------------------------------------------------------------------------------------- */
+
+/* Append a member to `matches` if it is inside a shape. Return false if out of memory. */
+static bool consider(const GeoShape *shape, Slice member, double score, Buffer *matches) {
+    GeoMatch match = {0, score, member, matches->size / sizeof match};
+    return !shape_contains(shape, geo_decode(score), &match.distance_m)
+           || buffer_append(matches, (const char *)&match, sizeof match);
+}
+
+static inline double load_score(const char *scores, int64_t rank) {
+    double score;
+    memcpy(&score, scores + 8 * rank, sizeof score);
+    return score;
+}
+
+bool geo_search(const GeoShape *shape, const ZsetTable *table, const char *packed, int64_t count, size_t limit, Buffer *matches) {
+    GeoRange ranges[GEO_RANGES_MAX];
+    size_t size_max = limit && limit < SIZE_MAX / sizeof(GeoMatch) ? limit * sizeof(GeoMatch) : SIZE_MAX;
+    for (const GeoRange *range = ranges, *end = ranges + cover_shape(shape, ranges); range < end; range++) {
+        if (table) {
+            TreeCursor cursor;
+            int has_entry = tree_seek_member(&table->tree, range->low, NULL, &cursor);
+            for (; has_entry && matches->size < size_max; has_entry = tree_step(&cursor, 1)) {
+                const Entry *e = tree_entry(&cursor);
+                if (entry_score(e) >= range->high) break;
+                if (!consider(shape, entry_member(e), entry_score(e), matches)) return false;
+            }
+            continue;
+        }
+        int64_t rank = 0;
+        while (rank < count && load_score(packed, rank) < range->low) rank++;
+        const char *text = elements_skip(packed + 8 * count, rank) + 1;
+        for (; rank < count && load_score(packed, rank) < range->high && matches->size < size_max; rank++) {
+            Slice member = {text, strlen(text)};
+            if (!consider(shape, member, load_score(packed, rank), matches)) return false;
+            text += member.size + 1;
+        }
+    }
+    return true;
+}
+
+static int compare_ascending(const void *first, const void *second) {
+    const GeoMatch *a = first, *b = second;
+    return (a->distance_m == b->distance_m ? a->index < b->index : a->distance_m < b->distance_m) ? -1 : a != b;
+}
+
+static int compare_descending(const void *first, const void *second) {
+    const GeoMatch *a = first, *b = second;
+    return (a->distance_m == b->distance_m ? a->index < b->index : a->distance_m > b->distance_m) ? -1 : a != b;
+}
+
+void geo_sort(GeoMatch *matches, size_t count, int step) {
+    if (count) qsort(matches, count, sizeof *matches, step > 0 ? compare_ascending : compare_descending);
 }

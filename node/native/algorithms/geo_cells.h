@@ -2,11 +2,10 @@
  * floating-point operations here are the same and in the same order, so the results are identical. */
 #ifndef HASHSLOT_COMMANDS_GEO_CELLS_H
 #define HASHSLOT_COMMANDS_GEO_CELLS_H
-#include "bridge/call.h"
+#include "store/zset_table.h"
 
 #define LONGITUDE_MAX 180.0
 #define LATITUDE_MAX 85.05112878
-#define GEO_RANGES_MAX 9
 
 typedef struct {
     double longitude, latitude;
@@ -28,15 +27,18 @@ typedef struct {
     double width, height, unit_m;
 } GeoShape;
 
-/* Return whether a point is inside a shape. If so, set *distance_m to its distance from the center. */
-int geo_shape_contains(const GeoShape *shape, GeoPoint point, double *distance_m);
-
-/* The scores from `low` up to but not including `high`. */
 typedef struct {
-    double low, high;
-} GeoRange;
+    double distance_m, score;
+    Slice member; /* valid until the sorted set changes */
+    size_t index; /* the number of matches that were found before it */
+} GeoMatch;
 
-/* Store the score ranges that cover a shape in `ranges`, in the order of the search, and return their number. */
-int geo_cover_shape(const GeoShape *shape, GeoRange ranges[GEO_RANGES_MAX]);
+/* Append a GeoMatch to the empty `matches` for each member inside `shape`, in the order of the search, and for at most
+ * `limit` members unless that is 0. The sorted set is `table`, or if that is NULL, the `count` members of `packed`
+ * (node/kernels/scores.py). Return false if out of memory. */
+bool geo_search(const GeoShape *shape, const ZsetTable *table, const char *packed, int64_t count, size_t limit, Buffer *matches);
+
+/* Sort by distance, ascending if `step` is 1 and descending if it is -1. Equal distances keep their order. */
+void geo_sort(GeoMatch *matches, size_t count, int step);
 
 #endif

@@ -1,5 +1,7 @@
 # The Python type for the tables of store/zset_table.h. node/types/tables/native_tables.py builds on it.
 
+from cpython.list cimport PyList_New, PyList_SET_ITEM
+
 cdef enum:
     ZSET_SNAPSHOT_BATCH = 512
     ZSET_SIZE_SAMPLES = 16
@@ -93,6 +95,10 @@ cdef class ZsetTable(KeyTables):
         cdef Slice text = slice_from_bytes(b"" if member is None else member)
         return tree_count_below(&self.table.tree, score, NULL if member is None else &text, or_equal)
 
+    def count_below_score(self, double score, bint or_equal):
+        """Return the number of members whose score is below `score`, or also equal to it."""
+        return tree_count_below(&self.table.tree, score, NULL, or_equal)
+
     def count_below_member(self, bytes member not None, bint or_equal):
         """Return the number of members that sort bytewise before `member`, or also equal to it."""
         cdef Slice text = slice_from_bytes(member)
@@ -109,6 +115,24 @@ cdef class ZsetTable(KeyTables):
             tree_step(&cursor, 1)
             start += 1
         return members, scores
+
+    def read_ranks(self, int64_t start, int64_t stop, bint with_scores, bint reverse):
+        """Return the members from rank `start` up to `stop`, each followed by its score if `with_scores`."""
+        cdef TreeCursor cursor
+        cdef int64_t rank, index
+        self.seek(start, stop, &cursor)
+        cdef list items = PyList_New((stop - start) << with_scores if start < stop else 0)
+        for rank in range(start, stop):
+            index = (stop - 1 - rank if reverse else rank - start) << with_scores
+            item = entry_to_key(tree_entry(&cursor))
+            Py_INCREF(item)
+            PyList_SET_ITEM(items, index, item)
+            if with_scores:
+                item = entry_score(tree_entry(&cursor))
+                Py_INCREF(item)
+                PyList_SET_ITEM(items, index + 1, item)
+            tree_step(&cursor, 1)
+        return items
 
     def __sizeof__(self):
         """Return the size including all entries, estimated from a sample."""

@@ -11,6 +11,7 @@ from libc.string cimport memcpy
 from c_engine cimport *
 from c_graph cimport *
 
+include "algorithms/geo.pxi"
 include "algorithms/probabilistic.pxi"
 include "algorithms/vectors.pxi"
 include "algorithms/samples.pxi"

@@ -48,9 +48,6 @@ class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
     def items(self) -> ItemsView[bytes, float]:
         return _ScoreItems(self)
 
-    def count_below_score(self, score: float, or_equal: bool) -> int:
-        return self.count_below(score, None, or_equal)
-
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
         ranks = (random.randrange(len(self)) for _ in range(count))
         return [self.slice(rank, rank + 1)[0][0] for rank in ranks]

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterable, Mapping
-from typing import Protocol
+from itertools import chain
+from typing import Any, Protocol
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.types.tables.sorted_index import SortedIndex, SortedIndexBuilder
@@ -58,6 +59,9 @@ class ScoreTable(Protocol):
 
     def slice(self, start: int, stop: int, /) -> tuple[list[bytes], list[float]]:
         """Return the members from rank `start` up to but not including `stop`, and their scores."""
+
+    def read_ranks(self, start: int, stop: int, with_scores: bool, reverse: bool, /) -> list[Any]:
+        """Return the members from rank `start` up to but not including `stop`, each followed by its score if requested."""
 
     def count_below_score(self, score: float, or_equal: bool, /) -> int:
         """Return the number of members whose score is below `score`, or also equal to it if `or_equal`."""
@@ -139,6 +143,13 @@ class DictScoreTable:
 
     def slice(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
         return self._ensure_index().slice(start, stop)
+
+    def read_ranks(self, start: int, stop: int, with_scores: bool, reverse: bool) -> list[Any]:
+        members, scores = self.slice(start, stop)
+        if reverse:
+            members.reverse()
+            scores.reverse()
+        return list(chain.from_iterable(zip(members, scores, strict=True))) if with_scores else members
 
     def count_below_score(self, score: float, or_equal: bool) -> int:
         return self._ensure_index().count_below_score(score, or_equal)

@@ -132,8 +132,8 @@ def small_values() -> list[Any]:
     row = List()
     row.push([b"1", b"two"], False, CONFIG)
     scores = ZSet()
-    scores.add(b"m", 1.5, CONFIG)
-    scores.add(b"n", -2, CONFIG)
+    scores.put(b"m", None, 1.5, CONFIG)
+    scores.put(b"n", None, -2, CONFIG)
     return [small_hash, members, numbers, row, scores]
 
 

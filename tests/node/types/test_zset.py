@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hashslot.node.types.tables import score_tables, sorted_index
 from hashslot.node.types.tables.score_tables import DictScoreTable
 from hashslot.node.types.tables.sorted_index import SortedIndex, SortedIndexBuilder
-from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
+from hashslot.node.types.zset import LexBound, LexRange, ZSet
 
 
 @dataclass
@@ -106,7 +106,7 @@ def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, othe
     elif action == "look":
         assert isinstance(one, float) and isinstance(other, float)
         for without_low, without_high in ((False, False), (True, False), (False, True), (True, True)):
-            start, stop = value.find_ranks_by_score(ScoreRange(one, other, without_low, without_high))
+            start, stop = value.find_ranks_by_score((one, other, without_low, without_high))
             bounds = [
                 (score, member)
                 for score, member in expected
