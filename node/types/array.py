@@ -9,9 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 
-from hashslot.node.native.boundary import shared_constant
-
-SLICE_BITS = shared_constant("ARRAY_SLICE_BITS", 12)
+SLICE_BITS = 12
 INDEX_MAX = (1 << 64) - 2
 """The highest index. An array's length and cursor can be one more than this."""
 _BLOCK_BITS = 11

@@ -13,7 +13,6 @@ from hashslot.node.types.documents.json import Json
 from hashslot.node.types.field_expiries import set_expiry_table_class
 from hashslot.node.types.hash import Hash, pack_hash, unpack_hash
 from hashslot.node.types.list import List, pack_list, unpack_list
-from hashslot.node.types.probabilistic import murmur
 from hashslot.node.types.set import Set, pack_set, unpack_set
 from hashslot.node.types.streams.packing import pack_stream, unpack_stream
 from hashslot.node.types.streams.stream import Stream
@@ -65,12 +64,11 @@ def register() -> None:
     """Connect the Python value types to the native engine.
 
     The engine gets the functions that convert small collections to and from bytes. The value types start using the
-    engine's C versions of hash tables, MurmurHash and vector search.
+    engine's C versions of hash tables and vector search.
     """
     field_tables.set_table_class(core.FieldTable)
     native_tables.register()
     set_expiry_table_class(NativeExpiryTable)
-    murmur.set_implementations(core.murmur64, core.murmur32)
     vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector, core.scale_int8_vector)
     core.register_large_values(get_table, create_large_value)
     core.register_packed_type(core.KIND_HASH, Hash, pack_hash, unpack_hash)

@@ -8,12 +8,13 @@ from __future__ import annotations
 from hashslot.node.base.version import is_later
 from hashslot.node.commands.arguments import SPACES, parse_integer, parse_unsigned
 from hashslot.node.engine.emulation import get_client_version
+from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.repeats import FREE_USES, check_repeats
 from hashslot.node.protocol.resp import BigNumber, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.array import INDEX_MAX, SLICE_BITS, Array
 
 group = CommandGroup("array")
@@ -23,8 +24,6 @@ _READ = Flag.READONLY | Flag.FAST
 _WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 
 _OVERFLOW = "ERR insert index overflow"
-_PLAIN_DIGITS_BELOW = 19
-"""Any shorter number is a valid index."""
 _RANGE_SIZE_MAX = 1_000_000
 
 
@@ -39,12 +38,12 @@ def parse_array_index(text: bytes, highest: int = INDEX_MAX) -> int:
 
     Raises: CommandError if `text` is not an integer in that range.
     """
-    if text.isdigit() and len(text) < _PLAIN_DIGITS_BELOW:
-        return int(text)
-    digits = text.partition(b"\0")[0]
-    number = parse_int(digits)
-    if number is None and (digits := digits.lstrip(SPACES)):
-        number = parse_unsigned(digits)
+    number = parse_int(text)
+    if number is None:
+        digits = text.partition(b"\0")[0]
+        number = parse_int(digits)
+        if number is None and (digits := digits.lstrip(SPACES)):
+            number = parse_unsigned(digits)
     if number is None or not 0 <= number <= highest:
         raise CommandError("ERR invalid array index")
     return number
@@ -79,7 +78,7 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
         if not array.count:
             ctx.discard(key)
         _record_changes(ctx, event, key, count)
-        if not array.count and ctx.node.observers:
+        if not array.count:
             ctx.notify("del", key)
     return count
 

@@ -9,16 +9,17 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import reduce
 from operator import and_, or_, xor
-from typing import Any
+from typing import Any, cast
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.arrays.commands import ACL, check_range_size, index_reply, parse_array_index
+from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
 from hashslot.node.text.glob import compile_glob
-from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LongDouble, add_float, parse_float, parse_int, to_sort_key
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LongDouble, add_float, parse_float, to_sort_key
 from hashslot.node.text.posix_regex import BackReferenceError, RegexError, compile_regex
 from hashslot.node.types.array import Array
 
@@ -112,7 +113,8 @@ def _make_exact_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
 def _make_substring_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
     """Return an ARGREP predicate that tests whether a value contains `pattern`. `ignore_case` makes it case-insensitive."""
     wanted = _fold_case(pattern, ignore_case)
-    return (lambda text: wanted in text.lower()) if ignore_case else lambda text: wanted in text
+    # For bytes, `in` is three times as slow as `find`: it first tries to convert its operand to an integer.
+    return (lambda text: text.lower().find(wanted) >= 0) if ignore_case else lambda text: text.find(wanted) >= 0
 
 
 def _make_glob_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
@@ -283,10 +285,10 @@ def _sum_values(texts: list[bytes]) -> Reply:
 
     Sums in Python integers for as long as that is exact, then switches to the slower long double arithmetic.
     """
-    if b"".join(texts).isdigit():
-        with suppress(ValueError):  # An empty value, or one of thousands of digits.
-            if (plain_sum := sum(map(int, texts))) < _PLAIN_BELOW:
-                return b"%d" % plain_sum
+    with suppress(TypeError):  # A value that is not an integer gives None.
+        integers = cast("list[int]", list(map(parse_int, texts)))
+        if integers and sum(map(abs, integers)) < _PLAIN_BELOW:
+            return b"%d" % sum(integers)
     integer_sum, total, has_number = 0, None, False
     for text in texts:
         number = parse_int(text)

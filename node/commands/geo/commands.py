@@ -84,9 +84,11 @@ def geoadd(ctx: Context, args: Args) -> Reply:
     if (len(args) - first) % 3 or (b"NX" in options and b"XX" in options):
         raise CommandError(SYNTAX)
     request = [b"zadd", *args[1:first]]
+    index: Int64
     for index in range(first, len(args), 3):
         score = geohash.encode(parse_coordinates(args[index], args[index + 1]))
-        request += (format_int(score), args[index + 2])
+        request.append(format_int(score))
+        request.append(args[index + 2])
     if len(request) == first:
         raise CommandError(SYNTAX)
     added = execute_zadd(ctx, request, increment=False)

@@ -56,7 +56,7 @@ def _create_filter(ctx: Context, args: Args, capacity: int, error_rate: float, e
         bloom = Bloom(capacity, error_rate, expansion)
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
-    propagate_creation(ctx, args, b"BF.RESERVE", f"{error_rate} {capacity} EXPANSION {expansion}")
+    propagate_creation(ctx, args, b"BF.RESERVE", error_rate, capacity, "EXPANSION", expansion)
     return bloom
 
 
@@ -134,7 +134,7 @@ def _add_items(ctx: Context, key: bytes, items: list[bytes], create: FilterFacto
         replies.append(is_new_item)
     if is_new:
         ctx.set(key, bloom)
-    record_changes(ctx, "bf.add", key, max(added, int(is_new)))
+    record_changes(ctx, "bf.add", key, added or int(is_new))
     return replies
 
 

@@ -7,20 +7,19 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.kernels.scalars import parse_double
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.settings.modules import FilterSettings
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import parse_double
 
 T = TypeVar("T")
 
 NOT_FOUND = "ERR not found"
 EXISTS = "ERR item exists"
 
-SKETCH_DEPTH_MAX = shared_constant("SKETCH_DEPTH_MAX", 2048)
+SKETCH_DEPTH_MAX = 2048
 """The most rows of a new sketch. Every update hashes its item once per row. The smallest probability needs 1,074."""
 
 
@@ -29,14 +28,14 @@ def get_filter_settings(ctx: Context) -> FilterSettings:
     return FilterSettings() if ctx.client.is_primary else ctx.config
 
 
-def propagate_creation(ctx: Context, args: Args, reserve: bytes, options: str) -> None:
+def propagate_creation(ctx: Context, args: Args, reserve: bytes, *options: str | float) -> None:
     """Propagate the creation of a filter by `args` as the command `reserve`, such as BF.RESERVE, with explicit `options`.
 
     A replica or an AOF then creates the same filter under other settings. Does nothing if all filter settings have their
     defaults.
     """
     if ctx.config.has_filter_settings:
-        ctx.propagate(reserve, args[1], *options.encode().split())
+        ctx.propagate(reserve, args[1], *[str(option).encode() for option in options])
         if args[0].upper() != reserve:
             ctx.propagate(*args)
 

@@ -108,7 +108,7 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
     increments = [parse_integer(text, "CMS: Cannot parse number") for text in args[3::2]]
     if min(increments) < 0:
         raise CommandError("CMS: Number cannot be negative")
-    counts = [sketch.add(item, count) for item, count in zip(args[2::2], increments, strict=True)]
+    counts = list(map(sketch.add, args[2::2], increments))
     record_changes(ctx, "cms.incrby", key, len(counts))
     return [count if count < COUNTER_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
 

@@ -54,8 +54,8 @@ def _create_filter(ctx: Context, args: Args, capacity: int, bucket_size: int, ma
         cuckoo = Cuckoo(capacity, bucket_size, max_iterations, expansion)
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
-    options = f"{capacity} BUCKETSIZE {bucket_size} MAXITERATIONS {max_iterations} EXPANSION {expansion}"
-    propagate_creation(ctx, args, b"CF.RESERVE", options)
+    options = ("BUCKETSIZE", bucket_size, "MAXITERATIONS", max_iterations, "EXPANSION", expansion)
+    propagate_creation(ctx, args, b"CF.RESERVE", capacity, *options)
     return cuckoo
 
 
@@ -137,7 +137,7 @@ def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, ca
             replies.append(True)
     if is_new:
         ctx.set(key, cuckoo)
-    record_changes(ctx, "cf.add", key, max(added, int(is_new)))
+    record_changes(ctx, "cf.add", key, added or int(is_new))
     return replies
 
 

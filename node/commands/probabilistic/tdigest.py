@@ -222,7 +222,7 @@ def tdigest_quantile(ctx: Context, args: Args) -> Reply:
     """Handle TDIGEST.QUANTILE: reply with the estimated value at each quantile (0 to 1), or NaN if the t-digest is empty."""
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     quantiles = [parse_double_or_raise(text, "ERR T-Digest: error parsing quantile") for text in args[2:]]
-    if not all(0 <= quantile <= 1 for quantile in quantiles):
+    if min(quantiles) < 0 or max(quantiles) > 1:
         raise CommandError("ERR T-Digest: quantile should be in [0,1]")
     view = digest.view()
     if view is None:

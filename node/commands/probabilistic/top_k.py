@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.probabilistic.common import (
     SKETCH_DEPTH_MAX,
@@ -108,8 +110,7 @@ def topk_incrby(ctx: Context, args: Args) -> Reply:
         raise arity_error("topk.incrby")
     sketch = require_for_write(ctx, args[1], TopK, _MISSING)
     increments = [parse_integer(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
-    pairs = zip(args[2::2], increments, strict=True)
-    expelled = [sketch.add(item, count) if count else None for item, count in pairs]
+    expelled = list(map(sketch.add, args[2::2], increments))
     record_changes(ctx, "topk.incrby", args[1], len(expelled))
     return expelled
 
@@ -166,7 +167,7 @@ def topk_list(ctx: Context, args: Args) -> Reply:
     ranking = require_for_read(ctx, args[1], TopK, _MISSING).ranking()
     if len(args) == 2:
         return [item for item, _ in ranking]
-    return [part for pair in ranking for part in pair]
+    return list(chain.from_iterable(ranking))
 
 
 @group.command(

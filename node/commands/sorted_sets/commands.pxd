@@ -19,7 +19,7 @@ cdef class _ZaddOptions:
     cdef check_compatible(self, int64_t pair_count)
     cdef compute_new_score(self, current, score)
 
-@cython.locals(changes=list, index=int64_t, zset=ZSet)
+@cython.locals(index=int64_t, undo_log=list, zset=ZSet)
 cpdef execute_zadd(Context ctx, list args, bint increment)
 cdef _execute_pop(Context ctx, list args, bint highest)
 cdef _execute_rank(Context ctx, list args, name, bint from_end)

@@ -177,8 +177,9 @@ def execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
     zset = ZSet() if existing is None else existing
     if not zset.skiplist and pair_count > ctx.config.zset_max_listpack_entries:
         zset.convert_to_skiplist()
-    changes: list[tuple[bytes, float | None]] = []
+    undo_log: list[tuple[bytes, float | None]] = []
     added: Int64 = 0
+    changed: Int64 = 0
     after = None
     try:
         for index in range(pair_count):
@@ -186,20 +187,22 @@ def execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
             before = zset.get(member)
             after = options.compute_new_score(before, scores[index])
             if after is not None and (before is None or after != before):
-                changes.append((member, before))
+                if index + 1 < pair_count:  # Only the failure of a later member can undo this one.
+                    undo_log.append((member, before))
                 zset.put(member, before, after, ctx.config)
                 added += before is None
+                changed += 1
     except MemoryError:
-        _restore_scores(zset, changes, ctx.config)
+        _restore_scores(zset, undo_log, ctx.config)
         raise
     if existing is None:
         ctx.set(key, zset)
-    if changes:
+    if changed:
         ctx.modified("zincr" if options.increment else "zadd", key)
-        ctx.dirty += len(changes) - 1
+        ctx.dirty += changed - 1
     if options.increment:
         return after
-    return len(changes) if options.count_changed else added
+    return changed if options.count_changed else added
 
 
 def _restore_scores(zset: ZSet, changes: list[tuple[bytes, float | None]], limits: ZSetLimits) -> None:

@@ -5,9 +5,6 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Below this total weight, doubles hold all weights and their halves exactly, as Python's integers do. */
-#define DIGEST_EXACT_WEIGHT (1ll << 51)
-
 typedef struct {
     double mean, weight;
     double below; /* the weight of all earlier centroids; set by digest_compress */

@@ -13,5 +13,6 @@ from c_graph cimport *
 
 include "algorithms/geo.pxi"
 include "algorithms/probabilistic.pxi"
+include "algorithms/sketches.pxi"
 include "algorithms/vectors.pxi"
 include "algorithms/samples.pxi"

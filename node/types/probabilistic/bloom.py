@@ -16,11 +16,11 @@ import sys
 from collections.abc import Iterator
 from struct import Struct, error
 
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.probabilistic.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
-DEFAULT_EXPANSION = shared_constant("BLOOM_DEFAULT_EXPANSION", 2)
-EXPANSION_MAX = shared_constant("BLOOM_EXPANSION_MAX", 32768)
+DEFAULT_EXPANSION = 2
+EXPANSION_MAX = 32768
 ERROR_RATE_MAX = 0.25
 """Higher requested error rates are lowered to this."""
 
@@ -28,7 +28,7 @@ CHUNK_BYTES = 16 * 1024 * 1024
 """The maximum size of one BF.SCANDUMP chunk."""
 
 _TIGHTENING = 0.5
-_FILTER_BYTES, _LAYER_BYTES = shared_constant("BLOOM_FILTER_BYTES", 32), shared_constant("BLOOM_LAYER_BYTES", 64)
+_FILTER_BYTES, _LAYER_BYTES = 32, 64
 """The sizes of RedisBloom's structs, which BF.INFO includes in the size."""
 _HASHES_MAX = 1100
 _LAYERS_MAX = 4096
@@ -105,12 +105,11 @@ class BloomLayer:
         bits = self.bits
         return all(bits[position >> 3] >> (position & 7) & 1 for position in self._iter_bit_positions(start, step))
 
-    def add(self, start: int, step: int) -> None:
-        """Add the new item whose two hashes are `start` and `step`: set its bits and increment the filter's item count."""
+    def set_item(self, start: int, step: int) -> None:
+        """Set the bits of the item whose two hashes are `start` and `step`."""
         bits = self.bits
         for position in self._iter_bit_positions(start, step):
             bits[position >> 3] |= 1 << (position & 7)
-        self.count += 1
 
     def is_plausible(self) -> bool:
         """Return whether this sub-filter's capacity, error rate and item count are in range, to validate a loaded dump."""
@@ -156,24 +155,31 @@ class Bloom:
         start = murmur64(item, _SEED)
         return start, murmur64(item, start)
 
-    def __contains__(self, item: bytes) -> bool:
-        """Return whether `item` may have been added. False is certain; True can be a false positive."""
+    def _has_item(self, item: bytes) -> bool:
+        """Return whether any layer has all bits of `item`."""
         start, step = self._hash_item(item)
         return any(layer.has_item(start, step) for layer in reversed(self.layers))
+
+    def _set_item(self, item: bytes) -> None:
+        """Set the bits of `item` in the newest layer."""
+        self.layers[-1].set_item(*self._hash_item(item))
+
+    def __contains__(self, item: bytes) -> bool:
+        """Return whether `item` may have been added. False is certain; True can be a false positive."""
+        return (Bloom._has_item if self.legacy else _has_item)(self, item)
 
     def add(self, item: bytes) -> bool:
         """Add `item` and return True, or return False if it appears to be present already.
 
         Raises: FilterFull or FilterTooLarge if the filter is at capacity and cannot grow.
         """
-        start, step = self._hash_item(item)
-        for layer in reversed(self.layers):
-            if layer.has_item(start, step):
-                return False
+        if item in self:
+            return False
         newest = self.layers[-1]
         if newest.count >= newest.capacity:
             newest = self._grow()
-        newest.add(start, step)
+        (Bloom._set_item if self.legacy else _set_item)(self, item)
+        newest.count += 1
         return True
 
     def _grow(self) -> BloomLayer:
@@ -371,3 +377,8 @@ def restore_layer(
         raise BadDump
     layer.bits = bytearray()
     return layer
+
+
+# The kernels. Their native forms do not support a legacy filter.
+_has_item = prefer_native("has_bloom_item", Bloom._has_item)
+_set_item = prefer_native("set_bloom_item", Bloom._set_item)

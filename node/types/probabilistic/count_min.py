@@ -13,6 +13,7 @@ import sys
 from array import array
 from collections.abc import Sequence
 
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.probabilistic.murmur import compute_legacy_hashes, murmur32
 
 COUNTER_MAX = (1 << 32) - 1
@@ -73,24 +74,24 @@ class CountMin:
         start, step = compute_legacy_hashes(item)
         return [row * width + (start + row * step) % width for row in range(self.depth)]
 
+    def _add_to_counters(self, item: bytes, count: int) -> int:
+        """Add `count`, which may be 0, to the counters of `item`, and return the smallest of them."""
+        cells, indexes = self.cells, self._find_cells(item)
+        for index in indexes if count else ():
+            cells[index] = min(cells[index] + count, COUNTER_MAX)
+        return min([cells[index] for index in indexes])
+
     def add(self, item: bytes, count: int) -> int:
         """Increase the count of `item` by `count` (0 or more), and return its new estimate."""
-        cells = self.cells
-        minimum = COUNTER_MAX
-        for index in self._find_cells(item):
-            number = min(cells[index] + count, COUNTER_MAX)
-            cells[index] = number
-            minimum = min(minimum, number)
         self.total = min(self.total + count, _TOTAL_MAX)
-        return minimum
+        return (CountMin._add_to_counters if self.legacy else _add_to_counters)(self, item, count)
 
     def query(self, item: bytes) -> int:
         """Return the estimated count of `item`, which is never too low.
 
         `COUNTER_MAX` means that its counters are saturated.
         """
-        cells = self.cells
-        return min([cells[index] for index in self._find_cells(item)])
+        return (CountMin._add_to_counters if self.legacy else _add_to_counters)(self, item, 0)
 
     def merge(self, sources: Sequence[CountMin], weights: Sequence[int]) -> None:
         """Replace the counters with the weighted sum of `sources`, which have the same dimensions and may include this
@@ -101,17 +102,10 @@ class CountMin:
         total = sum([source.total * weight for source, weight in zip(sources, weights, strict=True)])
         if not 0 <= total <= _TOTAL_MAX:
             raise CountMinOverflow
-        cells = array("I")
-        for start in range(0, len(self.cells), _MERGE_CHUNK):
-            merged: list[int] = [0] * min(_MERGE_CHUNK, len(self.cells) - start)
-            for source, weight in zip(sources, weights, strict=True):
-                chunk = source.cells[start : start + _MERGE_CHUNK]
-                merged = [number + other * weight for number, other in zip(merged, chunk, strict=True)]
-            try:
-                cells.extend(merged)
-            except OverflowError:
-                raise CountMinOverflow from None
-        self.cells, self.total = cells, total
+        try:
+            self.cells, self.total = sum_weighted([source.cells for source in sources], weights), total
+        except OverflowError:
+            raise CountMinOverflow from None
 
     def copy(self) -> CountMin:
         """Return an independent copy."""
@@ -119,6 +113,23 @@ class CountMin:
         clone.width, clone.depth, clone.total, clone.cells = self.width, self.depth, self.total, self.cells[:]
         clone.legacy = self.legacy
         return clone
+
+
+def _sum_weighted(sources: list[array[int]], weights: Sequence[int]) -> array[int]:
+    """Return the weighted sum of arrays of counters. Raises OverflowError if a result is out of range."""
+    cells, size = array("I"), len(sources[0])
+    for start in range(0, size, _MERGE_CHUNK):
+        merged = [0] * min(_MERGE_CHUNK, size - start)
+        for source, weight in zip(sources, weights, strict=True):
+            chunk = source[start : start + _MERGE_CHUNK]
+            merged = [number + other * weight for number, other in zip(merged, chunk, strict=True)]
+        cells.extend(merged)
+    return cells
+
+
+# The kernels. The native form of the first does not support a legacy sketch.
+_add_to_counters = prefer_native("add_to_count_min", CountMin._add_to_counters)
+sum_weighted = prefer_native("sum_weighted_cells", _sum_weighted)
 
 
 def decode_array(typecode: str, buffer: bytes | bytearray) -> array[int]:

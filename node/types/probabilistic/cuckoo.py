@@ -12,19 +12,20 @@ from __future__ import annotations
 from struct import Struct, error
 
 from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.probabilistic.bloom import CHUNK_BYTES, BadDump, FilterFull, FilterTooLarge
 from hashslot.node.types.probabilistic.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
-DEFAULT_BUCKET_SIZE = shared_constant("CUCKOO_DEFAULT_BUCKET_SIZE", 2)
-DEFAULT_MAX_ITERATIONS = shared_constant("CUCKOO_DEFAULT_MAX_ITERATIONS", 20)
-DEFAULT_EXPANSION = shared_constant("CUCKOO_DEFAULT_EXPANSION", 1)
+DEFAULT_BUCKET_SIZE = 2
+DEFAULT_MAX_ITERATIONS = 20
+DEFAULT_EXPANSION = 1
 BUCKET_SIZE_MAX = 255
 MAX_ITERATIONS_MAX = 65535
 EXPANSION_MAX = 32768
 LAYERS_MAX = 32
 """The maximum number of layers in a filter."""
 
-_FILTER_BYTES = shared_constant("CUCKOO_FILTER_BYTES", 56)
+_FILTER_BYTES = 56
 """The size of RedisBloom's structs, which CF.INFO includes in the size."""
 _MIX = shared_constant("CUCKOO_MIX", 0x5BD1E995)
 _COUNT_MAX = (1 << 63) - 1
@@ -103,19 +104,20 @@ class Cuckoo:
 
     def __contains__(self, item: bytes) -> bool:
         """Return whether `item` may be in the filter. True can be a false positive."""
-        return self._find_fingerprint(item) is not None
+        return (Cuckoo._find_entry if self.legacy else _find_entry)(self, item, False) is not None
 
-    def _find_fingerprint(self, item: bytes) -> tuple[bytearray, int] | None:
-        """Return the sub-filter and the offset in it at which the fingerprint of `item` is stored, or
-        None if it is absent.
+    def _find_entry(self, item: bytes, is_free: bool) -> tuple[bytearray, int, int] | None:
+        """Find an entry in the buckets of `item` that has its fingerprint, or that is empty if `is_free`.
+
+        Return the newest sub-filter with one, the entry's offset in it and the fingerprint, or None if there is none.
         """
         size = self.bucket_size
         for layer in reversed(self.layers):
             fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
             for start in (first_bucket, second_bucket):
-                index = layer.find(fingerprint, start, start + size)
+                index = layer.find(0 if is_free else fingerprint, start, start + size)
                 if index >= 0:
-                    return layer, index
+                    return layer, index, fingerprint
         return None
 
     def add(self, item: bytes) -> None:
@@ -123,35 +125,30 @@ class Cuckoo:
 
         Raises: FilterFull or FilterTooLarge if there is no space for it and the filter cannot grow.
         """
-        if not any(self._insert_if_free(layer, item) for layer in reversed(self.layers)) and not self._insert_by_relocation(
-            item
-        ):
-            self._insert_if_free(self._grow(), item)
+        if not self._insert_if_free(item) and not self._insert_by_relocation(item):
+            self._grow()
+            self._insert_if_free(item)
         self.items += 1
 
     def delete(self, item: bytes) -> bool:
         """Delete one occurrence of `item`. Return False if it was not found."""
-        location = self._find_fingerprint(item)
+        location = (Cuckoo._find_entry if self.legacy else _find_entry)(self, item, False)
         if location is None:
             return False
-        layer, index = location
+        layer, index, _ = location
         layer[index] = 0
         self.items = max(self.items - 1, 0)  # A loaded header may understate the number of items.
         self.deleted = min(self.deleted + 1, _COUNT_MAX)
         return True
 
-    def _insert_if_free(self, layer: bytearray, item: bytes) -> bool:
-        """Add `item` to the sub-filter `layer` if one of the item's two buckets has a free entry.
-
-        Return whether it was added.
-        """
-        fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
-        for start in (first_bucket, second_bucket):
-            index = layer.find(0, start, start + self.bucket_size)
-            if index >= 0:
-                layer[index] = fingerprint
-                return True
-        return False
+    def _insert_if_free(self, item: bytes) -> bool:
+        """Add `item` if one of its buckets has a free entry, and return whether it was added."""
+        location = (Cuckoo._find_entry if self.legacy else _find_entry)(self, item, True)
+        if location is None:
+            return False
+        layer, index, fingerprint = location
+        layer[index] = fingerprint
+        return True
 
     def _insert_by_relocation(self, item: bytes) -> bool:
         """Insert `item` in the newest sub-filter, making space by moving stored items to their alternate buckets.
@@ -176,8 +173,8 @@ class Cuckoo:
             layer[index] = before
         return False
 
-    def _grow(self) -> bytearray:
-        """Append and return an empty sub-filter that is `expansion` times as large as the last one.
+    def _grow(self) -> None:
+        """Append an empty sub-filter that is `expansion` times as large as the last one.
 
         Raises: FilterFull if the filter does not scale, FilterTooLarge if it would exceed the limits.
         """
@@ -186,9 +183,7 @@ class Cuckoo:
         size = len(self.layers[-1]) * self.expansion
         if len(self.layers) >= LAYERS_MAX or self.bucket_bytes + size > VALUE_BYTES_MAX:
             raise FilterTooLarge
-        layer = bytearray(size)
-        self.layers.append(layer)
-        return layer
+        self.layers.append(bytearray(size))
 
     @property
     def bucket_bytes(self) -> int:
@@ -309,3 +304,7 @@ class Cuckoo:
                 return
             offset -= len(layer)
         raise BadDump
+
+
+# The kernel. Its native form does not support a legacy filter.
+_find_entry = prefer_native("find_cuckoo_entry", Cuckoo._find_entry)

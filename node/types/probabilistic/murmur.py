@@ -1,7 +1,7 @@
 """The hash functions of the probabilistic types.
 
 They must be the same on every node, because filters are replicated as raw bits, so they are the ones that RedisBloom
-uses. The native engine installs C versions with `set_implementations`.
+uses. The native engine has C versions.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import blake2b
 from struct import Struct, unpack_from
+
+from hashslot.node.native.choice import prefer_native
 
 _PAIR = Struct("<QQ")
 _MASK_64, _MASK_32 = (1 << 64) - 1, (1 << 32) - 1
@@ -48,22 +50,8 @@ def _murmur32(text: bytes, seed: int) -> int:
     return state ^ state >> 15
 
 
-_implementations: list[HashFunction] = [_murmur64, _murmur32]
-
-
-def set_implementations(murmur64: HashFunction, murmur32: HashFunction) -> None:
-    """Make this module's MurmurHash functions use the given `murmur64` and `murmur32` instead of the pure Python code."""
-    _implementations[:] = murmur64, murmur32
-
-
-def murmur64(text: bytes, seed: int) -> int:
-    """Return the MurmurHash64A of `text` with a 64-bit `seed`."""
-    return _implementations[0](text, seed)
-
-
-def murmur32(text: bytes, seed: int) -> int:
-    """Return the 32-bit MurmurHash2 of `text` with a 32-bit `seed`."""
-    return _implementations[1](text, seed)
+murmur64 = prefer_native("murmur64", _murmur64)
+murmur32 = prefer_native("murmur32", _murmur32)
 
 
 def compute_legacy_hashes(item: bytes) -> tuple[int, int]:

@@ -16,13 +16,15 @@ from array import array
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 
 DEFAULT_COMPRESSION = 100
-COMPRESSION_MAX = shared_constant("DIGEST_COMPRESSION_MAX", 1 << 22)
+COMPRESSION_MAX = 1 << 22
 WEIGHT_MAX = (1 << 63) - 1
+EXACT_WEIGHT = 1 << 51
+"""Below this total weight, doubles hold all weights and their halves exactly, which the native view relies on."""
 
-_HEAD_BYTES, _NODE_BYTES = shared_constant("DIGEST_HEAD_BYTES", 112), shared_constant("DIGEST_NODE_BYTES", 16)
+_HEAD_BYTES, _NODE_BYTES = 112, 16
 """The sizes of Redis's struct and of each node of its capacity, from which TDIGEST.INFO computes memory usage."""
 
 
@@ -173,7 +175,6 @@ class TDigest:
     """
 
     __slots__ = (
-        "_native_view",
         "_view",
         "compression",
         "compressions",
@@ -206,8 +207,6 @@ class TDigest:
         self.compressions = 0
         self.total = 0
         self._view: DigestView | None = None
-        self._native_view: bytes | None = None
-        """The native engine's counterpart of `_view`. Every change resets both."""
 
     @property
     def capacity(self) -> int:
@@ -228,12 +227,14 @@ class TDigest:
             raise DigestOverflow
         if len(self.means) + len(self.unmerged) >= self.capacity:
             self._compress()
-        self._view = self._native_view = None
+        self._view = None
         self.total += weight
         self.unmerged.append(value)
         self.unmerged_weights.append(weight)
-        self.low = min(self.low, value)
-        self.high = max(self.high, value)
+        if value < self.low:
+            self.low = value
+        if value > self.high:
+            self.high = value
 
     def merge(self, other: TDigest) -> None:
         """Add all observations of the digest `other`.
@@ -242,24 +243,35 @@ class TDigest:
         """
         if self.total + other.total > WEIGHT_MAX:
             raise DigestOverflow
-        low, high = min(self.low, other.low), max(self.high, other.high)
-        for means, weights in ((other.means, other.weights), (other.unmerged, other.unmerged_weights)):
-            for mean, weight in zip(means, weights, strict=True):
-                self.add(mean, weight)
-        self.low, self.high = low, high
+        self._add_centroids(other.means, other.weights)
+        self._add_centroids(other.unmerged, other.unmerged_weights)
+        self.low, self.high = min(self.low, other.low), max(self.high, other.high)
 
-    def _merge_centroids(self) -> tuple[array[float], array[int]]:
-        """Return the (means, weights) of the centroids that the digest would have with its buffered observations merged in.
+    def _add_centroids(self, means: array[float], weights: array[int]) -> None:
+        """Buffer centroids as `add` would one by one, except that `low` and `high` stay as they are."""
+        start = 0
+        while start < len(means):
+            if len(self.means) + len(self.unmerged) >= self.capacity:
+                self._compress()
+            stop = start + max(self.capacity - len(self.means) - len(self.unmerged), 1)
+            self._view = None
+            self.total += sum(weights[start:stop])
+            self.unmerged += means[start:stop]
+            self.unmerged_weights += weights[start:stop]
+            start = stop
 
-        The digest itself is not modified.
-        """
+    def _build_view(self) -> DigestView:
+        """Return the centroids that the digest, which is not empty, would have with its buffered observations merged in."""
         pairs = self.centroids()
-        return merge_centroids([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
+        means, weights = merge_centroids([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
+        return DigestView(means, weights, self.low, self.high)
 
     def _compress(self) -> None:
         """Merge the buffered observations into the centroids, empty the buffer, and increment the `compressions` counter."""
-        self.means, self.weights = self._merge_centroids()
-        self.unmerged, self.unmerged_weights = array("d"), array("q")
+        view = self.view()
+        assert view is not None
+        self.means, self.weights, self.unmerged, self.unmerged_weights = view.means, view.weights, array("d"), array("q")
+        self._view = None
         self.compressions = min(self.compressions + 1, WEIGHT_MAX)
 
     def view(self) -> DigestView | None:
@@ -268,7 +280,7 @@ class TDigest:
         The view is cached until the digest changes.
         """
         if self._view is None and (self.means or self.unmerged):
-            self._view = DigestView(*self._merge_centroids(), self.low, self.high)
+            self._view = (_build_view if self.total < EXACT_WEIGHT else TDigest._build_view)(self)
         return self._view
 
     def centroids(self) -> list[tuple[float, int]]:
@@ -284,3 +296,6 @@ class TDigest:
         clone.unmerged, clone.unmerged_weights = self.unmerged[:], self.unmerged_weights[:]
         clone.low, clone.high, clone.total, clone.compressions = self.low, self.high, self.total, self.compressions
         return clone
+
+
+_build_view = prefer_native("NativeDigestView", TDigest._build_view)

@@ -16,14 +16,16 @@ from __future__ import annotations
 import math
 from array import array
 from collections.abc import Iterable
+from operator import itemgetter
 
 from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.probabilistic.murmur import compute_legacy_hashes, murmur32
 
 DEFAULT_WIDTH = 8
 DEFAULT_DEPTH = 7
 DEFAULT_DECAY = 0.9
-INCREMENT_MAX = shared_constant("TOP_K_INCREMENT_MAX", 100_000)
+INCREMENT_MAX = 100_000
 K_MAX = 1 << 24
 CELLS_MAX = 1 << 25
 COUNT_MAX = (1 << 32) - 1
@@ -115,23 +117,28 @@ class TopK:
         return start >> 32, [row * width + (start + row * step) % width for row in range(self.depth)]
 
     def add(self, item: bytes, count: int = 1) -> bytes | None:
-        """Increase the count of `item` by `count` (at least 1).
+        """Increase the count of `item` by `count`, which may be 0.
 
         Return the item that it displaced from the top k, or None.
         """
+        highest = (TopK._add_to_buckets if self.legacy else _add_to_buckets)(self, item, count)
+        return self._update_top(item, highest) if count and highest else None
+
+    def _add_to_buckets(self, item: bytes, count: int) -> int:
+        """Add `count` occurrences of `item`, or none, to its buckets. Return the highest count among those that it owns."""
         fingerprint, buckets = self._find_buckets(item)
         fingerprints, counts = self.fingerprints, self.counts
         highest = 0
         for bucket in buckets:
-            current = counts[bucket]
-            new_count = (
-                self._decay_bucket(bucket, count) if current and fingerprints[bucket] != fingerprint else current + count
-            )
+            if counts[bucket] and fingerprints[bucket] != fingerprint:
+                new_count = self._decay_bucket(bucket, count) if count else 0
+            else:
+                new_count = counts[bucket] + count
             if new_count:
                 fingerprints[bucket] = fingerprint
                 counts[bucket] = min(new_count, COUNT_MAX)
                 highest = max(highest, counts[bucket])
-        return self._update_top(item, highest) if highest else None
+        return highest
 
     def _decay_bucket(self, bucket: int, count: int) -> int:
         """Let `count` occurrences of a new item wear down the counter at index `bucket`, which belongs to another item.
@@ -195,9 +202,10 @@ class TopK:
         """
         start = position = self.positions[item]
         rank = self._get_rank(position)
-        while children := range(2 * position + 1, min(2 * position + 3, self.k)):
-            child = min(children, key=self._get_rank)
+        while (child := 2 * position + 1) < self.k:
             child_rank = self._get_rank(child)
+            if child + 1 < self.k and (sibling_rank := self._get_rank(child + 1)) < child_rank:
+                child, child_rank = child + 1, sibling_rank
             if child_rank > rank or (child_rank == rank and position != start):
                 break
             self._place(self.heap.get(child), position)
@@ -206,12 +214,12 @@ class TopK:
 
     def query(self, item: bytes) -> int:
         """Return the estimated count of `item`."""
-        fingerprint, buckets = self._find_buckets(item)
-        return max([self.counts[bucket] for bucket in buckets if self.fingerprints[bucket] == fingerprint], default=0)
+        return (TopK._add_to_buckets if self.legacy else _add_to_buckets)(self, item, 0)
 
     def ranking(self) -> list[tuple[bytes, int]]:
         """Return the top items and their counts, most frequent first."""
-        return sorted(self.top.items(), key=lambda pair: (-pair[1], pair[0] if self.legacy else self.positions[pair[0]]))
+        items = sorted(self.top) if self.legacy else sorted(self.top, key=self.positions.__getitem__)
+        return sorted(zip(items, map(self.top.__getitem__, items), strict=True), key=itemgetter(1), reverse=True)
 
     def copy(self) -> TopK:
         """Return an independent copy."""
@@ -227,3 +235,7 @@ class TopK:
         clone.top, clone.heap, clone.positions = dict(self.top), dict(self.heap), dict(self.positions)
         clone.legacy = self.legacy
         return clone
+
+
+# The kernel. Its native form does not support a legacy sketch.
+_add_to_buckets = prefer_native("add_to_top_k", TopK._add_to_buckets)
