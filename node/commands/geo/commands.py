@@ -16,7 +16,14 @@ from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandG
 from hashslot.node.protocol.resp import NULL_ARRAY, HumanDouble, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types import geohash
-from hashslot.node.types.geohash import LATITUDE_MAX, LONGITUDE_MAX, Position, decode_coordinates, distance_m, format_distance
+from hashslot.node.types.geohash import (
+    LATITUDE_MAX,
+    LONGITUDE_MAX,
+    Position,
+    decode_coordinates,
+    distance_m,
+    format_distance,
+)
 
 group = CommandGroup("geo")
 

@@ -6,10 +6,16 @@ from typing import Any
 
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.commands.geo.commands import READ, UPPER_CASE_UNITS, WRITE, coordinates_reply, parse_coordinates, parse_unit
+from hashslot.node.commands.geo.commands import (
+    READ,
+    UPPER_CASE_UNITS,
+    WRITE,
+    coordinates_reply,
+    parse_coordinates,
+    parse_unit,
+)
 from hashslot.node.commands.sorted_sets.common import lookup_for_read, store_result
 from hashslot.node.kernels.scalars import parse_double, to_upper
-from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, KeySpec
@@ -197,7 +203,9 @@ def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str)
     """
     matches = [] if zset is None else search.find_matches(zset)
     if search.destination is not None:
-        scores = {member: distance / search.unit_m if search.store_distances else score for member, distance, score in matches}
+        scores = {
+            member: distance / search.unit_m if search.store_distances else score for member, distance, score in matches
+        }
         stored = store_result(ctx, search.destination, event, scores)
         if stored:
             ctx.dirty += stored - 1

@@ -77,8 +77,11 @@ def find_in_shape(zset, circle_or_box, size_t limit, int step, size_t kept):
     storage, size = zset.get_storage()
     if zset_table_type != NULL and PyObject_TypeCheck(storage, zset_table_type):
         table = object_zset_table(storage)
-    else:
+    elif type(storage) is bytes:
         packed = storage
+    else:  # a table of the Python engine, created before any native keyspace
+        from hashslot.node.types.geohash import find_in_any_shape
+        return find_in_any_shape(zset, circle_or_box, limit, step, kept)
     memset(&buffer, 0, sizeof(buffer))
     try:
         if not geo_search(&shape, table, packed, size, limit, &buffer):

@@ -103,7 +103,7 @@ class CountMin:
         if not 0 <= total <= _TOTAL_MAX:
             raise CountMinOverflow
         try:
-            self.cells, self.total = sum_weighted([source.cells for source in sources], weights), total
+            self.cells, self.total = _sum_cells([source.cells for source in sources], weights), total
         except OverflowError:
             raise CountMinOverflow from None
 
@@ -129,7 +129,7 @@ def _sum_weighted(sources: list[array[int]], weights: Sequence[int]) -> array[in
 
 # The kernels. The native form of the first does not support a legacy sketch.
 _add_to_counters = prefer_native("add_to_count_min", CountMin._add_to_counters)
-sum_weighted = prefer_native("sum_weighted_cells", _sum_weighted)
+_sum_cells = prefer_native("sum_weighted_cells", _sum_weighted)
 
 
 def decode_array(typecode: str, buffer: bytes | bytearray) -> array[int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import struct
+from collections import Counter
 
 import pytest
 from hypothesis import given, settings
@@ -287,3 +288,45 @@ def test_scan_returns_every_member_that_exists_throughout(changes: list[tuple[bo
 def test_scanning_without_scores(redis: Harness) -> None:
     redis.run("ZADD", "z", 1, "a", 2, "b")
     assert redis.run("ZSCAN", "z", 0, "NOSCORES") == [b"0", [b"a", b"b"]]
+
+
+def _fill(redis: Harness, size: int) -> None:
+    redis.run("ZADD", "k", *[one for at in range(size) for one in (at, f"m{at}")])
+
+
+@pytest.mark.parametrize("size", [20, 200])
+@pytest.mark.parametrize("count", [None, 1, 15, -30])
+def test_random_members_are_uniform_and_distinct_for_a_positive_count(redis: Harness, size: int, count: int | None) -> None:
+    _fill(redis, size)
+    seen = Counter[bytes]()
+    while seen.total() < 100 * size:
+        members = redis.run("ZRANDMEMBER", "k", count) if count else [redis.run("ZRANDMEMBER", "k")]
+        assert len(members) == abs(count or 1)
+        assert (count or 1) < 0 or len(set(members)) == len(members)
+        seen.update(members)
+    assert len(seen) == size
+    assert 40 < min(seen.values()) <= max(seen.values()) < 180  # The mean is 100, and the standard deviation at most 10.
+
+
+@pytest.mark.parametrize("line", ["ZADD k 0 m0", "ZADD k -0 m1", "ZINCRBY k 1 m1", "ZADD k NX 1 m1"])
+def test_update_converts_a_listpack_after_the_limit_is_lowered_to_zero(redis: Harness, line: str) -> None:
+    _fill(redis, 20)
+    redis.run("CONFIG", "SET", "zset-max-listpack-entries", 0)
+    redis.run(*line.split())
+    assert redis.run("OBJECT", "ENCODING", "k") == b"skiplist"
+
+
+@pytest.mark.parametrize("size", [3, 200])
+def test_extreme_indexes_and_counts_do_not_wrap(redis: Harness, size: int) -> None:
+    low, high = -(2**63), 2**63 - 1
+    _fill(redis, size)
+    members = [b"m%d" % at for at in range(size)]
+    assert redis.run("ZRANGE", "k", low, high) == members
+    assert redis.run("ZREVRANGE", "k", low, high) == members[::-1]
+    assert redis.run("ZRANGE", "k", high, high) == redis.run("ZRANGE", "k", low, low) == []
+    assert redis.run("ZRANGEBYSCORE", "k", 1, "inf", "LIMIT", 1, high) == members[2:]
+    assert redis.run("ZREVRANGEBYSCORE", "k", "inf", 1, "LIMIT", 1, high) == members[-2:0:-1]
+    assert redis.run("ZRANGEBYSCORE", "k", 1, "inf", "LIMIT", high, low) == []
+    assert redis.error("ZMPOP", high, "k", "MIN") == "ERR syntax error"
+    assert len(redis.run("ZRANDMEMBER", "k", high)) == size
+    assert len(redis.run("ZPOPMAX", "k", high)) == 2 * size

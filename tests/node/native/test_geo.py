@@ -1,94 +1,65 @@
-"""The native geo handlers behave like the Python handlers."""
+"""Both forms of the geo kernels give the same results."""
 
 from __future__ import annotations
 
+import math
 from random import Random
 
 import pytest
 
-from tests.node.native.handler_comparison import one_of, random_request, seeded_random, some_of
-from tests.node.native.ordered_comparison import OrderedValueComparison
+from hashslot.node.native.choice import NATIVE
+from hashslot.node.settings.config import Config
+from hashslot.node.types import geohash
+from hashslot.node.types.geohash import LATITUDE_MAX, Box, Circle, Position
+from hashslot.node.types.tables import score_tables
+from hashslot.node.types.zset import ZSet
+from tests.support.seeds import FUZZ_SEED
 
-_TABLE = """
-GEOADD k POINT MEMBER
-GEOADD k ADD_OPTION POINT MEMBER POINT MEMBER
-GEOPOS KEY MEMBERS
-GEOHASH KEY MEMBERS
-GEODIST KEY MEMBER MEMBER
-GEODIST KEY MEMBER MEMBER UNIT
-GEOSEARCH KEY FROMLONLAT POINT BYRADIUS LENGTH UNIT OPTIONS
-GEOSEARCH KEY BYBOX LENGTH LENGTH UNIT FROMLONLAT POINT OPTIONS
-GEOSEARCH KEY FROMMEMBER EXISTING BYRADIUS LENGTH UNIT OPTIONS
-GEOSEARCH KEY FROMMEMBER EXISTING BYBOX LENGTH LENGTH UNIT OPTIONS
-GEOSEARCHSTORE out KEY FROMLONLAT POINT BYRADIUS LENGTH UNIT STORE_OPTIONS
-GEORADIUS KEY POINT LENGTH UNIT OPTIONS
-GEORADIUS_RO KEY POINT LENGTH UNIT OPTIONS
-GEORADIUSBYMEMBER KEY EXISTING LENGTH UNIT OPTIONS
-GEORADIUSBYMEMBER_RO KEY EXISTING LENGTH UNIT OPTIONS
-"""
-_OPTIONS = (b"ASC", b"DESC", b"COUNT 3", b"COUNT 40", b"COUNT 5 ANY", b"WITHDIST", b"WITHHASH", b"WITHCOORD")
-_LATITUDE_MAX = 85.05112878
+pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
+
+
+@pytest.fixture(autouse=True)
+def native_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+    from hashslot.node.types.tables.native_tables import NativeScoreTable
+
+    monkeypatch.setattr(score_tables, "_table_class", NativeScoreTable)
 
 
 @pytest.mark.parametrize("size", [40, 200])
 @pytest.mark.parametrize(
     ("longitude", "latitude", "degrees"), [(13, 52, 0.01), (0, 0, 200), (180, -70, 3), (-180, 85, 1), (0, 0, 0.00001)]
 )
-def test_random_requests_match_the_python_handlers(longitude: float, latitude: float, degrees: float, size: int) -> None:
-    random = seeded_random(f"geo {degrees} {size}")
-    members = [b"p%d" % number for number in range(size)]
+def test_both_forms_agree_on_random_points_and_shapes(longitude: float, latitude: float, degrees: float, size: int) -> None:
+    random = Random(f"{FUZZ_SEED} {degrees} {size}")
 
-    def point(random: Random) -> list[bytes]:
-        east = min(180, max(-180, longitude + random.uniform(-degrees, degrees)))
-        north = min(_LATITUDE_MAX, max(-_LATITUDE_MAX, latitude + random.uniform(-degrees, degrees)))
-        return [repr(east).encode(), repr(north).encode()]
+    def choose_point() -> Position:
+        east, north = longitude + random.uniform(-degrees, degrees), latitude + random.uniform(-degrees, degrees)
+        return min(180.0, max(-180.0, east)), min(LATITUDE_MAX, max(-LATITUDE_MAX, north))
 
-    generators = {
-        "KEY": one_of(*[b"k"] * 9, b"missing"),
-        "POINT": point,
-        "MEMBER": one_of(*members, b"new"),
-        "MEMBERS": some_of(*members, b"unknown"),
-        "EXISTING": one_of(*members),
-        "ADD_OPTION": one_of(b"NX", b"XX", b"ch"),
-        "UNIT": one_of(b"m", b"KM", b"km", b"mi", b"ft"),
-        "LENGTH": lambda random: [b"%g" % (degrees * random.choice((0, 10, 100, 100_000)) * random.random())],
-        "OPTIONS": lambda random: b" ".join(random.sample(_OPTIONS, random.randrange(4))).split(),
-        "STORE_OPTIONS": lambda random: b" ".join(random.sample((*_OPTIONS[:5], b"STOREDIST"), 2)).split(),
-    }
-    engines = OrderedValueComparison(random)
-    for member in members:
-        assert engines.run(b"GEOADD", b"k", *point(random), member)
-    for _ in range(300):
-        request = random_request(random, _TABLE, generators)
-        assert engines.run(*request, protocol=random.choice((2, 3))), request
-        engines.compare(b"out", request)
-    engines.compare(b"k")
+    def choose_length() -> float:
+        return degrees * random.choice((0, 10, 100, 100_000, 1e300, math.inf)) * random.random()
+
+    points = [choose_point() for _ in range(size)]
+    for point in points:
+        assert geohash.encode(point) == geohash._encode(point)
+        assert geohash.encode(point, 90.0) == geohash._encode(point, 90.0)
+        distance = geohash.distance_m(point, points[0])
+        assert distance == geohash._distance_m(point, points[0])
+        assert geohash.format_distance(distance) == geohash._format_distance(distance)
+    zset = ZSet.from_scores({b"p" * index: float(geohash.encode(points[index // 2])) for index in range(size)}, Config())
+    for _ in range(100):
+        center, unit_m = choose_point(), random.choice((1.0, 1000.0, 0.3048))
+        shapes = Circle(center, choose_length(), unit_m), Box(center, choose_length(), choose_length(), unit_m)
+        options = random.choice((0, 0, 5, 2**63 - 1)), random.choice((-1, 0, 1)), random.choice((0, 3, 2**63 - 1))
+        for shape in shapes:
+            assert geohash.find_in_circle_or_box(zset, shape, *options) == geohash.find_in_any_shape(zset, shape, *options)
 
 
-def test_scores_that_are_not_geohashes_decode_alike() -> None:
-    engines = OrderedValueComparison(seeded_random("geo scores"))
-    for score in ("-1", "-1e30", "1e19", "1e30", "inf", "-inf", "0.5", "9007199254740993"):
-        for request in (f"ZADD k {score} a 5 b", "GEOPOS k a", "GEOHASH k a", "GEODIST k a b"):
-            engines.serve_natively(request)
+@pytest.mark.parametrize("score", [-1, -1e30, 1e19, 1e30, math.inf, -math.inf, 0.5, 9007199254740993.0])
+def test_scores_that_are_not_geohashes_decode_alike(score: float) -> None:
+    assert geohash.decode_coordinates(score) == geohash._decode_coordinates(score)
 
 
-@pytest.mark.parametrize(
-    "request_text",
-    [
-        "GEOADD k 181 0 a",
-        "GEOADD k GT 1 1 a",
-        "GEOADD k NX XX 1 1 a",
-        "GEODIST k a a yards",
-        "GEOSEARCH k FROMMEMBER unknown BYRADIUS 1 m",
-        "GEOSEARCH k FROMLONLAT 1 1 BYRADIUS -1 m",
-        "GEOSEARCH k FROMLONLAT 1 1 BYRADIUS 1 m ANY",
-        "GEOSEARCH k FROMLONLAT 1 1 BYRADIUS 1 m BYBOX 1 1 m",
-        "GEOSEARCH k FROMLONLAT 1 1 ASC WITHDIST",
-        "GEORADIUS k 1 1 1 m BYRADIUS 1 m",
-        "GEORADIUS k 1 1 1 m STORE k",
-    ],
-)
-def test_errors_and_stores_are_left_to_python(request_text: str) -> None:
-    engines = OrderedValueComparison(seeded_random("geo errors"))
-    engines.serve_natively("GEOADD k 1 1 a")
-    assert not engines.run(*request_text.encode().split())
+@pytest.mark.parametrize("distance", [0.0, 5e-324, 0.00005, 0.03125, 0.09375, 0.99995, 1e14 - 1, 1e14, 1e300])
+def test_distances_are_rounded_alike(distance: float) -> None:
+    assert geohash.format_distance(distance) == geohash._format_distance(distance)

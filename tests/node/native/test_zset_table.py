@@ -15,14 +15,15 @@ from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.encodings import streams
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.types.zset import ZSet
-from tests.node.native.handler_comparison import core, seeded_random
-from tests.node.native.ordered_comparison import OrderedValueComparison
+from hashslot.node.types.tables import score_tables
 from tests.support.harness import Harness
+from tests.support.seeds import FUZZ_SEED
+
+core = pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")
 
 
 def _fill(size: int, scores: str = "ascending") -> tuple[core.ZsetTable, dict[bytes, float]]:
-    random = seeded_random(scores)
+    random = Random(f"{FUZZ_SEED} {scores}")
     choose = {
         "ascending": float,
         "descending": lambda at: -at,
@@ -42,6 +43,10 @@ def _assert_equal(table: core.ZsetTable, model: dict[bytes, float]) -> None:
         member = expected[rank]
         assert table.rank(member) == table.count_below(model[member], member, False) == rank
         assert table.slice(rank, rank + 1)[0] == [member]
+    assert table.read_ranks(0, len(table), False, False) == expected
+    assert table.read_ranks(1, len(table), True, True) == [
+        one for member in expected[:0:-1] for one in (member, model[member])
+    ]
 
 
 def _change(table: core.ZsetTable, model: dict[bytes, float], random: Random, size: int) -> None:
@@ -61,7 +66,7 @@ def _change(table: core.ZsetTable, model: dict[bytes, float], random: Random, si
 
 @pytest.mark.parametrize("scores", ["ascending", "descending", "few", "random"])
 def test_table_behaves_like_a_sorted_list_while_it_grows_and_shrinks(scores: str) -> None:
-    random = seeded_random(f"table {scores}")
+    random = Random(f"{FUZZ_SEED} table {scores}")
     table, model = _fill(40_000, scores)  # The tree has three or four levels.
     for _ in range(3):
         _assert_equal(table, model)
@@ -72,7 +77,7 @@ def test_table_behaves_like_a_sorted_list_while_it_grows_and_shrinks(scores: str
 
 
 def test_snapshots_return_the_members_of_their_start_despite_changes() -> None:
-    random = seeded_random("table snapshots")
+    random = Random(FUZZ_SEED)
     table, model = _fill(5000, "few")
     running = []
     for turn in range(60):
@@ -127,104 +132,66 @@ def test_dropped_table_is_freed_in_slices() -> None:
     assert slices >= 20
 
 
-def test_stream_is_saved_as_it_was_while_native_handlers_change_it() -> None:
-    engines = OrderedValueComparison(seeded_random("stream snapshots"))
+def test_stream_is_saved_as_it_was_while_commands_change_it() -> None:
+    redis = Harness()
     for request in ("XGROUP CREATE k g 0 MKSTREAM", *[f"XADD k {at} f v" for at in range(1, 1950)]):
-        engines.serve(*request.encode().split(), compare_value=False)
-    for consumer in (b"c", b"d"):
-        engines.serve(b"XREADGROUP", b"GROUP", b"g", consumer, b"COUNT", b"900", b"STREAMS", b"k", b">", compare_value=False)
-    stream = engines.keyspace.by_slot[0][b"k"]
+        redis.run(*request.split())
+    for consumer in ("c", "d"):
+        redis.run("XREADGROUP", "GROUP", "g", consumer, "COUNT", 900, "STREAMS", "k", ">")
+    stream = redis.node.context.read(b"k")
     expected = payload.dump(stream)
     chunks = streams.save_chunked(stream, SaveOptions())
     chunks.detach()  # As a snapshot does before any write.
     changes = "XADD k * f v|XDEL k 500|XTRIM k MINID 250|XACK k g 7 1700|XCLAIM k g d 0 600|XREADGROUP GROUP g c STREAMS k >"
     for request in changes.split("|"):
-        engines.serve_natively(request)
+        redis.run(*request.split())
     data = b"".join(chunks)
     assert payload.dump(streams.ENCODING.loaders[data[0]](RdbCursor(data[1:]))) == expected
 
 
 _EXHAUST_MEMORY = """
 import resource
-from tests.node.native.handler_comparison import HandlerComparison, core
+from tests.support.harness import Harness
 
-keyspace = HandlerComparison().keyspace
+redis = Harness()
 requests = [
     [b"ZADD", b"k", b"%d" % turn, b"moved", *[one for at in range(20) for one in (b"-1", b"%09000d" % (turn * 20 + at))]]
     for turn in range(300)
 ]
-assert core.run_handler(keyspace, requests[0])
+assert redis.run(*requests[0])
 with open("/proc/self/statm") as statm:
     size = int(statm.read().split()[0]) * resource.getpagesize()
 limits = resource.getrlimit(resource.RLIMIT_AS)
 resource.setrlimit(resource.RLIMIT_AS, (size + (4 << 20), limits[1]))
 served = 1
-while core.run_handler(keyspace, requests[served]):
-    served += 1
-resource.setrlimit(resource.RLIMIT_AS, limits)
-members, scores = keyspace.by_slot[0][b"k"].list_ascending()
+try:
+    while redis.run(*requests[served]):
+        served += 1
+except MemoryError:
+    resource.setrlimit(resource.RLIMIT_AS, limits)
+members, scores = redis.node.context.read(b"k").list_ascending()
 assert members == [*[b"%09000d" % number for number in range(served * 20)], b"moved"]
 assert scores[-1] == served - 1
 """
 
 
 @pytest.mark.skipif(sys.platform != "linux" or "LD_PRELOAD" in os.environ, reason="needs /proc and a limited address space")
-def test_native_zadd_that_runs_out_of_memory_changes_nothing() -> None:
+def test_zadd_that_runs_out_of_memory_changes_nothing() -> None:
     subprocess.run([sys.executable, "-c", _EXHAUST_MEMORY], check=True, timeout=120)
 
 
-def test_python_zadd_that_runs_out_of_memory_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    redis, put = Harness(), ZSet.put
-
-    def put_or_fail(self, member, *args):
+class _FailingTable(score_tables.DictScoreTable):
+    def put(self, member: bytes, score: float) -> None:
         if member == b"fails":
             raise MemoryError
-        put(self, member, *args)
+        super().put(member, score)
 
-    monkeypatch.setattr(ZSet, "put", put_or_fail)
+
+def test_zadd_whose_last_member_cannot_be_stored_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    redis = Harness(settings={"zset-max-listpack-entries": "0"})
+    monkeypatch.setattr(score_tables, "_table_class", _FailingTable)
     redis.run("ZADD", "k", 1, "a")
     for key in ("k", "new"):
         with pytest.raises(MemoryError):
             redis.run("ZADD", key, 2, "a", 3, "b", 4, "fails")
     assert (redis.run("ZCARD", "k"), redis.run("ZCOUNT", "k", 1, 1), redis.run("EXISTS", "new")) == (1, 1, 0)
-
-
-@pytest.mark.parametrize(
-    "line",
-    [
-        "XADD k MAXLEN 150 * a b",
-        "XADD k MAXLEN ~ 0 * c d",
-        "XDEL k 1 150",
-        "XREADGROUP GROUP g c COUNT 3 STREAMS k >",
-        "XCLAIM k g c 0 1 2 300 FORCE LASTID 50",
-        "XACKDEL k g IDS 2 1 2",
-        "ZADD new 1 a 2 " + "b" * 65,
-    ],
-)
-@pytest.mark.usefixtures("no_thread_switches")
-def test_request_is_all_or_nothing_when_a_python_allocation_fails(line: str) -> None:
-    failing = pytest.importorskip("_testcapi", reason="this Python cannot simulate allocation failures")
-    engines, request, outcomes = OrderedValueComparison(seeded_random(line)), line.encode().split(), []
-    setups = ["XGROUP CREATE k g 0 MKSTREAM", *[f"XADD k {at + 1} a b" for at in range(300)]]
-    for setup in (*setups, *[f"XREADGROUP GROUP g c{name} COUNT 1 STREAMS k >" for name in ("", *"12345")]):
-        engines.plain.run(*setup.split())
-    engines.plain.advance(1000)
-    engines.copy_to_native()
-    now_ms = engines.plain.node.now_ms
-    for number in range(200):
-        failing.set_nomemory(number, number + 1)
-        try:
-            served = core.run_handler(engines.keyspace, request, now_ms=now_ms) is not None
-        except MemoryError:
-            served = None  # The failed allocation was that of `run_handler`, before or after the handler.
-        finally:
-            failing.remove_mem_hooks()
-        if served is None:
-            engines.copy_to_native()
-            continue
-        outcomes.append(served)
-        if served:
-            break
-        engines.compare(b"k", number)
-        engines.compare(b"new", number)
-    assert outcomes[-1] and not outcomes[0]
