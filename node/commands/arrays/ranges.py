@@ -113,7 +113,7 @@ def _make_exact_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
 def _make_substring_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
     """Return an ARGREP predicate that tests whether a value contains `pattern`. `ignore_case` makes it case-insensitive."""
     wanted = _fold_case(pattern, ignore_case)
-    # For bytes, `in` is three times as slow as `find`: it first tries to convert its operand to an integer.
+    # For bytes, `in` is slower than `find`: it first tries to convert its operand to an integer.
     return (lambda text: text.lower().find(wanted) >= 0) if ignore_case else lambda text: text.find(wanted) >= 0
 
 
@@ -285,10 +285,10 @@ def _sum_values(texts: list[bytes]) -> Reply:
 
     Sums in Python integers for as long as that is exact, then switches to the slower long double arithmetic.
     """
-    with suppress(TypeError):  # A value that is not an integer gives None.
-        integers = cast("list[int]", list(map(parse_int, texts)))
-        if integers and sum(map(abs, integers)) < _PLAIN_BELOW:
-            return b"%d" % sum(integers)
+    if b"".join(texts).isdigit():
+        with suppress(TypeError):  # `parse_int` gives None for an empty value, leading zeros or too many digits.
+            if (plain_sum := sum(cast("Iterator[int]", map(parse_int, texts)))) < _PLAIN_BELOW:
+                return b"%d" % plain_sum
     integer_sum, total, has_number = 0, None, False
     for text in texts:
         number = parse_int(text)
