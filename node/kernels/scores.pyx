@@ -42,7 +42,9 @@ cpdef Py_ssize_t find_rank(bytes packed, Py_ssize_t count, bytes member) except 
     cdef const char *members = find_members(packed, count)
     cdef Slice wanted = Slice(member, len(member))
     cdef const char *found = find_delimited(members, len(packed) - 8 * count, 0, &wanted, 0)
-    return -1 if found == NULL or memchr(wanted.data, 0, wanted.size) else <Py_ssize_t>count_byte(members, found - members, 0)
+    if found == NULL or memchr(wanted.data, 0, wanted.size):
+        return -1
+    return count_byte(members, found - members, 0)
 
 
 cpdef double get_score(bytes packed, Py_ssize_t rank) except? -1:

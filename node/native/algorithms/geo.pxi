@@ -19,7 +19,7 @@ cdef extern from "algorithms/geo_cells.h":
     uint64_t geo_encode(GeoPoint point, double latitude_max)
     GeoPoint geo_decode(double score)
     double geo_distance_m(GeoPoint first, GeoPoint second)
-    bint geo_search(const GeoShape *, const ZsetTableStruct *, const char *packed, int64_t count, size_t limit, Buffer *matches)
+    bint geo_search(const GeoShape *, const ZsetTableStruct *, const char *packed, int64_t count, size_t limit, Buffer *)
     void geo_sort(GeoMatch *matches, size_t count, int step)
 
 cdef extern from "algorithms/doubles.h":

@@ -188,7 +188,8 @@ static inline double load_score(const char *scores, int64_t rank) {
     return score;
 }
 
-bool geo_search(const GeoShape *shape, const ZsetTable *table, const char *packed, int64_t count, size_t limit, Buffer *matches) {
+bool geo_search(const GeoShape *shape, const ZsetTable *table, const char *packed, int64_t count, size_t limit,
+                Buffer *matches) {
     GeoRange ranges[GEO_RANGES_MAX];
     size_t size_max = limit && limit < SIZE_MAX / sizeof(GeoMatch) ? limit * sizeof(GeoMatch) : SIZE_MAX;
     for (const GeoRange *range = ranges, *end = ranges + cover_shape(shape, ranges); range < end; range++) {

@@ -1,4 +1,4 @@
-/* Geohashes, distances and the grid cells that a search visits. node/types/geohash.py defines and explains them. The
+/* Geohashes, distances and the search of a sorted set. node/types/geohash.py defines and explains them. The
  * floating-point operations here are the same and in the same order, so the results are identical. */
 #ifndef HASHSLOT_COMMANDS_GEO_CELLS_H
 #define HASHSLOT_COMMANDS_GEO_CELLS_H
@@ -36,7 +36,8 @@ typedef struct {
 /* Append a GeoMatch to the empty `matches` for each member inside `shape`, in the order of the search, and for at most
  * `limit` members unless that is 0. The sorted set is `table`, or if that is NULL, the `count` members of `packed`
  * (node/kernels/scores.py). Return false if out of memory. */
-bool geo_search(const GeoShape *shape, const ZsetTable *table, const char *packed, int64_t count, size_t limit, Buffer *matches);
+bool geo_search(const GeoShape *shape, const ZsetTable *table, const char *packed, int64_t count, size_t limit,
+                Buffer *matches);
 
 /* Sort by distance, ascending if `step` is 1 and descending if it is -1. Equal distances keep their order. */
 void geo_sort(GeoMatch *matches, size_t count, int step);
