@@ -197,8 +197,8 @@ def _format_digits(value: float) -> bytes:
 
 def format_double_human(value: float) -> bytes:
     """Format a 64-bit float as GEOPOS does: as a long double with 17 decimal places and no trailing zeros."""
-    mantissa, exponent = math.frexp(value)
-    return format_long_double(LongDouble(int(mantissa * (1 << 53)), exponent - 53) if mantissa else ZERO)
+    text = (b"%.17f" % value).rstrip(b"0").rstrip(b".")
+    return b"0" if text == b"-0" else text
 
 
 def format_double_17g(value: float) -> bytes:
