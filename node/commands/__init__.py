@@ -63,6 +63,8 @@ from hashslot.node.commands.streams import deletion as stream_deletion
 from hashslot.node.commands.streams import groups as stream_groups
 from hashslot.node.commands.streams import idempotency as stream_idempotency
 from hashslot.node.commands.streams import info as stream_info
+from hashslot.node.commands.streams import last_id as stream_last_id
+from hashslot.node.commands.streams import pending as stream_pending
 from hashslot.node.commands.streams import reading as stream_reading
 from hashslot.node.commands.strings import commands as string_commands
 from hashslot.node.commands.strings import conditional, counters, increx, substrings
@@ -119,8 +121,10 @@ GROUPS = [
     array_commands.group,
     array_ranges.group,
     stream_commands.group,
+    stream_last_id.group,
     stream_reading.group,
     stream_groups.group,
+    stream_pending.group,
     stream_claims.group,
     stream_deletion.group,
     stream_info.group,

@@ -109,6 +109,19 @@ def decode_list_node(data: bytes) -> tuple[bytes, int, int] | None:
 def encode_list_node(packed: bytes, compress: bool) -> bytes:
     """Return the RDB encoding of a list's node, given the `packed` bytes of its sealed ListBlock."""
 
+class PendingTable(ZsetTable):
+    """A pending entries list. A subclass sets `delivery_class`."""
+
+    delivery_class: type
+    def find(self, entry_id: int, /) -> Any: ...
+    def add(self, entry_id: int, delivery: Any = None, /) -> None: ...
+    def discard(self, entry_id: int, /) -> None: ...
+    def count_ids_below(self, entry_id: int, /) -> int: ...
+    def list_ids(self, rank: int, count: int, /) -> list[int]:
+        """Return up to `count` IDs from `rank` on."""
+    def decode_delivery(self, payload: bytes, /) -> Any:
+        """Return the delivery in an entry's `payload`, or None if that is empty."""
+
 def encode_stream_node(node: Any, compress: bool) -> bytes:
     """Return the RDB encoding of a StreamNode."""
 

@@ -14,8 +14,7 @@ from hashslot.node.types.field_expiries import set_expiry_table_class
 from hashslot.node.types.hash import Hash, pack_hash, unpack_hash
 from hashslot.node.types.list import List, pack_list, unpack_list
 from hashslot.node.types.set import Set, pack_set, unpack_set
-from hashslot.node.types.streams.packing import pack_stream, unpack_stream
-from hashslot.node.types.streams.stream import Stream
+from hashslot.node.types.streams.stream import Stream, pack_stream, unpack_stream
 from hashslot.node.types.tables import field_tables, native_tables
 from hashslot.node.types.tables.expiry_tables import NativeExpiryTable
 from hashslot.node.types.zset import ZSet, pack_zset, unpack_zset

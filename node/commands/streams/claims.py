@@ -6,7 +6,6 @@ from msgspec import Struct
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import (
-    encode_entry,
     format_name,
     get_or_create_consumer,
     lookup_group,
@@ -65,7 +64,7 @@ def _release_deleted_entry(
 
 def _encode_claimed_entry(stream: Stream, entry_id: int, just_id: bool) -> bytes:
     """Encode one claimed entry for the reply: the whole entry, or only its ID if `just_id` is set."""
-    entry = None if just_id else stream.render_entry(entry_id, encode_entry)
+    entry = None if just_id else stream.encode_entry(entry_id)
     return encode_bulk(format_id(entry_id)) if entry is None else entry
 
 

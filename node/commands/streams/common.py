@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from hashslot.node.kernels.scalars import format_int
+from hashslot.node.kernels.streams import format_id, parse_plain_id
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
-from hashslot.node.protocol.resp import EncodedArray, encode_bulk, encode_request, join_encoded_array
+from hashslot.node.protocol.resp import EncodedArray
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import NEVER, Consumer, ConsumerGroup
-from hashslot.node.types.streams.ids import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
+from hashslot.node.types.streams.ids import ID_MAX, SEQUENCE_MASK, parse_id
 from hashslot.node.types.streams.pending_entries import Delivery
 from hashslot.node.types.streams.stream import Stream
 
@@ -17,23 +19,24 @@ REFERENCE_POLICIES = (b"KEEPREF", b"DELREF", b"ACKED")
 INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
 
 
-def parse_stream_id(text: bytes) -> int:
-    """Parse an entry ID, `<ms>-<sequence>` or `<ms>` (sequence 0), into the integer `ms << 64 | sequence`.
+def parse_stream_id(text: bytes, missing_sequence: int = 0) -> int:
+    """Parse an entry ID, `<ms>-<sequence>` or `<ms>` with `missing_sequence`, into the integer `ms << 64 | sequence`.
 
     Raises: CommandError if the ID is invalid, or is "-" or "+".
     """
-    entry_id = parse_id(text)
+    entry_id = parse_plain_id(text, missing_sequence)
+    if entry_id is None:
+        entry_id = parse_id(text, missing_sequence)
     if entry_id is None:
         raise CommandError(INVALID_ID)
     return entry_id
 
 
-def parse_id_or_bound(text: bytes) -> int:
+def parse_id_or_bound(text: bytes, missing_sequence: int = 0) -> int:
     """Parse an entry ID like `parse_stream_id`, but accept "-" and "+" as the lowest and highest IDs."""
-    entry_id = parse_bound(text)
-    if entry_id is None:
-        raise CommandError(INVALID_ID)
-    return entry_id
+    if text == b"-":
+        return 0
+    return ID_MAX if text == b"+" else parse_stream_id(text, missing_sequence)
 
 
 def parse_range_start(text: bytes) -> int:
@@ -56,13 +59,12 @@ def parse_range_end(text: bytes) -> int:
 
     Raises: CommandError if the bound is invalid.
     """
-    exclusive = len(text) > 1 and text[0] == 40
-    entry_id = parse_id(text[1:], SEQUENCE_MASK) if exclusive else parse_bound(text, SEQUENCE_MASK)
-    if entry_id is None:
-        raise CommandError(INVALID_ID)
-    if exclusive and entry_id == 0:
-        raise CommandError("ERR invalid end ID for the interval")
-    return entry_id - exclusive
+    if len(text) > 1 and text[0] == 40:
+        entry_id = parse_stream_id(text[1:], SEQUENCE_MASK)
+        if entry_id == 0:
+            raise CommandError("ERR invalid end ID for the interval")
+        return entry_id - 1
+    return parse_id_or_bound(text, SEQUENCE_MASK)
 
 
 def format_name(text: bytes) -> str:
@@ -70,24 +72,20 @@ def format_name(text: bytes) -> str:
     return text.partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
 
-def encode_entry(entry_id: int, items: list[bytes]) -> bytes:
-    """Encode a stream entry as RESP: an array of its ID and `items`, its alternating fields and values."""
-    return join_encoded_array((encode_bulk(format_id(entry_id)), encode_request(items)))
-
-
-def encode_range(stream: Stream, low: int, high: int, count: int = 0, reverse: bool = False) -> EncodedArray:
+def encode_range(stream: Stream, low: int, high: int, count: int, reverse: bool) -> EncodedArray:
     """Encode the entries of `stream` with IDs from `low` to `high`, inclusive, as a RESP array.
 
     It holds at most `count` entries (0: all), oldest first, or newest first if `reverse` is set.
     """
-    return join_encoded_array(stream.render_range(low, high, count, encode_entry, reverse))
+    entries = stream.encode_range(low, high, count, reverse)
+    return EncodedArray(b"".join([b"*", format_int(len(entries)), b"\r\n", *entries]))
 
 
 def lookup_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup] | None:
     """Return the stream at `key` and its consumer group `name` for writing, or None if either is missing."""
     if ctx.read_as(key, Stream) is None:
         return None
-    stream = ctx.write_as(key, Stream)
+    stream: Stream | None = ctx.write_as(key, Stream)
     group = None if stream is None else stream.groups.get(name)
     return None if stream is None or group is None else (stream, group)
 
@@ -102,7 +100,7 @@ def get_or_create_consumer(ctx: Context, key: bytes, group: ConsumerGroup, name:
 
     Sets the consumer's `seen-time` to now. Creating one sends a keyspace notification for the stream's `key`.
     """
-    consumer = group.consumers.get(name)
+    consumer: Consumer | None = group.consumers.get(name)
     is_new = consumer is None
     if consumer is None:
         consumer = group.consumers[name] = Consumer(name, ctx.now_ms, NEVER)
@@ -116,14 +114,6 @@ def propagate_new_consumer(ctx: Context, key_and_group: Args, consumer: Consumer
     ctx.propagate(b"XGROUP", b"CREATECONSUMER", *key_and_group, consumer.name)
 
 
-def release_from_all_groups(stream: Stream, entry_ids: list[int]) -> dict[bytes, list[int]]:
-    """Remove `entry_ids` from every group's pending entries list. Return the IDs that were pending, by group name."""
-    released = {
-        name: [entry_id for entry_id in entry_ids if group.remove_pending(entry_id)] for name, group in stream.groups.items()
-    }
-    return {name: ids for name, ids in released.items() if ids}
-
-
 # Propagation ----------------------------------------------------------------------------------------------------------
 
 
@@ -134,10 +124,13 @@ def propagate_delivery(ctx: Context, key_and_group: Args, group: ConsumerGroup, 
     released by XNACK is sent as claimed at time 0 by a consumer with an empty name. Servers without XNACK treat that as
     an ordinary claim; ours recognize it in `claims._is_propagated_nack`.
     """
+    if not ctx.is_propagating:
+        return
+    key, name = key_and_group
     ctx.propagate(
-        *(b"XCLAIM", *key_and_group, delivery.consumer_name, b"0", id_text, b"TIME", b"%d" % delivery.reported_ms),
-        *(b"RETRYCOUNT", b"%d" % delivery.deliveries, b"FORCE", b"JUSTID", b"LASTID", format_id(group.last_id)),
-    )
+        b"XCLAIM", key, name, delivery.consumer_name, b"0", id_text, b"TIME", max(0, delivery.time_ms),
+        b"RETRYCOUNT", delivery.deliveries, b"FORCE", b"JUSTID", b"LASTID", format_id(group.last_id),
+    )  # fmt: skip
 
 
 def propagate_group_position(ctx: Context, key_and_group: Args, group: ConsumerGroup) -> None:
@@ -145,17 +138,5 @@ def propagate_group_position(ctx: Context, key_and_group: Args, group: ConsumerG
 
     `key_and_group` holds the stream's key and the group's name.
     """
-    position = b"%d" % group.entries_read
-    ctx.propagate(b"XGROUP", b"SETID", *key_and_group, format_id(group.last_id), b"ENTRIESREAD", position)
-
-
-def propagate_deletions(ctx: Context, key: bytes, entry_ids: list[int]) -> None:
-    """Propagate the deletion of `entry_ids`, if there are any, as XDEL."""
-    if entry_ids:
-        ctx.propagate(b"XDEL", key, *map(format_id, entry_ids))
-
-
-def propagate_acks(ctx: Context, key: bytes, released: dict[bytes, list[int]]) -> None:
-    """Propagate one XACK for each group in `released`, which maps group names to IDs that stopped being pending."""
-    for name, entry_ids in released.items():
-        ctx.propagate(b"XACK", key, name, *map(format_id, entry_ids))
+    key, name = key_and_group
+    ctx.propagate(b"XGROUP", b"SETID", key, name, format_id(group.last_id), b"ENTRIESREAD", b"%d" % group.entries_read)

@@ -8,10 +8,9 @@ replicas support.
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.commands.streams.common import (
-    REFERENCE_POLICIES,
-    lookup_group,
-    parse_stream_id,
+from hashslot.node.commands.streams.common import REFERENCE_POLICIES, lookup_group, parse_stream_id
+from hashslot.node.commands.streams.references import (
+    is_referenced,
     propagate_acks,
     propagate_deletions,
     release_from_all_groups,
@@ -118,7 +117,7 @@ def xdelex(ctx: Context, args: Args) -> Reply:
     results: list[int] = []
     deleted: list[int] = []
     for entry_id in entry_ids:
-        if policy == b"ACKED" and stream.is_referenced(entry_id):
+        if policy == b"ACKED" and is_referenced(stream, entry_id):
             results.append(_STILL_REFERENCED)
         elif stream.delete(entry_id):
             results.append(_DELETED)
@@ -161,7 +160,7 @@ def xackdel(ctx: Context, args: Args) -> Reply:
         if policy == b"DELREF":
             for name, ids in release_from_all_groups(stream, [entry_id]).items():
                 released.setdefault(name, []).extend(ids)
-        elif policy == b"ACKED" and stream.is_referenced(entry_id):
+        elif policy == b"ACKED" and is_referenced(stream, entry_id):
             results.append(_STILL_REFERENCED)
             continue
         results.append(_DELETED)

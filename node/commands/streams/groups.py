@@ -1,4 +1,4 @@
-"""Consumer group commands: XGROUP, XACK and XPENDING."""
+"""XGROUP, which manages consumer groups."""
 
 from __future__ import annotations
 
@@ -7,22 +7,17 @@ from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import (
     format_name,
     get_or_create_consumer,
-    lookup_group,
-    no_group_error,
     parse_id_or_bound,
-    parse_range_end,
-    parse_range_start,
     parse_stream_id,
 )
 from hashslot.node.engine.emulation import SUBCOMMAND_ERROR_OF_6_2
 from hashslot.node.keyspace.lazy_free import LAZY_FREE_THRESHOLD
 from hashslot.node.protocol.changes import NewOptions
-from hashslot.node.protocol.errors import SYNTAX, CommandError
-from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import UNKNOWN, ConsumerGroup
-from hashslot.node.types.streams.ids import format_id
 from hashslot.node.types.streams.stream import Stream
 
 group = CommandGroup("stream")
@@ -222,101 +217,3 @@ def xgroup_delconsumer(ctx: Context, args: Args) -> Reply:
 
 
 add_help(group, "XGROUP", since="5.0.0")
-
-
-# Pending entries ------------------------------------------------------------------------------------------------------
-
-
-@group.command(
-    "XACK key group id [id ...]",
-    arity=-4,
-    flags=Flag.WRITE | Flag.FAST,
-    keys=KEY_UPDATE,
-    since="5.0.0",
-    summary="Acknowledges entries, which removes them from a group's pending entries list.",
-    complexity="O(1) per entry.",
-)
-def xack(ctx: Context, args: Args) -> Reply:
-    """Run XACK: remove IDs from a group's pending entries list, and reply with how many were pending."""
-    stream_and_group = lookup_group(ctx, args[1], args[2])
-    if stream_and_group is None:
-        return 0
-    entry_ids = [parse_stream_id(text) for text in args[3:]]
-    released = sum([stream_and_group[1].remove_pending(entry_id) for entry_id in entry_ids])
-    ctx.dirty += released
-    return released
-
-
-@group.command(
-    "XPENDING key group [[IDLE min-idle-time] start end count [consumer]]",
-    arity=-3,
-    flags=Flag.READONLY,
-    keys=KEY_READ,
-    hints=("nondeterministic_output",),
-    since="5.0.0",
-    summary="Shows a group's delivered but unacknowledged entries, as a summary or individually.",
-    complexity=(
-        "O(N) for N returned entries, so O(1) for a few; O(M) for M entries that IDLE examines. The summary is "
-        "O(1) for a few consumers, otherwise O(N) for N consumers."
-    ),
-    history=(("6.2.0", "Accepts `IDLE` and exclusive bounds."),),
-)
-def xpending(ctx: Context, args: Args) -> Reply:
-    """Run XPENDING: reply with a summary of a group's pending entries or, given a range, with one row per entry.
-
-    A row holds the ID, the consumer, the idle time (-1 for an entry released by XNACK) and the delivery count.
-    """
-    size = len(args)
-    if size != 3 and not 6 <= size <= 9:
-        raise CommandError(SYNTAX)
-    index, idle_ms, low, high, count = 3, 0, 0, 0, 0
-    if size > 3:
-        if args[3].upper() == b"IDLE":
-            idle_ms = parse_integer(args[4])
-            if size < 8:
-                raise CommandError(SYNTAX)
-            index = 5
-        count = max(0, parse_integer(args[index + 2]))
-        low, high = parse_range_start(args[index]), parse_range_end(args[index + 1])
-    stream = ctx.read_as(args[1], Stream)
-    consumer_group = None if stream is None else stream.groups.get(args[2])
-    if consumer_group is None:
-        raise no_group_error(args[1], args[2])
-    if size == 3:
-        return _summarize_pending(consumer_group)
-    pending = consumer_group.pending
-    if index + 3 < size:
-        consumer = consumer_group.consumers.get(args[index + 3])
-        if consumer is None:
-            return []
-        pending = consumer.pending
-    rows: list[Reply] = []
-    if count:
-        for entry_id in pending.iter_ids_from(low):
-            if entry_id > high:
-                break
-            delivery = consumer_group.get_delivery(entry_id)
-            idle = ctx.now_ms - delivery.time_ms
-            if idle_ms and idle < idle_ms:
-                continue
-            rows.append(
-                [
-                    format_id(entry_id),
-                    delivery.consumer_name,
-                    -1 if delivery.is_nacked else max(0, idle),
-                    delivery.deliveries,
-                ]
-            )
-            if len(rows) == count:
-                break
-    return rows
-
-
-def _summarize_pending(consumer_group: ConsumerGroup) -> Reply:
-    """Return the XPENDING summary: the number of pending entries, their first and last ID, and counts by consumer."""
-    pending = consumer_group.pending
-    if not len(pending):
-        return [0, None, None, NULL_ARRAY]
-    names = sorted(name for name, consumer in consumer_group.consumers.items() if len(consumer.pending))
-    counts = [[name, b"%d" % len(consumer_group.consumers[name].pending)] for name in names]
-    return [len(pending), format_id(next(pending.iter_ids_from(0))), format_id(pending.last_id()), counts]

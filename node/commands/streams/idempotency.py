@@ -37,6 +37,16 @@ def get_or_create_producers(ctx: Context, stream: Stream) -> Producers:
     return stream.producers
 
 
+def find_duplicate_id(ctx: Context, stream: Stream, producer: bytes, idempotent_id: bytes) -> bytes | None:
+    """Return the ID of the entry that `producer` has added with `idempotent_id`, and count a duplicate. Otherwise None."""
+    producers = stream.producers
+    entry_id = None if producers is None else producers.find(producer, idempotent_id, ctx.now_ms)
+    if producers is None or entry_id is None:
+        return None
+    producers.duplicates += 1
+    return format_id(entry_id)
+
+
 def record_idempotent_id(
     ctx: Context, key: bytes, stream: Stream, producer: bytes, idempotent_id: bytes, entry_id: int
 ) -> None:

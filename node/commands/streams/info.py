@@ -7,7 +7,7 @@ from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
-from hashslot.node.commands.streams.common import encode_entry, encode_range
+from hashslot.node.commands.streams.common import encode_range
 from hashslot.node.commands.streams.groups import no_such_group_error, wrong_subcommand_error
 from hashslot.node.commands.streams.idempotency import create_producers
 from hashslot.node.protocol.changes import declare_new_fields
@@ -158,7 +158,7 @@ def xinfo_stream(ctx: Context, args: Args) -> Reply:
         _describe_group_in_full(ctx, stream, name, consumer_group, count)
         for name, consumer_group in sorted(stream.groups.items())
     ]
-    encoded = encode_range(stream, 0, ID_MAX, count)
+    encoded = encode_range(stream, 0, ID_MAX, count, False)
     return {**_describe_stream(stream), **_describe_producers(ctx, stream), b"entries": encoded, b"groups": groups}
 
 
@@ -194,7 +194,7 @@ def _describe_producers(ctx: Context, stream: Stream) -> dict[bytes, int]:
 
 def _encode_edge_entry(stream: Stream, last: bool) -> EncodedArray | None:
     """Encode the first entry of `stream`, or its last if `last` is set. Return None if the stream is empty."""
-    encoded = stream.render_range(0, ID_MAX, 1, encode_entry, last)
+    encoded = stream.encode_range(0, ID_MAX, 1, last)
     return EncodedArray(encoded[0]) if encoded else None
 
 

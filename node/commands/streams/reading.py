@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from functools import partial
-
-from msgspec import Struct, field
 
 from hashslot.node.base.version import Releases
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_timeout_ms
 from hashslot.node.commands.streams.common import (
     INVALID_ID,
-    encode_entry,
     encode_range,
     get_or_create_consumer,
     no_group_error,
@@ -20,13 +18,15 @@ from hashslot.node.commands.streams.common import (
     propagate_new_consumer,
 )
 from hashslot.node.commands.streams.reply_limit import ReplyLimit
+from hashslot.node.kernels.streams import format_id
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.protocol.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
+from hashslot.node.protocol.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import Consumer, ConsumerGroup
-from hashslot.node.types.streams.ids import ID_MAX, format_id
+from hashslot.node.types.streams.ids import ID_MAX
 from hashslot.node.types.streams.stream import Stream
 
 group = CommandGroup("stream")
@@ -51,7 +51,7 @@ UNDELIVERED_ID = ID_MAX
 """Stands for XREADGROUP's ">": the entries that were never delivered to the group."""
 
 
-class StreamReadRequest(Struct):
+class StreamReadRequest:
     """A parsed XREAD or XREADGROUP request.
 
     - `args` is the request with "$" replaced by an actual ID, to be run again after blocking.
@@ -62,16 +62,18 @@ class StreamReadRequest(Struct):
     - `after_ids` holds, for each of `keys`, the ID after which to read.
     """
 
-    args: Args
-    group: bytes | None = None
-    consumer: bytes = b""
-    count: int = 0
-    limit: ReplyLimit | None = None
-    block_ms: int | None = None
-    claim_idle_ms: int | None = None
-    no_ack: bool = False
-    keys: list[bytes] = field(default_factory=list)
-    after_ids: list[int] = field(default_factory=list)
+    def __init__(self, args: Args) -> None:
+        """Start without any option or key."""
+        self.args = args
+        self.group: bytes | None = None
+        self.consumer = b""
+        self.count = 0
+        self.limit: ReplyLimit | None = None
+        self.block_ms: int | None = None
+        self.claim_idle_ms: int | None = None
+        self.no_ack = False
+        self.keys: list[bytes] = []
+        self.after_ids: list[int] = []
 
 
 def _parse_min_idle_ms(text: bytes) -> int:
@@ -87,16 +89,16 @@ def _parse_min_idle_ms(text: bytes) -> int:
 
 def _parse_request(ctx: Context, args: Args, is_group_read: bool) -> StreamReadRequest:
     """Parse XREAD, or XREADGROUP if `is_group_read` is set, into its options, keys and the ID to read after in each."""
-    request = StreamReadRequest(args)
+    request: StreamReadRequest = StreamReadRequest(args)
     first = _parse_options(ctx, request, args, is_group_read)
     if not first:
         raise CommandError(SYNTAX)
     if is_group_read and request.group is None:
         raise CommandError("ERR Missing GROUP option for XREADGROUP")
-    key_count = (len(args) - first) // 2
-    request.keys = args[first : first + key_count]
-    for index, key in enumerate(request.keys, first + key_count):
-        request.after_ids.append(_resolve_start_id(ctx, request, key, index))
+    key_count: Int64 = (len(args) - first) // 2
+    for index in range(first, first + key_count):
+        request.keys.append(args[index])
+        request.after_ids.append(_resolve_start_id(ctx, request, args[index], index + key_count))
     return request
 
 
@@ -105,7 +107,7 @@ def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_grou
 
     Return the index in `args` of the first key, or 0 if STREAMS is missing.
     """
-    options = OptionReader(args, 1)
+    options: OptionReader = OptionReader(args, 1)
     limits: dict[bytes, int] = {}
     for option in options:
         remaining = options.count_remaining()
@@ -182,12 +184,13 @@ def _resolve_start_id(ctx: Context, request: StreamReadRequest, key: bytes, inde
     stream = _lookup_stream(ctx, key, is_group_read)
     if request.group is not None and (stream is None or request.group not in stream.groups):
         raise no_group_error(key, request.group, " in XREADGROUP with GROUP option")
-    text = request.args[index]
+    text: bytes = request.args[index]
     if text == b"$":
         if is_group_read:
             raise CommandError(_MEANINGLESS_ID.format("$"))
         last = 0 if stream is None else stream.last_id
-        request.args = [*request.args[:index], format_id(last), *request.args[index + 1 :]]
+        request.args = request.args[:]
+        request.args[index] = format_id(last)
         return last
     if text == b"+":
         if is_group_read:
@@ -203,20 +206,22 @@ def _resolve_start_id(ctx: Context, request: StreamReadRequest, key: bytes, inde
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
-    """Try an XREAD or XREADGROUP `request` once, and return (key, entries) pairs, or None if there is no data.
+def _read_streams(ctx: Context, request: StreamReadRequest) -> list[tuple[bytes, Reply]]:
+    """Try an XREAD or XREADGROUP `request` once, and return (key, entries) pairs.
 
     Streams with nothing to deliver are left out. So are those after the one in which MAXCOUNT or MAXSIZE is reached.
     """
-    results = NamedPairs()
-    for key, after_id in zip(request.keys, request.after_ids, strict=True):
+    results: list[tuple[bytes, Reply]] = []
+    for index in range(len(request.keys)):
+        key, after_id = request.keys[index], request.after_ids[index]
         stream = _lookup_stream(ctx, key, request.group is not None)
         if stream is None:
             continue
         if request.group is not None:
             encoded = _read_for_group(ctx, request, key, after_id)
-        elif stream.length and stream.last_valid_id() > after_id:
-            encoded = encode_range(stream, after_id + 1, ID_MAX, _limit_count(request, stream, after_id + 1, request.count))
+        elif stream.has_entries_after(after_id):
+            low = after_id + 1
+            encoded = encode_range(stream, low, ID_MAX, _limit_count(request, stream, low, request.count), False)
         else:
             encoded = None
         if encoded is not None:
@@ -225,7 +230,7 @@ def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
                 request.limit.add_stream(key)
                 if request.limit.is_reached:
                     break
-    return results or None
+    return results
 
 
 def _limit_count(request: StreamReadRequest, stream: Stream, low: int, count: int) -> int:
@@ -245,12 +250,12 @@ def _read_for_group(
     nothing to deliver. Otherwise they are the consumer's pending entries after `after_id`.
     """
     assert request.group is not None
-    stream = ctx.write_as(key, Stream)
+    stream: Stream | None = ctx.write_as(key, Stream)
     assert stream is not None
-    group = stream.groups[request.group]
+    group: ConsumerGroup = stream.groups[request.group]
     consumer, is_new = get_or_create_consumer(ctx, key, group, request.consumer)
     key_and_group = [key, request.group]
-    has_new_entries = stream.length and stream.last_valid_id() > group.last_id
+    has_new_entries = stream.has_entries_after(group.last_id)
     if is_new and (request.no_ack or after_id != UNDELIVERED_ID or not has_new_entries):
         propagate_new_consumer(ctx, key_and_group, consumer)
     if after_id != UNDELIVERED_ID:
@@ -263,9 +268,9 @@ def _read_for_group(
     ctx.dirty += 1
     low = group.last_id + 1
     count = _limit_count(request, stream, low, request.count)
-    encoded = stream.render_range(low, ID_MAX, count, encode_entry)
-    _deliver_new_entries(ctx, key_and_group, stream, group, consumer, stream.list_ids(low, ID_MAX, count), request.no_ack)
-    return join_encoded_array(encoded)
+    encoded = encode_range(stream, low, ID_MAX, count, False)
+    _deliver_new_entries(ctx, key_and_group, stream, group, consumer, stream.list_ids(low, count), request.no_ack)
+    return encoded
 
 
 def _claim_and_read(
@@ -281,15 +286,15 @@ def _claim_and_read(
     admit = None if request.limit is None else partial(request.limit.admit_entry, stream)
     for entry_id in group.pop_longest_idle(ctx.now_ms - request.claim_idle_ms, request.count, stream.__contains__, admit):
         delivery = group.get_delivery(entry_id)
-        idle_and_count = max(0, ctx.now_ms - delivery.reported_ms), delivery.deliveries
-        delivery = group.assign(entry_id, consumer, ctx.now_ms, delivery.deliveries + 1)
+        idle_ms, count = max(0, ctx.now_ms - delivery.reported_ms), delivery.deliveries
+        delivery = group.assign(entry_id, consumer, ctx.now_ms, count + 1)
         propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
-        results.append(_encode_entry_with_delivery(stream, entry_id, *idle_and_count))
+        results.append(_encode_entry_with_delivery(stream, entry_id, idle_ms, count))
     low = group.last_id + 1
     remaining = request.count - len(results)
     has_room = (remaining > 0 or not request.count) and not (request.limit is not None and request.limit.is_reached)
-    if stream.length and stream.last_valid_id() >= low and has_room:
-        entry_ids = stream.list_ids(low, ID_MAX, _limit_count(request, stream, low, max(0, remaining)))
+    if has_room and stream.has_entries_after(group.last_id):
+        entry_ids = stream.list_ids(low, _limit_count(request, stream, low, max(0, remaining)))
         results += [_encode_entry_with_delivery(stream, entry_id, 0, 0) for entry_id in entry_ids]
         _deliver_new_entries(ctx, key_and_group, stream, group, consumer, entry_ids, request.no_ack)
     if not results:
@@ -301,7 +306,7 @@ def _claim_and_read(
 
 def _encode_entry_with_delivery(stream: Stream, entry_id: int, idle_ms: int, count: int) -> EncodedArray:
     """Encode an entry for the reply to XREADGROUP CLAIM: ID, fields, idle time and delivery `count`."""
-    encoded = stream.render_entry(entry_id, encode_entry)
+    encoded = stream.encode_entry(entry_id)
     assert encoded is not None
     return EncodedArray(b"*4%b:%d\r\n:%d\r\n" % (encoded[2:], idle_ms, count))
 
@@ -343,7 +348,7 @@ def _read_consumer_history(
     for entry_id in consumer.pending.iter_ids_from(after_id + 1):
         if request.limit is not None and not request.limit.admit_entry(stream, entry_id):
             break
-        encoded = stream.render_entry(entry_id, encode_entry)
+        encoded = stream.encode_entry(entry_id)
         if encoded is None:
             results.append([format_id(entry_id), NULL_ARRAY])
         else:
@@ -360,11 +365,11 @@ def _read_or_block(ctx: Context, args: Args, is_group_read: bool) -> Reply:
     If there are none, block if BLOCK is given, and otherwise reply nil.
     """
     request = _parse_request(ctx, args, is_group_read)
-    results = read_streams(ctx, request)
+    results = _read_streams(ctx, request)
     if is_group_read and ctx.effects is None and ctx.dirty:
         ctx.propagate_nothing()
-    if results is not None:
-        return results
+    if results:
+        return NamedPairs(results)
     if request.block_ms is None:
         return NULL_ARRAY
     reply = ctx.block(request.args, request.keys, None if is_group_read else Stream, request.block_ms, NULL_ARRAY)
@@ -388,6 +393,11 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
     return min(times)
 
 
+def _reads_last_entry(used: Mapping[str, Sequence[bytes]]) -> bool:
+    """Return whether an ID among the `used` arguments of XREAD is "+"."""
+    return b"+" in used.get("id", ())
+
+
 @group.command(
     "XREAD [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
     arity=-4,
@@ -395,7 +405,7 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
     keys=(KeySpec("RO access", begin=1, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
     changes=(
-        NewUsage(Releases("7.4.0", valkey="8.0.0"), lambda used: b"+" in used.get("id", ()), INVALID_ID, marker="+"),
+        NewUsage(Releases("7.4.0", valkey="8.0.0"), _reads_last_entry, INVALID_ID, marker="+"),
         _LIMIT_OPTIONS,
     ),
     summary="Reads the entries after an ID from one or more streams. BLOCK waits for new entries.",

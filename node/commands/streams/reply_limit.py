@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.streams.common import encode_entry
 from hashslot.node.types.streams.ids import ID_MAX
 from hashslot.node.types.streams.stream import Stream
 
@@ -38,7 +37,7 @@ class ReplyLimit:
             return False
         self._count += 1
         if self._max_size:
-            self._size += len(stream.render_entry(entry_id, encode_entry) or b"") or _DELETED_ENTRY_BYTES
+            self._size += len(stream.encode_entry(entry_id) or b"") or _DELETED_ENTRY_BYTES
         return True
 
     def admit_range(self, stream: Stream, low: int, count: int) -> int:
@@ -47,7 +46,7 @@ class ReplyLimit:
         At most `count` entries are considered, or all if `count` is 0.
         """
         admitted = 0
-        while entry_ids := stream.list_ids(low, ID_MAX, _MEASURED_AT_ONCE):
+        while entry_ids := stream.list_ids(low, _MEASURED_AT_ONCE):
             for entry_id in entry_ids:
                 if 0 < count == admitted or not self.admit_entry(stream, entry_id):
                     return admitted

@@ -169,6 +169,14 @@ cdef extern from "store/fields.h":
     Slice field_name(const Entry *e)
     Slice field_value(const Entry *e)
 
+cdef extern from "store/stream_ids.h":
+    ctypedef struct StreamId:
+        uint64_t sequence, ms
+    enum: STREAM_ID_TEXT_MAX
+    bint stream_id_from_int(object number, StreamId *id) except False
+    object stream_id_to_int(StreamId id)
+    size_t format_stream_id(char *to, StreamId id)
+
 cdef extern from "store/zset_table.h":
     ctypedef struct ZsetTree:
         size_t bytes

@@ -227,12 +227,14 @@ def load_stream_nodes(bytes data not None, Py_ssize_t start, Py_ssize_t end, uin
     cdef uint64_t[2] last_id = [after_id & UINT64_MAX, after_id >> 64]
     cdef StreamNodeParts parts
     cdef list nodes = []
-    from hashslot.node.types.streams.nodes import StreamNode
+    from hashslot.node.types.streams.stream import StreamNode
     node = None
     while <uint64_t>len(nodes) < count and rdb_read_stream_node(&source, last_id, &parts):
-        first = <object>parts.first[1] << 64 | <object>parts.first[0]
-        head, body = parts.head.data[: parts.head.size], parts.body.data[: parts.body.size]
-        node = StreamNode.from_parts(first, head, body, parts.offsets.data[: parts.offsets.size], node)
+        head = parts.head.data[: parts.head.size]
+        if node is not None and node.head == head:
+            head = node.head
+        body, offsets = bytearray(parts.body.data[: parts.body.size]), bytearray(parts.offsets.data[: parts.offsets.size])
+        node = StreamNode(stream_id_to_int(StreamId(parts.first[0], parts.first[1])), head, body, offsets)
         node.count, node.deleted, node.start = parts.count, parts.deleted, parts.start
         nodes.append(node)
         start = end - (source.end - source.pos)

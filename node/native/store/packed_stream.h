@@ -1,5 +1,5 @@
 /* The layout of a small stream (one node, no consumer groups) in its entry: a PackedStream, the node's head, the node's
- * body, and the 4-byte offset of each stream entry in the body. node/types/streams/nodes.py defines head and body. */
+ * body, and the 4-byte offset of each stream entry in the body. node/binary/stream_nodes.py defines head and body. */
 #ifndef HASHSLOT_STORE_PACKED_STREAM_H
 #define HASHSLOT_STORE_PACKED_STREAM_H
 #include <stdint.h>

@@ -14,18 +14,19 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, islice
+from operator import lt
 
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
+from hashslot.node.binary.stream_nodes import decode_node
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, ValueLoader
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.types.streams.groups import UNKNOWN, Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import MS_SHIFT, SEQUENCE_MASK
-from hashslot.node.types.streams.nodes import StreamNode
 from hashslot.node.types.streams.pending_entries import Delivery, PendingEntries
 from hashslot.node.types.streams.producers import Producers
-from hashslot.node.types.streams.stream import Stream
+from hashslot.node.types.streams.stream import Stream, StreamNode
 
 TAG_STREAM_5 = 15
 TAG_STREAM_7 = 19
@@ -129,13 +130,45 @@ def _read_node(partial: _PartialStream, cursor: RdbCursor) -> None:
     packed = cursor.read_string()
     if len(key) != _ID_BYTES:
         raise RdbError("stream: a node's key is not an ID")
-    node = StreamNode.from_listpack(int.from_bytes(key, "big"), packed)
+    node = load_node(int.from_bytes(key, "big"), packed)
     stream = partial.stream
     stream.drop_tombstones_above(node.first - 1)
     if stream.last_stored_id() >= node.first:
         raise RdbError("stream: its nodes are not in order")
     stream.load_nodes([node])
     partial.remaining[0] -= 1
+
+
+def load_node(first: int, data: bytes) -> StreamNode:
+    """Build a stream node from `data`, a listpack in Redis's format whose entry IDs are relative to the ID `first`.
+
+    Raises: RdbError if the listpack is truncated, or its counters or IDs are invalid.
+    """
+    head, body, offsets, deleted = decode_node(data)
+    node = StreamNode(first, head, bytearray(body), bytearray(offsets))
+    node.count, node.deleted = len(offsets) // 4 - deleted, deleted
+    node.skip_deleted()
+    return _repair_order(node)
+
+
+def _repair_order(node: StreamNode) -> StreamNode:
+    """Return `node` if its IDs ascend from its first ID, and otherwise a copy without the tombstones that are in the way.
+
+    After XSETID has lowered the last ID, other servers append entries behind tombstones with higher IDs.
+
+    Raises: RdbError if live entries are out of order.
+    """
+    ids = [node.first - 1, *map(node.get_id, range(len(node)))]
+    if all(map(lt, ids, ids[1:])):
+        return node
+    if not node.deleted:
+        raise RdbError("stream: its entries are not in order")
+    if node.count:
+        return _repair_order(node.copy_live_entries())
+    emptied = StreamNode(node.first, node.head, bytearray(), bytearray())
+    emptied.append(node.first, [b"", b""])
+    emptied.mark_deleted(0)
+    return emptied
 
 
 def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
@@ -147,10 +180,11 @@ def _read_counters(partial: _PartialStream, cursor: RdbCursor) -> None:
     Raises: RdbError if the length or the last ID does not match the entries already read.
     """
     stream = partial.stream
-    stream.length = cursor.read_length()
+    length = cursor.read_length()
     stream.last_id = _read_id(cursor)
-    if stream.length != sum(node.count for node in stream.nodes()):
+    if length != sum(node.count for node in stream.nodes()):
         raise RdbError("stream: the length does not match the nodes")
+    stream.length = length
     if stream.length and stream.last_id < stream.last_valid_id():
         raise RdbError("stream: an entry is above the last ID")
     stream.drop_tombstones_above(stream.last_id)

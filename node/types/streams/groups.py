@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
-from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.streams.pending_entries import Delivery, create_pending_entries
 
-NEVER = shared_constant("NEVER_ACTIVE", -1)
+NEVER = -1
 """The `active_ms` of a consumer that has never received an entry."""
 UNKNOWN = -1
 """The `entries_read` of a group when it cannot be determined."""
@@ -17,7 +16,7 @@ DELIVERIES_MAX = (1 << 63) - 1
 """The maximum delivery count. An entry that a consumer rejects as fatal is given this count at once."""
 
 _STALE_HEAP_ITEMS = 128
-_NACKED_BASE_MS = shared_constant("NACKED_BASE_MS", -(1 << 62))
+_NACKED_BASE_MS = -(1 << 62)
 
 
 class Consumer:
@@ -64,7 +63,7 @@ class ConsumerGroup:
 
     def copy(self) -> ConsumerGroup:
         """Return an independent copy."""
-        clone = ConsumerGroup(self.last_id, self.entries_read)
+        clone: ConsumerGroup = ConsumerGroup(self.last_id, self.entries_read)
         for name, consumer in self.consumers.items():
             clone.consumers[name] = Consumer(name, consumer.seen_ms, consumer.active_ms)
             clone.consumers[name].pending = consumer.pending.copy()
@@ -81,7 +80,7 @@ class ConsumerGroup:
 
     def _get_owner(self, delivery: Delivery) -> Consumer:
         """Return the consumer whose pending entries include the one with this `delivery`."""
-        return self.nack_consumer if delivery.is_nacked else self.consumers[delivery.consumer_name]
+        return self.nack_consumer if delivery.time_ms < 0 else self.consumers[delivery.consumer_name]
 
     def nack(self, entry_id: int, count: int) -> Delivery:
         """Release the pending entry `entry_id` from its consumer (XNACK), and return the entry's updated `Delivery` record.
@@ -94,7 +93,8 @@ class ConsumerGroup:
 
     def list_nacked_ids(self) -> list[int]:
         """Return the IDs of the entries released with XNACK, in the order of release."""
-        return sorted(self.nack_consumer.pending.iter_ids_from(0), key=lambda entry_id: self.get_delivery(entry_id).time_ms)
+        times = [(self.get_delivery(entry_id).time_ms, entry_id) for entry_id in self.nack_consumer.pending.iter_ids_from(0)]
+        return [entry_id for _, entry_id in sorted(times)]
 
     def assign(self, entry_id: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
         """Make the entry pending for `consumer`, taking it from any previous owner, and return its `Delivery` record.

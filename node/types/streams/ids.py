@@ -7,19 +7,16 @@ from __future__ import annotations
 
 import re
 
+from hashslot.node.binary.stream_nodes import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.kernels.streams import format_id, parse_plain_id
 from hashslot.node.text.numbers import ULLONG_MAX, parse_int
 
-MS_SHIFT = 64
-SEQUENCE_MASK = ULLONG_MAX
+__all__ = ["ID_MAX", "MS_SHIFT", "SEQUENCE_MASK", "format_id", "parse_id"]
+
 ID_MAX = (1 << 128) - 1
 
 _TEXT_MAX = 127
 _LENIENT = re.compile(rb"[ \t\n\v\f\r]*([+-]?)(\d+)\Z")
-
-
-def format_id(entry_id: int) -> bytes:
-    """Format an ID as clients see it, such as "1526919030474-55"."""
-    return b"%d-%d" % (entry_id >> MS_SHIFT, entry_id & SEQUENCE_MASK)
 
 
 def _parse_unsigned(text: bytes) -> int | None:
@@ -27,8 +24,6 @@ def _parse_unsigned(text: bytes) -> int | None:
 
     Like C's `strtoull`, it tolerates forms such as "+5" and "007". A plain negative number such as "-5" is invalid.
     """
-    if text.isdigit() and len(text) < 20:
-        return int(text)
     strict = parse_int(text)
     if strict is not None and strict < 0:
         return None
@@ -46,6 +41,8 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
 
     An ID without a sequence number gets `missing_sequence`.
     """
+    if (entry_id := parse_plain_id(text, missing_sequence)) is not None:
+        return entry_id
     if len(text) > _TEXT_MAX:
         return None
     first, dash, second = text.partition(b"\0")[0].partition(b"-")
@@ -54,15 +51,3 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
     if ms is None or sequence is None:
         return None
     return ms << MS_SHIFT | sequence
-
-
-def parse_bound(text: bytes, missing_sequence: int = 0) -> int | None:
-    """Parse an XRANGE bound to an integer ID: "-" is the lowest ID and "+" the highest. Return None if it is invalid.
-
-    An ID without a sequence number gets `missing_sequence`.
-    """
-    if text == b"-":
-        return 0
-    if text == b"+":
-        return ID_MAX
-    return parse_id(text, missing_sequence)

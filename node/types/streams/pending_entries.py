@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from typing import NamedTuple, Protocol
+from typing import Protocol
+
+from msgspec import Struct
 
 ID_BATCH = 128
 """The number of IDs that an iteration reads at a time."""
 
 
-class Delivery(NamedTuple):
+class Delivery(Struct, frozen=True, gc=False):
     """A pending entry: the name of its consumer, its last delivery time in Unix milliseconds, and its delivery count.
 
     An entry released with XNACK has no owner and is the first to be claimed by idle time. Its `time_ms` is negative,
@@ -51,6 +53,9 @@ class PendingEntries(Protocol):
 
     def copy(self) -> PendingEntries:
         """Return an independent copy."""
+
+    def first_id(self) -> int:
+        """Return the lowest pending ID. The list must not be empty."""
 
     def last_id(self) -> int:
         """Return the highest pending ID. The list must not be empty."""
@@ -124,6 +129,9 @@ class DictPendingEntries:
             if len(chunk) < ID_BATCH:
                 return
             start = chunk[-1] + 1
+
+    def first_id(self) -> int:
+        return next(self.iter_ids_from(0))
 
     def last_id(self) -> int:
         sorted_ids, entries = self._sorted_ids, self._entries

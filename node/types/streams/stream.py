@@ -9,35 +9,39 @@ A snapshot or a COPY shares the nodes. A stream copies a shared node before it m
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Callable, Iterator
-from itertools import islice
-from operator import attrgetter
+from collections.abc import Iterator
+from itertools import chain, islice
 from typing import Protocol
 
+from hashslot.node.binary.stream_nodes import decode_entries, encode_node, measure_overhead
+from hashslot.node.kernels.streams import (
+    append_entry,
+    count_entries_below,
+    encode_entries,
+    encode_head,
+    is_entry_deleted,
+    mark_entry_deleted,
+    measure_items,
+    pack_parts,
+    read_entry_id,
+    unpack_parts,
+)
 from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.types.streams.groups import UNKNOWN, ConsumerGroup
-from hashslot.node.types.streams.ids import ID_MAX, MS_SHIFT, format_id
-from hashslot.node.types.streams.nodes import Render, StreamNode
+from hashslot.node.types.streams.ids import ID_MAX, MS_SHIFT
 from hashslot.node.types.streams.producers import Producers
 from hashslot.node.types.streams.radix import RadixNodeCounter
 
-NODE_BYTES_MAX = shared_constant("NODE_BYTES_MAX", 1 << 30)
+NODE_BYTES_MAX = 1 << 30
 """Redis's limit on the size of a node, and on the total size of one entry's fields and values."""
 
-_SEQUENCES_MAX = 1024
-_SEQUENCES = [b"%d" % entry_id for entry_id in range(_SEQUENCES_MAX)]
-"""Preformatted sequence numbers. Concatenating two strings is faster than formatting an ID that exceeds 64 bits."""
-_NO_ID_CACHE = (-1, 0, b"")
-
-_COUNTERS_MAX = 40
-"""An upper bound on the bytes that a node's listpack needs in addition to its head and body."""
-
-_first = attrgetter("first")
-_REMOVED_NODE = StreamNode(0, [])
-_CACHED_NODES_MAX = 2
-_RADIX_TRACKED_FROM = shared_constant("RADIX_TRACKED_FROM", 256)
+_OVERHEAD_MIN, _OVERHEAD_MAX = 11, 27
+"""The bounds on the bytes that a node's listpack needs in addition to its head and body."""
+_RADIX_TRACKED_FROM = 256
 """A stream with this many nodes keeps its radix tree count up to date, so that XINFO never visits many nodes."""
+_PACKED_BYTES_MAX = shared_constant("STREAM_PACKED_MAX", 8192)
+"""The maximum size of a packed stream, because every append copies it."""
 
 
 class StreamLimits(Protocol):
@@ -52,12 +56,96 @@ class StreamLimits(Protocol):
         """The most bytes that one listpack of a stream may take (`stream-node-max-bytes`). 0 means no limit."""
 
 
-def _get_node_bytes_limit(setting: int) -> int:
-    """Return the byte limit of a stream's listpack for the `stream-node-max-bytes` value `setting`.
+class StreamNode:
+    """Consecutive entries of a stream, in the bytes of Redis's listpack for them (see `binary/stream_nodes.py`).
 
-    A `setting` of 0, or one above 1 GiB, gives 1 GiB.
+    Approximate trimming removes whole nodes and DUMP exposes them, so their boundaries must match Redis's.
+
+    Attributes:
+        first: the ID of the entry that the node was created with. Entry IDs are stored relative to it.
+        offsets: where each entry, live or deleted, starts in `body`, in 4 bytes.
+        count: the number of live entries.
+        deleted: the number of tombstones.
+        start: the index of the first live entry, or the number of entries if none is live.
+        generation: the stream's generation when it got this node. An older node may be shared with a snapshot.
     """
-    return setting if 0 < setting <= NODE_BYTES_MAX else NODE_BYTES_MAX
+
+    __slots__ = ("body", "count", "deleted", "first", "generation", "head", "offsets", "start")
+
+    def __init__(self, first: int, head: bytes, body: bytearray, offsets: bytearray) -> None:
+        """Create a node from its parts. If it has entries, the caller must set `count`, `deleted` and `start`."""
+        self.first, self.head, self.body, self.offsets = first, head, body, offsets
+        self.count = self.deleted = self.start = self.generation = 0
+
+    def __len__(self) -> int:
+        """Return the number of entries, including deleted ones."""
+        return self.count + self.deleted
+
+    def copy(self) -> StreamNode:
+        """Return an independent copy."""
+        clone: StreamNode = StreamNode(self.first, self.head, self.body[:], self.offsets[:])
+        clone.count, clone.deleted, clone.start = self.count, self.deleted, self.start
+        return clone
+
+    def copy_live_entries(self) -> StreamNode:
+        """Return a node with only the entries that are not deleted, of which there must be at least one."""
+        clone: StreamNode = StreamNode(self.get_id(self.start), self.head, bytearray(), bytearray())
+        for entry_id, items in self.entries():
+            clone.append(entry_id, items)
+        return clone
+
+    def is_full(self, size: int, limits: StreamLimits) -> bool:
+        """Return whether an entry whose fields and values have `size` bytes must go to a new node."""
+        if 0 < limits.stream_node_max_entries <= len(self):
+            return True
+        bytes_max: Int64 = min(limits.stream_node_max_bytes or NODE_BYTES_MAX, NODE_BYTES_MAX)
+        spare: Int64 = bytes_max - len(self.head) - len(self.body) - size
+        return spare <= _OVERHEAD_MIN or (spare <= _OVERHEAD_MAX and spare <= measure_overhead(self.count, self.deleted))
+
+    def append(self, entry_id: int, items: list[bytes]) -> None:
+        """Append an entry with the alternating fields and values `items`."""
+        append_entry(self.head, self.body, self.offsets, self.first, entry_id, items)
+        self.count += 1
+
+    def mark_deleted(self, index: int) -> None:
+        """Mark the live entry at `index` as deleted. Its bytes stay until the node is removed."""
+        mark_entry_deleted(self.body, self.offsets, index)
+        self.count -= 1
+        self.deleted += 1
+        if index == self.start:
+            self.skip_deleted()
+
+    def skip_deleted(self) -> None:
+        """Move `start` forward to the first live entry. Trimming one entry at a time is therefore amortized O(1)."""
+        while self.start < len(self) and self.is_deleted(self.start):
+            self.start += 1
+
+    def is_deleted(self, index: int) -> bool:
+        """Return whether the entry at `index` is marked as deleted."""
+        return is_entry_deleted(self.body, self.offsets, index)
+
+    def get_id(self, index: int) -> int:
+        """Return the ID of the entry at `index`, even if it is deleted."""
+        return read_entry_id(self.body, self.offsets, self.first, index)
+
+    def count_below(self, entry_id: int, or_equal: bool) -> int:
+        """Return how many entries, including deleted ones, have an ID below `entry_id`, or also equal to it."""
+        return count_entries_below(self.body, self.offsets, self.first, entry_id, or_equal)
+
+    def encode(self, start: int, stop: int) -> list[bytes]:
+        """Return each live entry from index `start` up to the higher `stop` in RESP."""
+        return encode_entries(self.head, self.body, self.offsets, self.first, start, stop)
+
+    def entries(self) -> list[tuple[int, list[bytes]]]:
+        """Return the live entries, each as (ID, [field, value, ...])."""
+        return decode_entries(self.head, bytes(self.body), self.first)
+
+    def to_listpack(self) -> bytes:
+        """Return the node as the listpack that Redis would store."""
+        return encode_node(self.head, bytes(self.body), bytes(self.offsets), self.count, self.deleted)
+
+
+_REMOVED_NODE = StreamNode(0, b"", bytearray(), bytearray())
 
 
 class Stream:
@@ -67,9 +155,7 @@ class Stream:
     """
 
     __slots__ = (
-        "_cached_nodes",
         "_generation",
-        "_id_cache",
         "_nodes",
         "_radix",
         "_start",
@@ -91,10 +177,6 @@ class Stream:
         """None until the stream has `_RADIX_TRACKED_FROM` nodes, or XINFO STREAM has counted several."""
         self._generation = 0
         """The number of times that the nodes have been shared with a snapshot or a copy."""
-        self._id_cache = _NO_ID_CACHE
-        """The last millisecond in which an ID was generated, its first ID, and the text prefix of its IDs."""
-        self._cached_nodes: list[StreamNode] = []
-        """The nodes that currently cache their rendered entries."""
         self.length = 0
         self.last_id = 0
         self.first_id = 0
@@ -110,7 +192,7 @@ class Stream:
 
     def copy(self) -> Stream:
         """Return an independent copy."""
-        clone = Stream()
+        clone: Stream = Stream()
         clone._nodes = self.share_nodes()
         clone._generation = self._generation
         clone._radix = None if self._radix is None else self._radix.copy()
@@ -142,12 +224,30 @@ class Stream:
         self._generation += 1
         return self.nodes()
 
-    def _get_writable_node(self, node_index: int) -> StreamNode:
-        """Return the node at `node_index` for modification, first replacing it with a copy if it may be shared."""
-        node = self._nodes[node_index]
+    def get_node(self, position: int) -> StreamNode:
+        """Return the node at `position`, where 0 is the oldest."""
+        return self._nodes[self._start + position]
+
+    def _find_node(self, entry_id: int) -> int:
+        """Return the position of the last node that begins at or before `entry_id`, or 0 if there is none."""
+        low: Int64 = 0
+        high: Int64 = self.node_count() - 1
+        middle: Int64 = high  # Most readers want the newest entries.
+        while low < high:
+            if self.get_node(middle).first <= entry_id:
+                low = middle
+            else:
+                high = middle - 1
+            middle = (low + high + 1) // 2
+        return low
+
+    def _get_writable_node(self, position: int) -> StreamNode:
+        """Return the node at `position` for modification, first replacing it with a copy if it may be shared."""
+        node = self.get_node(position)
         if node.generation != self._generation:
-            node = self._nodes[node_index] = node.copy()
+            node = node.copy()
             node.generation = self._generation
+            self._nodes[self._start + position] = node
         return node
 
     def node_count(self) -> int:
@@ -177,11 +277,12 @@ class Stream:
             del self._nodes[:start]
             self._start = 0
 
-    def _remove_node(self, node_index: int) -> None:
-        """Remove the node (listpack of entries) at `node_index`, without updating the stream's length."""
-        if node_index == self._start:
+    def _remove_node(self, position: int) -> None:
+        """Remove the node at `position`, without updating the stream's length."""
+        if not position:
             self._remove_front(1)
             return
+        node_index = self._start + position
         if self._radix is not None:
             first_ids = self._get_first_ids(node_index - 2, node_index + 3, self._start)
             self._radix.replace_keys(first_ids, [*first_ids[:2], *first_ids[3:]])
@@ -221,88 +322,58 @@ class Stream:
 
     # Adding -------------------------------------------------------------------------------------------------------
 
-    def next_id(self, now_ms: int) -> tuple[int, bytes]:
-        """Return the ID that `XADD *` generates at `now_ms`, both as an integer and as text.
+    def next_id(self, now_ms: int) -> int:
+        """Return the ID that `XADD *` generates at `now_ms`. The stream's last ID must be below the highest possible ID."""
+        return max(now_ms << MS_SHIFT, self.last_id + 1)
 
-        The stream's last ID must be below the highest possible ID.
+    def append(self, entry_id: int, items: list[bytes], limits: StreamLimits) -> None:
+        """Append an entry with the alternating fields and values `items`, of at most `NODE_BYTES_MAX` bytes (XADD).
+
+        `entry_id` must be greater than the stream's last ID. A new node is started if the last one has reached `limits`.
         """
-        ms, first, text = self._id_cache
-        entry_id = self.last_id + 1
-        if ms != now_ms:
-            first = now_ms << MS_SHIFT
-            if first < entry_id:
-                return entry_id, format_id(entry_id)
-            text = b"%d-" % now_ms
-            self._id_cache = now_ms, first, text
-            entry_id = first
-        sequence = entry_id - first
-        if sequence < 0:  # XSETID moved `last_id` backwards.
-            entry_id, sequence = first, 0
-        return entry_id, text + _SEQUENCES[sequence] if sequence < _SEQUENCES_MAX else format_id(entry_id)
-
-    def append(self, entry_id: int, fields: list[bytes], values: list[bytes], size: int, limits: StreamLimits) -> None:
-        """Append an entry with these `fields` and `values` (XADD). `entry_id` must be greater than the stream's last ID.
-
-        `size` is the total length in bytes of the fields and values, and must not exceed `NODE_BYTES_MAX`. A new
-        listpack node is started if the last one has reached `limits`.
-        """
-        nodes = self._nodes
-        if nodes:
-            node = nodes[-1]
-            entries_max = limits.stream_node_max_entries
-            if (entries_max and len(node.offsets) >= entries_max) or (
-                len(node.body) + len(node.head) + size + _COUNTERS_MAX >= limits.stream_node_max_bytes
-                and node.size() + size >= _get_node_bytes_limit(limits.stream_node_max_bytes)
-            ):
-                node = self._append_node(
-                    StreamNode(entry_id, node.fields, node.head) if node.fields == fields else StreamNode(entry_id, fields)
-                )
-            elif node.generation != self._generation:
-                node = self._get_writable_node(-1)
+        entries_added = self.entries_added + 1
+        last: Int64 = self.node_count() - 1
+        if last >= 0 and not self.get_node(last).is_full(measure_items(items), limits):
+            self._get_writable_node(last).append(entry_id, items)
         else:
-            node = self._append_node(StreamNode(entry_id, fields))
-        node.append(entry_id, fields, values)
-        self.entries_added += 1
-        self.last_id = entry_id
-        self.length = length = self.length + 1
-        if length == 1:
+            self._start_node(entry_id, items)
+        self.entries_added, self.last_id = entries_added, entry_id
+        self.length += 1
+        if self.length == 1:
             self.first_id = entry_id
+        if last + 1 < self.node_count():
+            self._update_radix(self._start, len(self._nodes) - 1)
 
-    def _append_node(self, node: StreamNode) -> StreamNode:
-        """Append `node`, a new listpack for entries, to the stream and return it. XINFO's radix tree
-        node count is updated.
-        """
+    def _start_node(self, entry_id: int, items: list[bytes]) -> None:
+        """Append a node with one entry. It shares its head with the previous node if they have the same fields."""
+        head = encode_head(items)
+        if self._nodes and self._nodes[-1].head == head:
+            head = self._nodes[-1].head
+        node: StreamNode = StreamNode(entry_id, head, bytearray(), bytearray())
+        node.append(entry_id, items)
         node.generation = self._generation
         self._nodes.append(node)
-        self._update_radix(self._start, len(self._nodes) - 1)
-        return node
 
     # Removing -----------------------------------------------------------------------------------------------------
 
-    def _find(self, entry_id: int) -> tuple[int, int] | None:
-        """Return (index of the listpack node, index within it) of the entry `entry_id`, or None if it is
-        absent or deleted.
-        """
-        node_index = bisect_right(self._nodes, entry_id, self._start, key=_first) - 1
-        if node_index < self._start:
-            return None
-        node = self._nodes[node_index]
-        index = node.find_first_at_or_after(entry_id)
-        if index == len(node) or node.get_id(index) != entry_id or node.is_deleted(index):
-            return None
-        return node_index, index
+    def _find_entry(self, position: int, entry_id: int) -> int:
+        """Return the index of the live entry `entry_id` in the node at `position`, or -1 if there is none."""
+        if not self._nodes:
+            return -1
+        node = self.get_node(position)
+        index = node.count_below(entry_id, False)
+        return -1 if index == len(node) or node.is_deleted(index) or node.get_id(index) != entry_id else index
 
     def delete(self, entry_id: int) -> bool:
         """Delete an entry (XDEL). Return False if there is no entry with this ID."""
-        location = self._find(entry_id)
-        if location is None:
+        position = self._find_node(entry_id)
+        index = self._find_entry(position, entry_id)
+        if index < 0:
             return False
-        node_index, index = location
-        node = self._nodes[node_index]
-        if node.count == 1:
-            self._remove_node(node_index)
+        if self.get_node(position).count == 1:
+            self._remove_node(position)
         else:
-            self._get_writable_node(node_index).mark_deleted(index)
+            self._get_writable_node(position).mark_deleted(index)
         self.length -= 1
         self.max_deleted_id = max(self.max_deleted_id, entry_id)
         if entry_id == self.first_id:
@@ -312,17 +383,9 @@ class Stream:
     def drop_tombstones_above(self, entry_id: int) -> None:
         """Forget the deleted entries above `entry_id` at the end, so that later entries may have their IDs (XSETID)."""
         while self.last_stored_id() > entry_id and (node := self._nodes[-1]).deleted:
-            self._remove_node(len(self._nodes) - 1)
+            self._remove_node(self.node_count() - 1)
             if node.count:
-                self._append_node(node.copy_live_entries())
-
-    def is_within_maxlen(self, max_length: int, whole_nodes: bool) -> bool:
-        """Return whether trimming to `max_length` entries would remove nothing, in O(1).
-
-        `whole_nodes` selects approximate trimming (`MAXLEN ~`), which removes only whole listpacks.
-        """
-        length = self.length
-        return length <= max_length or (whole_nodes and length - self._nodes[self._start].count < max_length)
+                self.load_nodes([node.copy_live_entries()])
 
     def trim_to_length(self, max_length: int, whole_nodes: bool, limit: int) -> int:
         """Remove the oldest entries until `max_length` remain (MAXLEN), and return how many were removed.
@@ -330,17 +393,17 @@ class Stream:
         With `whole_nodes`, only whole nodes are removed (the `~` option). `limit` caps the number of entries removed; 0
         means no cap.
         """
-        removed = nodes = 0
-        if self.is_within_maxlen(max_length, whole_nodes):
-            return 0
-        for node in self._iter_nodes():
-            if self.length - removed <= max_length or (limit and removed + node.count > limit):
+        removed: Int64 = 0
+        nodes: Int64 = 0
+        while self.length - removed > max_length:
+            count: Int64 = self.get_node(nodes).count
+            if limit and removed + count > limit:
                 break
-            if self.length - removed - node.count < max_length:
+            if self.length - removed - count < max_length:
                 if not whole_nodes:
                     removed += self._delete_first_entries(nodes, self.length - removed - max_length)
                 break
-            removed += node.count
+            removed += count
             nodes += 1
         return self._finish_trim(nodes, removed)
 
@@ -350,55 +413,25 @@ class Stream:
         With `whole_nodes`, only whole listpacks are removed (the `~` option). `limit` caps the number of entries
         removed; 0 means no cap.
         """
-        removed = nodes = 0
-        for node in self._iter_nodes():
+        removed: Int64 = 0
+        nodes: Int64 = 0
+        while nodes < self.node_count():
+            node = self.get_node(nodes)
             if limit and removed + node.count > limit:
                 break
-            if node.get_id(-1) >= min_id:
+            stop = node.count_below(min_id, False)
+            if stop < len(node):
                 if not whole_nodes:
-                    stop = node.find_first_at_or_after(min_id)
-                    removed += self._delete_first_entries(nodes, sum(not node.is_deleted(index) for index in range(stop)))
+                    live = [index for index in range(node.start, stop) if not node.is_deleted(index)]
+                    removed += self._delete_first_entries(nodes, len(live))
                 break
             removed += node.count
             nodes += 1
         return self._finish_trim(nodes, removed)
 
-    def find_trimmable_ids(self, max_length: int | None, min_id: int, limit: int, keep: Callable[[int], bool]) -> list[int]:
-        """Return the IDs of the entries that XTRIM would remove, without removing them.
-
-        The trim is by MAXLEN `max_length`, or by MINID `min_id` if `max_length` is None. An entry is spared if
-        `keep(its ID)` is true. `limit` caps the number of IDs; 0 means no cap.
-        """
-        ids: list[int] = []
-        for node in self._iter_nodes():
-            remaining = self.length - len(ids)
-            if (max_length is not None and remaining <= max_length) or (limit and len(ids) + node.count > limit):
-                break
-            for index in range(len(node)):
-                if node.is_deleted(index):
-                    continue
-                entry_id = node.get_id(index)
-                if entry_id >= min_id if max_length is None else self.length - len(ids) <= max_length:
-                    return ids
-                if not keep(entry_id):
-                    ids.append(entry_id)
-        return ids
-
-    def is_referenced(self, entry_id: int) -> bool:
-        """Return whether any consumer group still needs the entry `entry_id`: has not read it, or has not acknowledged it.
-
-        Takes O(number of groups).
-        """
-        return any(entry_id > group.last_id or group.pending.find(entry_id) is not None for group in self.groups.values())
-
-    def _iter_nodes(self) -> Iterator[StreamNode]:
-        """Yield the stream's nodes (listpacks of consecutive entries) from oldest to newest, without copying the list."""
-        for node_index in range(self._start, len(self._nodes)):
-            yield self._nodes[node_index]
-
     def _delete_first_entries(self, position: int, count: int) -> int:
         """Mark the `count` oldest live entries of the node at `position` (0: the oldest) as deleted, and return `count`."""
-        node = self._get_writable_node(self._start + position)
+        node = self._get_writable_node(position)
         for _ in range(count):
             node.mark_deleted(node.start)
         return count
@@ -417,103 +450,94 @@ class Stream:
 
     def first_valid_id(self) -> int:
         """Return the ID of the oldest entry that has not been deleted, or 0 if there is none."""
-        for node in self._iter_nodes():
+        for position in range(self.node_count()):
+            node = self.get_node(position)
             if node.count:
                 return node.get_id(node.start)
         return 0
 
     def first_stored_id(self) -> int:
         """Return the ID of the oldest stored entry, even if it is marked as deleted, or `ID_MAX` if there is none."""
-        node = next(self._iter_nodes(), None)
-        return ID_MAX if node is None else node.get_id(0)
+        return self.get_node(0).get_id(0) if self._nodes else ID_MAX
 
     def last_stored_id(self) -> int:
         """Return the ID of the newest stored entry, even if it is marked as deleted, or -1 if there is none."""
-        return self._nodes[-1].get_id(-1) if self._nodes else -1
+        return self._nodes[-1].get_id(len(self._nodes[-1]) - 1) if self._nodes else -1
 
     # Reading ------------------------------------------------------------------------------------------------------
 
     def last_valid_id(self) -> int:
         """Return the ID of the newest entry that has not been deleted, or 0 if there is none."""
-        for node_index in range(len(self._nodes) - 1, self._start - 1, -1):
-            node = self._nodes[node_index]
-            if node.count:
-                return node.get_id(next(index for index in range(len(node) - 1, -1, -1) if not node.is_deleted(index)))
+        for position in range(self.node_count() - 1, -1, -1):
+            node = self.get_node(position)
+            for index in range(len(node) - 1, node.start - 1, -1):
+                if not node.is_deleted(index):
+                    return node.get_id(index)
         return 0
+
+    def has_entries_after(self, entry_id: int) -> bool:
+        """Return whether an entry that has not been deleted has an ID above `entry_id`."""
+        if not self.length or self.last_id <= entry_id:
+            return False
+        return self.last_valid_id() > entry_id
 
     def __contains__(self, entry_id: int) -> bool:
         """Return whether the stream has an entry with this ID that has not been deleted."""
-        return self._find(entry_id) is not None
+        return self._find_entry(self._find_node(entry_id), entry_id) >= 0
 
-    def iter_spans(self, low: int, high: int, reverse: bool = False) -> Iterator[tuple[StreamNode, int, int]]:
-        """Yield where the entries with IDs from `low` to `high` inclusive are stored, as (listpack node, start, stop).
+    def encode_range(self, low: int, high: int, count: int, reverse: bool) -> list[bytes]:
+        """Return each entry with an ID from `low` to `high` inclusive in RESP, as an array of its ID and its items.
 
-        `start` and the exclusive `stop` are indexes in the node, and may span deleted entries. Nodes come oldest first,
-        or newest first if `reverse`.
+        Returns at most `count` entries (0 for all): oldest first, or newest first if `reverse`.
         """
-        nodes = self._nodes
-        begin = max(bisect_right(nodes, low, self._start, key=_first) - 1, self._start)
-        end = bisect_right(nodes, high, begin, key=_first)
-        node_indexes = range(end - 1, begin - 1, -1) if reverse else range(begin, end)
-        for node_index in node_indexes:
-            node = nodes[node_index]
-            start = node.find_first_at_or_after(low) if node_index == begin else 0
-            stop = len(node) if node_index < end - 1 or node.get_id(-1) <= high else node.find_first_at_or_after(high + 1)
-            if start < stop:
-                yield node, start, stop
-
-    def render_range(self, low: int, high: int, count: int, render: Render, reverse: bool = False) -> list[bytes]:
-        """Return the entries with IDs from `low` to `high` inclusive, each encoded for a reply by the function `render`.
-
-        Returns at most `count` entries (0 for all): oldest first, or newest first if `reverse`. Deleted entries are
-        skipped.
-        """
-        rendered: list[bytes] = []
-        for node, start, stop in self.iter_spans(low, high, reverse):
-            if node.rendered is None:
-                self._track_cached_node(node)
-            while start < stop:
-                batch_size = stop - start if not count else min(count - len(rendered), stop - start)
+        encoded: list[bytes] = []
+        if low > high:
+            return encoded
+        missing: Int64 = count or self.length
+        position = self._find_node(high if reverse else low)
+        while missing and 0 <= position < self.node_count():
+            node = self.get_node(position)
+            start = node.count_below(low, False)
+            stop = len(node) if high is ID_MAX else node.count_below(high, True)
+            is_last = start > 0 if reverse else stop < len(node)
+            start = max(start, node.start)
+            while missing and start < stop:
+                size: Int64 = min(missing, stop - start)
                 if reverse:
-                    rendered += node.render_range(stop - batch_size, stop, render)[::-1]
-                    stop -= batch_size
+                    batch = node.encode(stop - size, stop)
+                    batch.reverse()
+                    stop -= size
                 else:
-                    rendered += node.render_range(start, start + batch_size, render)
-                    start += batch_size
-                if count and len(rendered) >= count:
-                    return rendered
-        return rendered
+                    batch = node.encode(start, start + size)
+                    start += size
+                encoded += batch
+                missing -= len(batch)
+            if is_last:
+                break
+            position += -1 if reverse else 1
+        return encoded
 
-    def _track_cached_node(self, node: StreamNode) -> None:
-        """Register `node` as one that caches its entries' encoded replies.
+    def encode_entry(self, entry_id: int) -> bytes | None:
+        """Return the entry `entry_id` in RESP, or None if there is no such entry."""
+        position = self._find_node(entry_id)
+        index = self._find_entry(position, entry_id)
+        return None if index < 0 else self.get_node(position).encode(index, index + 1)[0]
 
-        Only two nodes per stream may have such a cache, so registering a third clears the cache of the one registered
-        first.
-        """
-        self._cached_nodes.append(node)
-        if len(self._cached_nodes) > _CACHED_NODES_MAX:
-            self._cached_nodes.pop(0).rendered = None
-
-    def render_entry(self, entry_id: int, render: Render) -> bytes | None:
-        """Return the entry `entry_id` encoded for a reply by the function `render`, or None if there is no such entry."""
-        rendered = self.render_range(entry_id, entry_id, 1, render)
-        return rendered[0] if rendered else None
-
-    def list_ids(self, low: int, high: int, count: int) -> list[int]:
-        """Return up to `count` (0 for all) entry IDs from `low` to `high` inclusive, skipping deleted entries."""
+    def list_ids(self, low: int, count: int) -> list[int]:
+        """Return up to `count` (0 for all) IDs of the entries from the ID `low` on."""
         ids: list[int] = []
-        for node, start, stop in self.iter_spans(low, high):
-            for index in range(start, stop):
-                if not node.deleted or not node.is_deleted(index):
+        for position in range(self._find_node(low), self.node_count()):
+            node = self.get_node(position)
+            for index in range(node.count_below(low, False), len(node)):
+                if not node.is_deleted(index):
                     ids.append(node.get_id(index))
                     if len(ids) == count:
                         return ids
         return ids
 
     def entries(self) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield each entry that is not deleted, oldest first, as (ID, [field, value, field, value, ...])."""
-        for node in self.nodes():
-            yield from node.entries(0, len(node))
+        """Return an iterator over the entries, oldest first, each as (ID, [field, value, field, value, ...])."""
+        return chain.from_iterable(map(StreamNode.entries, self.nodes()))
 
     # Consumer group progress ------------------------------------------------------------------------------------------
 
@@ -563,3 +587,31 @@ class Stream:
             return self.entries_added - group.entries_read
         position = self.estimate_entries_read(group.last_id)
         return None if position == UNKNOWN else self.entries_added - position
+
+
+def pack_stream(value: Stream, limits: StreamLimits) -> bytes | None:
+    """Serialize a small stream to the bytes that the native engine stores directly in its key table.
+
+    Return None if it must stay a Python object: it is not a single node within 8 KiB, or it has consumer groups or
+    state for idempotent XADD.
+    """
+    if value.groups or value.producers is not None or value.node_count() != 1:
+        return None
+    node = value.get_node(0)
+    data = pack_parts(
+        (node.first, value.last_id, value.first_id, value.max_deleted_id, value.entries_added,
+         node.count, node.deleted, node.start, node.head, node.body, node.offsets)
+    )  # fmt: skip
+    return data if len(data) <= _PACKED_BYTES_MAX else None
+
+
+def unpack_stream(data: bytes) -> Stream:
+    """Rebuild the stream from which `pack_stream` has made `data`."""
+    node_id, last_id, first_id, max_deleted_id, added, count, deleted, start, head, body, offsets = unpack_parts(data)
+    node: StreamNode = StreamNode(node_id, head, body, offsets)
+    node.count, node.deleted, node.start = count, deleted, start
+    value: Stream = Stream()
+    value._nodes.append(node)
+    value.length, value.entries_added = node.count, added
+    value.last_id, value.first_id, value.max_deleted_id = last_id, first_id, max_deleted_id
+    return value

@@ -6,9 +6,9 @@ import pytest
 
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.protocol.resp import Reply
-from hashslot.node.types.streams.stream import Stream
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import Harness, record_events
+from tests.support.streams import get_test_stream
 
 
 def run_all(redis: Harness, requests: str) -> Reply:
@@ -27,14 +27,15 @@ def test_xsetid_lowers_the_entries_that_a_group_has_read() -> None:
 @pytest.mark.parametrize("min_id", [0, 4])
 @pytest.mark.parametrize("keeps_tombstones", [False, True], ids=["written now", "written by other servers"])
 def test_stream_with_an_entry_below_a_deleted_one_can_be_loaded(
-    monkeypatch: pytest.MonkeyPatch, node_entries: str, min_id: int, keeps_tombstones: bool
+    node_entries: str, min_id: int, keeps_tombstones: bool
 ) -> None:
     redis = Harness(settings={"stream-node-max-entries": node_entries})
+    run_all(redis, f"XADD s 1 f v; XADD s 5 f v; XDEL s 5; XTRIM s MINID {min_id}; XSETID s 5 MAXDELETEDID 1")
     if keeps_tombstones:
-        monkeypatch.setattr(Stream, "drop_tombstones_above", lambda stream, entry_id: None)
-    run_all(redis, f"XADD s 1 f v; XADD s 5 f v; XDEL s 5; XTRIM s MINID {min_id}; XSETID s 5 MAXDELETEDID 1; XSETID s 2")
+        get_test_stream(redis).last_id = 2 << 64
+    else:
+        run_all(redis, "XSETID s 2")
     payload = run_all(redis, "XADD s 3 f v; DUMP s")
-    monkeypatch.undo()
     loaded = restore(dump(restore(payload)))
     assert [entry_id >> 64 for entry_id, _ in loaded.entries()] == ([3] if min_id else [1, 3])
     assert 3 << 64 in loaded

@@ -27,11 +27,6 @@ def get_stream(redis: Harness, key: str = "s") -> Stream:
     return found
 
 
-def encode_entry(number: str, *items: str) -> bytes:
-    """Return an entry encoded as it appears in replies."""
-    return encode2([number.encode(), [item.encode() for item in items]])
-
-
 # IDs ------------------------------------------------------------------------------------------------------------------
 
 
@@ -253,10 +248,7 @@ def test_autoclaim_scans_ten_entries_per_requested_entry(redis: Harness) -> None
     assert redis.run("XAUTOCLAIM", "s", "g", "d", 1000, 0, "COUNT", 2) == [b"21-0", b"*0\r\n", []]
 
 
-def test_reading_one_entry_renders_only_that_entry(redis: Harness) -> None:
+def test_range_of_one_id_returns_only_that_entry(redis: Harness) -> None:
     for number in range(1, 101):
         redis.run("XADD", "s", number, "a", number)
     assert redis.run("XRANGE", "s", 50, 50) == encode2([[b"50-0", [b"a", b"50"]]])
-    rendered = get_stream(redis).nodes()[0].rendered
-    assert rendered is not None
-    assert [text for text in rendered if text is not None] == [encode_entry("50-0", "a", "50")]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import runpy
 from dataclasses import dataclass
 
 import pytest
@@ -11,19 +12,22 @@ from hypothesis import strategies as st
 
 from hashslot.node.binary.errors import NeedMoreData, PayloadError, RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
+from hashslot.node.commands.streams.common import parse_id_or_bound
+from hashslot.node.kernels.streams import encode_head
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.encodings import LOADERS
-from hashslot.node.persistence.encodings.streams import save_chunked
+from hashslot.node.persistence.encodings.streams import load_node, save_chunked
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.types.streams.groups import Consumer, ConsumerGroup
-from hashslot.node.types.streams.ids import ID_MAX, format_id, parse_bound, parse_id
-from hashslot.node.types.streams.nodes import StreamNode
+from hashslot.node.types.streams.ids import ID_MAX, format_id, parse_id
 from hashslot.node.types.streams.pending_entries import Delivery, DictPendingEntries, create_pending_entries
 from hashslot.node.types.streams.radix import RadixNodeCounter
-from hashslot.node.types.streams.stream import Stream
+from hashslot.node.types.streams.stream import Stream, StreamNode
 from tests.support.generators import rdb_samples as samples
 from tests.support.harness import Harness
 from tests.support.oracle.streams import stream_to_python
+from tests.support.streams import get_test_stream
+from tests.support.tools import ROOT
 
 
 @dataclass
@@ -41,14 +45,14 @@ def make_stream(count: int, limits: StreamSettings | None = None) -> Stream:
     stream = Stream()
     for number in range(1, count + 1):
         value = b"value %d" % number
-        stream.append(ms(number), [b"field"], [value], 5 + len(value), limits or StreamSettings())
+        stream.append(ms(number), [b"field", value], limits or StreamSettings())
     return stream
 
 
 def make_rich_stream() -> Stream:
     """Return a stream with several nodes, deleted entries, differing fields, and two groups with pending entries."""
     stream = make_stream(25, StreamSettings(stream_node_max_entries=10))
-    stream.append(ms(26) + 5, [b"a", b"b"], [b"-1", b"x" * 70], 80, StreamSettings())
+    stream.append(ms(26) + 5, [b"a", b"-1", b"b", b"x" * 70], StreamSettings())
     for number in (3, 4, 25):
         assert stream.delete(ms(number))
     group = stream.groups[b"g"] = ConsumerGroup(ms(9), 9)
@@ -60,8 +64,8 @@ def make_rich_stream() -> Stream:
     return stream
 
 
-def render(number: int, items: list[bytes]) -> bytes:
-    return format_id(number) + b":" + b",".join(items)
+def read_ids(encoded: list[bytes]) -> list[int | None]:
+    return [parse_id(text.split(b"\r\n")[2]) for text in encoded]
 
 
 # IDs ------------------------------------------------------------------------------------------------------------------
@@ -98,9 +102,9 @@ def test_ids(text: bytes, number: int | None) -> None:
 
 
 def test_bounds() -> None:
-    assert parse_bound(b"-") == 0
-    assert parse_bound(b"+") == ID_MAX
-    assert parse_bound(b"5", 9) == ms(5) + 9
+    assert parse_id_or_bound(b"-") == 0
+    assert parse_id_or_bound(b"+") == ID_MAX
+    assert parse_id_or_bound(b"5", 9) == ms(5) + 9
 
 
 # Entries --------------------------------------------------------------------------------------------------------------
@@ -123,7 +127,7 @@ def test_stream_behaves_like_a_sorted_list(entries_max: int, steps: list[tuple[s
     for action, number in steps:
         if action == "add":
             at = stream.last_id + 1 + number * (1 << 63)
-            stream.append(at, [b"f"], [b"%d" % number], 3, limits)
+            stream.append(at, [b"f", b"%d" % number], limits)
             model.append(at)
         elif action == "delete" and model:
             gone = model.pop(number % len(model))
@@ -147,40 +151,18 @@ def test_stream_behaves_like_a_sorted_list(entries_max: int, steps: list[tuple[s
     assert [number for number, _ in stream.entries()] == model
     for low, high, count in ((0, ID_MAX, 0), (0, ID_MAX, 3), (ms(5), ms(30), 0), (ms(5), ms(30), 2), (1, 0, 0)):
         wanted = [number for number in model if low <= number <= high]
-        assert stream.list_ids(low, high, count) == (wanted[:count] if count else wanted)
-        shown = [parse_id(text.partition(b":")[0]) for text in stream.render_range(low, high, count, render)]
-        assert shown == (wanted[:count] if count else wanted)
-        shown = [parse_id(text.partition(b":")[0]) for text in stream.render_range(low, high, count, render, True)]
-        assert shown == (wanted[::-1][:count] if count else wanted[::-1])
+        assert stream.list_ids(low, count) == [number for number in model if low <= number][: count or None]
+        assert read_ids(stream.encode_range(low, high, count, False)) == wanted[: count or None]
+        assert read_ids(stream.encode_range(low, high, count, True)) == wanted[::-1][: count or None]
     assert stream_to_python(stream.copy()) == stream_to_python(stream)
     assert all((number in stream) == (number in model) for number in range(0, ms(3), 1 << 62))
-
-
-def test_rendered_entries_are_cached_for_two_nodes() -> None:
-    stream = make_stream(1000)
-    for low in range(1, 1000, 90):
-        stream.render_range(ms(low), ms(low + 50), 0, render)
-    assert sum(node.rendered is not None for node in stream.nodes()) == 2
-    rendered: list[int] = []
-
-    def note(number: int, items: list[bytes]) -> bytes:
-        rendered.append(number)
-        return render(number, items)
-
-    stream.render_range(ms(990), ID_MAX, 0, note)
-    rendered.clear()
-    stream.render_range(ms(990), ID_MAX, 0, note)
-    assert rendered == []
-    stream.append(ms(1001), [b"field"], [b"new"], 8, StreamSettings())
-    assert stream.render_range(ms(1000), ID_MAX, 0, note)[-1] == b"1001-0:field,new"
-    assert rendered == [ms(1001)]
 
 
 def test_a_trimmed_stream_does_not_grow() -> None:
     """With continuous XADD MAXLEN, the list slots of removed nodes are released."""
     stream = Stream()
     for number in range(1, 30_000):
-        stream.append(ms(number), [b"f"], [b"v"], 2, StreamSettings(stream_node_max_entries=5))
+        stream.append(ms(number), [b"f", b"v"], StreamSettings(stream_node_max_entries=5))
         stream.trim_to_length(50, False, 0)
     assert stream.node_count() <= 12
     assert len(stream._nodes) < 50
@@ -189,8 +171,8 @@ def test_a_trimmed_stream_does_not_grow() -> None:
 def test_a_sequence_below_that_of_the_first_entry() -> None:
     stream = Stream()
     for number in (ms(1) + (1 << 64) - 1, ms(2), ms(1 << 63) + 7):
-        stream.append(number, [b"f"], [b"v"], 2, StreamSettings())
-    assert stream.list_ids(0, ID_MAX, 0) == [ms(2) - 1, ms(2), ms(1 << 63) + 7]
+        stream.append(number, [b"f", b"v"], StreamSettings())
+    assert stream.list_ids(0, 0) == [ms(2) - 1, ms(2), ms(1 << 63) + 7]
     assert stream.node_count() == 1
 
 
@@ -339,13 +321,13 @@ def exercise(stream: Stream) -> None:
     assert stream_to_python(again) == stream_to_python(stream)
     numbers = [number for number, _ in stream.entries()]
     assert numbers == sorted(set(numbers))
-    assert len(stream.render_range(0, ID_MAX, 0, render, True)) == stream.length
+    assert len(stream.encode_range(0, ID_MAX, 0, True)) == stream.length
     stream.count_radix_nodes()
     for number in numbers[::3]:
         assert stream.delete(number)
     stream.trim_to_length(len(numbers) // 3, False, 0)
     if stream.last_id < ID_MAX:
-        stream.append(stream.last_id + 1, [b"field"], [b"v"], 6, StreamSettings())
+        stream.append(stream.last_id + 1, [b"field", b"v"], StreamSettings())
     stream.trim_to_length(0, False, 0)
     assert stream.length == 0
 
@@ -354,7 +336,7 @@ def exercise(stream: Stream) -> None:
     "damaged",
     [
         b"",
-        StreamNode(1, [b"f"]).to_listpack(),
+        StreamNode(1, encode_head([b"f", b"v"]), bytearray(), bytearray()).to_listpack(),
         make_stream(3).nodes()[0].to_listpack()[:-1] + b"\x00",
         b"\x0c\x00\x00\x00\x02\x00\x01\x01\x81a\x02\xff",
         b"\x0b\x00\x00\x00\x02\x00\x01\x01\x00\x01\xff",
@@ -362,7 +344,7 @@ def exercise(stream: Stream) -> None:
 )
 def test_malformed_listpacks_are_rejected(damaged: bytes) -> None:
     with pytest.raises((RdbError, IndexError)) as caught:
-        StreamNode.from_listpack(1, damaged)
+        load_node(1, damaged)
     assert caught.type is RdbError
 
 
@@ -416,7 +398,7 @@ def test_radix_node_count_follows_additions_and_removals(monkeypatch: pytest.Mon
         if action < 0.6:
             last = stream.last_id
             number = last + source.choice([1, 1, 300, 1 << 64, 7 << 64, 1000 << 64])
-            stream.append(number, [b"f"], [b"v"], 2, limits)
+            stream.append(number, [b"f", b"v"], limits)
             given.append(number)
         elif action < 0.9 and given:
             stream.delete(source.choice(given))
@@ -426,18 +408,19 @@ def test_radix_node_count_follows_additions_and_removals(monkeypatch: pytest.Mon
 
 
 def test_trimming_one_by_one_passes_each_entry_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    stream = Stream()
+    source = runpy.run_path(str(ROOT / "node/types/streams/stream.py"))  # A compiled class cannot be patched.
+    stream = source["Stream"]()
     checks = 0
-    is_deleted = StreamNode.is_deleted
+    is_deleted = source["StreamNode"].is_deleted
 
     def counted(node: StreamNode, index: int) -> bool:
         nonlocal checks
         checks += 1
         return is_deleted(node, index)
 
-    monkeypatch.setattr(StreamNode, "is_deleted", counted)
+    monkeypatch.setattr(source["StreamNode"], "is_deleted", counted)
     for number in range(1, 5001):
-        stream.append(number << 64, [b"f"], [b"v"], 2, StreamSettings())
+        stream.append(number << 64, [b"f", b"v"], StreamSettings())
         stream.trim_to_length(1000, False, 0)
     assert (stream.length, stream.first_id) == (1000, 4001 << 64)
     assert checks < 3 * 5000
@@ -457,3 +440,14 @@ def test_stream_and_its_copy_change_independently(changed: str, kept: str) -> No
     redis.run("RESTORE", "restored", 0, redis.run("DUMP", kept))
     for key in (kept, "restored"):
         assert redis.wire("XINFO", "STREAM", key, "FULL", "COUNT", 0) == before
+
+
+def test_radix_node_count_follows_xadd_with_maxlen() -> None:
+    source = random.Random(10)
+    redis = Harness(settings={"stream-node-max-entries": "1"})
+    for number in range(900):
+        redis.run("XADD", "s", "MAXLEN", 0 if number == 800 else source.randrange(290, 300), "*", "f", "v")
+        redis.advance(source.choice((0, 1, 300)))
+        if number % 20 == 0:
+            stream = get_test_stream(redis)
+            assert stream.count_radix_nodes() == len(RadixNodeCounter([node.first for node in stream.nodes()]))
