@@ -183,7 +183,9 @@ cdef bint encode_entry(ListpackReader head, ListpackReader entry, StreamId first
     cdef size_t size = format_stream_id(text, read_id(&entry.pos, first))
     cdef int64_t count = listpack_read_trusted_int(&fields.pos)
     scratch.size = 0
-    if not (append_header(&scratch, c"*", 2) and append_bulk(&scratch, text, size) and append_header(&scratch, c"*", 2 * count)):
+    if not (append_header(&scratch, c"*", 2) and append_bulk(&scratch, text, size)):
+        return False
+    if not append_header(&scratch, c"*", 2 * count):
         return False
     while count and copy_element(fields) and copy_element(&entry):
         count -= 1
@@ -211,7 +213,8 @@ cpdef bytes pack_parts(tuple parts):
     cdef PackedStream packed
     cdef bytes head
     cdef bytearray body, offsets
-    node_id, last_id, first_id, deleted_id, packed.added, packed.count, packed.deleted, packed.start, head, body, offsets = parts
+    node_id, last_id, first_id, deleted_id, added, count, deleted, start, head, body, offsets = parts
+    packed.added, packed.count, packed.deleted, packed.start = added, count, deleted, start
     stream_id_from_int(node_id, <StreamId *>packed.node_first)
     stream_id_from_int(last_id, <StreamId *>packed.last)
     stream_id_from_int(first_id, <StreamId *>packed.first)

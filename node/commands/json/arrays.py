@@ -67,7 +67,7 @@ def json_arrappend(ctx: Context, args: Args) -> Reply:
     values = [parse_json_argument(text) for text in args[3:]]
     document = require_document(lookup_for_write(ctx, args[1]))
     targets = _select_arrays(document, path)
-    arrays = [match for match in targets if match]
+    arrays = list(filter(None, targets))
     check_depth(arrays, values, below=1)
     check_size(len(arrays), sum(map(len, args[3:])))
 
@@ -98,7 +98,7 @@ def json_arrinsert(ctx: Context, args: Args) -> Reply:
     values = [parse_json_argument(text) for text in args[4:]]
     document = require_document(lookup_for_write(ctx, args[1]))
     targets = _select_arrays(document, path)
-    arrays = [match for match in targets if match]
+    arrays = list(filter(None, targets))
     if any(not -len(match.value) <= index <= len(match.value) for match in arrays):
         raise CommandError("ERR index out of bounds")
     check_depth(arrays, values, below=1)
@@ -260,4 +260,7 @@ def _find_index(array: Any, wanted: Any, start: int, stop: int) -> int | None:
     if not count:
         return -1
     end = max(0, count + stop) if stop < 0 else min(stop or LLONG_MAX, count)
-    return next((position for position in range(_clamp_index(start, count), end) if is_equal(array[position], wanted)), -1)
+    for position in range(_clamp_index(start, count), end):
+        if array[position] == wanted and is_equal(array[position], wanted):
+            return position
+    return -1

@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import Any
 
+from msgspec import Struct, structs
+
 from hashslot.node.commands.json.common import (
     ACL,
     KEY_CHANGED,
@@ -45,7 +47,15 @@ from hashslot.node.types.documents.json import (
     serialize_pretty,
 )
 from hashslot.node.types.documents.json_floats import TYPES, describe_overflow, narrow_floats
-from hashslot.node.types.documents.json_path import ROOT, VISITS_MAX, JsonMatch, JsonPath, MissingLibrary, PathError
+from hashslot.node.types.documents.json_path import (
+    ROOT,
+    VISITS_MAX,
+    JsonMatch,
+    JsonPath,
+    MissingLibrary,
+    PathError,
+    serialize_at,
+)
 
 group = CommandGroup("module")
 
@@ -71,11 +81,9 @@ def _find_write_targets(document: Json, path: JsonPath, replaces: bool = True) -
 
     Raises: CommandError if nothing matches and the path does not name exactly one location.
     """
+    if replaces and (matches := find_matches(document, path)):
+        return [(match.location(), False) for match in matches]
     query = compile_path(path)
-    if replaces:
-        matches = find_matches(document, path)
-        if matches:
-            return [(match.location(), False) for match in matches]
     if query.fixed_keys is None:
         raise CommandError("ERR wrong static path")
     if not query.fixed_keys:
@@ -94,8 +102,10 @@ def _check_value_fits(targets: list[tuple[Location, bool]], value: Any, text: by
     `text` is the JSON text of the value.
     """
     check_size(len(targets), len(text))
-    if targets and max(len(location) for location, _ in targets) + measure_depth(value) > DOCUMENT_DEPTH_MAX:
-        raise CommandError(f"ERR {TOO_DEEP}")
+    depth = measure_depth(value)
+    for location, _ in targets:
+        if len(location) + depth > DOCUMENT_DEPTH_MAX:
+            raise CommandError(f"ERR {TOO_DEEP}")
 
 
 def _find_container(document: Json, location: Location) -> Any:
@@ -158,7 +168,7 @@ def json_set(ctx: Context, args: Args) -> Reply:
     A new key can only be set at the root. The reply is nil if nothing was written, for example because of NX or XX.
     """
     key, path = args[1], parse_path_argument(args[2])
-    condition, float_type = _parse_set_options(args)
+    condition, float_type = _parse_set_options(args) if len(args) > 4 else (b"", b"")
     document = lookup_for_write(ctx, key)
     value = parse_json_argument(args[3])
     if float_type:
@@ -322,6 +332,9 @@ def _delete_matches(matches: list[JsonMatch]) -> int:
 
     A match that is nested inside another match is not counted.
     """
+    if len(matches) == 1 and (parent := matches[0].parent) is not None:
+        del parent.value[matches[0].key]
+        return 1
     by_location = {(id(match.parent.value), match.key): match for match in matches if match.parent is not None}
     removals: dict[int, tuple[Any, set[str | int]]] = {}
     deleted = 0
@@ -381,20 +394,20 @@ def json_clear(ctx: Context, args: Args) -> Reply:
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-class _OutputFormat:
-    """The output options of JSON.GET: the INDENT, NEWLINE and SPACE strings, and the FORMAT (RESP3 only)."""
+class _OutputFormat(Struct, frozen=True):
+    """The output options of JSON.GET: the FORMAT (RESP3 only), and the INDENT, NEWLINE and SPACE strings."""
 
-    def __init__(self) -> None:
-        """Start with JSON.GET's default output: JSON text (FORMAT STRING) with no indentation, newlines or spaces."""
-        self.format = b"STRING"
-        self.separators = {b"INDENT": b"", b"NEWLINE": b"", b"SPACE": b""}
+    format: bytes = b"STRING"
+    indent: bytes = b""
+    newline: bytes = b""
+    space: bytes = b""
 
     def serialize(self, value: Any) -> bytes:
         """Return `value` as JSON text with the requested whitespace.
 
         Raises: CommandError if the whitespace would make the text too large.
         """
-        indent, newline, space = self.separators.values()
+        indent, newline, space = self.indent, self.newline, self.space
         if not (indent or newline or space):
             return serialize(value)
         check_size(count_values(value), len(newline) + len(space) + len(indent) * measure_depth(value))
@@ -419,6 +432,10 @@ class _OutputFormat:
         return {name.encode(): self.to_resp3(child) for name, child in value.items()}
 
 
+_COMPACT = _OutputFormat()
+_OUTPUT_OPTIONS = frozenset((b"FORMAT", b"INDENT", b"NEWLINE", b"SPACE"))
+
+
 @group.command(
     "JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [FORMAT format] [path [path ...]]",
     arity=-2,
@@ -438,11 +455,11 @@ def json_get(ctx: Context, args: Args) -> Reply:
     document = lookup_for_read(ctx, args[1])
     if document is None:
         return None
+    if len(paths) == 1 and output_format == _COMPACT and (text := _serialize_plain(document, paths[0])):
+        return text
     if output_format.format != b"STRING":
         return [[output_format.to_resp3(value) for value in values or ()] for values in _find_for_each(document, paths)]
     legacy = all(path.legacy for path in paths)
-    if len(paths) == 1 and paths[0].is_root and not any(output_format.separators.values()):
-        return _serialize_whole(document, paths[0])
     if len(paths) == 1:
         return output_format.serialize(find_first_value(document, paths[0]) if legacy else find_values(document, paths[0]))
     values_by_path = dict(zip(paths, _find_for_each(document, paths), strict=True))
@@ -456,12 +473,13 @@ def json_get(ctx: Context, args: Args) -> Reply:
     return output_format.serialize({path.original: values[0] for path, values in values_by_path.items() if values})
 
 
-def _serialize_whole(document: Json, path: JsonPath) -> bytes:
-    """Return the whole `document` as JSON text, without parsing it, for a read of the root `path`.
+def _serialize_plain(document: Json, path: JsonPath) -> bytes | None:
+    """Return the value at `path` as JSON text if the path is plain and matches, and otherwise None.
 
     The text is wrapped in an array, unless `path` uses RedisJSON's legacy syntax.
     """
-    return document.serialize() if path.legacy else b"[%b]" % document.serialize()
+    text = None if path.plain_keys is None else serialize_at(document, path.plain_keys)
+    return text if text is None or path.legacy else b"[%b]" % text
 
 
 def _find_for_each(document: Json, paths: list[JsonPath]) -> list[list[Any] | None]:
@@ -495,19 +513,18 @@ def _find_values_or_none(document: Json, path: JsonPath) -> list[Any] | None:
 
 def _parse_get_options(ctx: Context, args: Args) -> tuple[_OutputFormat, list[JsonPath]]:
     """Parse the options and paths of JSON.GET. The default path is the root."""
-    output_format = _OutputFormat()
+    output_format = _COMPACT
     paths: list[JsonPath] = []
     rest = iter(args[2:])
     for argument in rest:
         upper = argument.upper() if len(argument) <= 8 else b""
-        if upper in output_format.separators or upper == b"FORMAT":
+        if upper in _OUTPUT_OPTIONS:
             value = next(rest, None)
             if value is None:
                 raise arity_error("json.get")
             if upper == b"FORMAT":
-                output_format.format = parse_reply_format(ctx, value, (b"STRING", b"JSON", b"EXPAND1", b"EXPAND"))
-            else:
-                output_format.separators[upper] = value
+                parse_reply_format(ctx, value, (b"STRING", b"JSON", b"EXPAND1", b"EXPAND"))
+            output_format = structs.replace(output_format, **{upper.decode().lower(): value})
         elif upper != b"NOESCAPE":
             paths.append(parse_path_argument(argument))
     return output_format, paths or [ROOT]
@@ -531,9 +548,7 @@ def convert_to_resp3(value: Any, format: bytes) -> Reply:
     With the `format` EXPAND, every value becomes the matching RESP3 type. With EXPAND1, strings, arrays and objects
     stay JSON text.
     """
-    output_format = _OutputFormat()
-    output_format.format = format
-    return output_format.to_resp3(value)
+    return _OutputFormat(format).to_resp3(value)
 
 
 @group.command(
@@ -559,8 +574,8 @@ def json_mget(ctx: Context, args: Args) -> Reply:
     replies: list[bytes | None] = []
     for key in args[1:-1]:
         document = ctx.read(key)
-        if type(document) is Json and path.is_root:
-            replies.append(_serialize_whole(document, path))
+        if type(document) is Json and (text := _serialize_plain(document, path)):
+            replies.append(text)
             continue
         values = _find_for_each(document, [path])[0] if type(document) is Json else None
         if values is None or (path.legacy and not values):

@@ -31,7 +31,7 @@ from hashslot.node.types.documents.json import (
     parse,
     serialize,
 )
-from hashslot.node.types.documents.json_path import CompiledPath, JsonMatch, JsonPath, PathError
+from hashslot.node.types.documents.json_path import CompiledPath, JsonMatch, JsonPath, PathError, follow_keys
 
 ACL = ("json",)
 KEY_CHANGED = (KeySpec("RW access update"),)
@@ -46,22 +46,15 @@ SIZE_MAX = 512 << 20
 MatchUpdater = Callable[[JsonMatch], Reply]
 
 
-def _check_document_type(value: object) -> Json | None:
-    """Return `value` if it is a JSON document or None.
-
-    Raises: CommandError if it has another type.
-    """
-    if value is None or type(value) is Json:
-        return value
-    raise CommandError(NOT_JSON)
-
-
 def lookup_for_read(ctx: Context, key: bytes) -> Json | None:
     """Return the document at `key` for reading, or None if the key does not exist.
 
     Raises: CommandError if the key holds another type.
     """
-    return _check_document_type(ctx.read(key))
+    value = ctx.read(key)
+    if value is None or type(value) is Json:
+        return value
+    raise CommandError(NOT_JSON)
 
 
 def lookup_for_write(ctx: Context, key: bytes) -> Json | None:
@@ -69,7 +62,10 @@ def lookup_for_write(ctx: Context, key: bytes) -> Json | None:
 
     Raises: CommandError if the key holds another type.
     """
-    return _check_document_type(ctx.write(key))
+    value = ctx.write(key)
+    if value is None or type(value) is Json:
+        return value
+    raise CommandError(NOT_JSON)
 
 
 def require_document(document: Json | None) -> Json:
@@ -127,6 +123,8 @@ def find_matches(document: Json, path: JsonPath) -> list[JsonMatch]:
 
     Raises: CommandError if the path is invalid or visits too many values.
     """
+    if path.plain_keys is not None:
+        return follow_keys(document.root, path.plain_keys)
     try:
         return path.compile().find_matches(document.root)
     except PathError as error:
@@ -181,7 +179,7 @@ def check_depth(matches: list[JsonMatch], values: list[Any], below: int = 0) -> 
 
     `below` is how many levels under the match the values go, such as 1 for the elements of an array.
     """
-    depth = below + max(map(measure_depth, values)) + max((len(match.location()) for match in matches), default=0)
+    depth = below + max(map(measure_depth, values)) + max([0, *map(len, map(JsonMatch.location, matches))])
     if depth > DOCUMENT_DEPTH_MAX:
         raise CommandError(f"ERR {TOO_DEEP}")
 
@@ -228,7 +226,7 @@ def update_matches(
     notification `event` is sent for `key`.
     """
     replies = [None if match is None else update(match) for match in targets]
-    if any(match is not None for match in targets):
+    if any(targets):
         ctx.modified(event, key)
     return replies[-1] if path.legacy else replies
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from hashslot.node.commands.json.common import (
@@ -37,7 +38,6 @@ from hashslot.node.types.documents.json import (
     apply_arithmetic,
     estimate_memory,
     get_type_name,
-    is_number,
     serialize,
 )
 from hashslot.node.types.documents.json_path import JsonMatch, JsonPath
@@ -82,13 +82,15 @@ def _execute_arithmetic(ctx: Context, args: Args, event: str, operation: Arithme
     if path.legacy and not in_resp3:
         targets = select_matches(document, path, _NUMBER_TYPES, "does not contains a number")
     else:
-        json_path = JsonPath(path.original, path.text, legacy=False) if path.legacy else path
+        json_path = JsonPath(path.original, path.text, False, path.plain_keys) if path.legacy else path
         targets = select_matches(document, json_path, _NUMBER_TYPES, "")
-    numbers = [match for match in targets if match is not None]
-    results = iter(_update_numbers(document, numbers, args[3], operation))
+    numbers = list(filter(None, targets))
+    replies: Sequence[int | float | None] = _update_numbers(document, numbers, args[3], operation)
     if numbers:
         ctx.modified(event, key)
-    replies = [None if match is None else next(results) for match in targets]
+    if len(numbers) < len(targets):
+        results = iter(replies)
+        replies = [None if match is None else next(results) for match in targets]
     if in_resp3:
         return [None if number is None else number_reply(number) for number in replies]
     return serialize(replies[-1] if path.legacy else replies)
@@ -102,7 +104,7 @@ def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, opera
     if not numbers:
         return []
     operand = parse_json_argument(text)
-    if not is_number(operand):
+    if type(operand) not in _NUMBER_TYPES:
         raise CommandError("ERR bad input number")
     results = []
     try:

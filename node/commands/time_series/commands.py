@@ -18,7 +18,13 @@ from hashslot.node.commands.time_series.options import (
     parse_timestamp,
     parse_value,
 )
-from hashslot.node.commands.time_series.ranges import SeriesRange, check_spanned_buckets, encode_sample, encode_samples
+from hashslot.node.commands.time_series.ranges import (
+    SeriesRange,
+    check_spanned_buckets,
+    encode_at_once,
+    encode_sample,
+    encode_samples,
+)
 from hashslot.node.engine.emulation import get_client_version
 from hashslot.node.keyspace.value_size import estimate_value_size
 from hashslot.node.persistence.payload import restore
@@ -38,7 +44,7 @@ from hashslot.node.protocol.resp import OK, NamedPairs, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types.series.sample_buckets import Sample
 from hashslot.node.types.series.sample_chunks import HEADER, TIMESTAMP_MAX, summarize_chunk
-from hashslot.node.types.series.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
+from hashslot.node.types.series.time_series import KEEP_LAST, NO_POLICY, DuplicatePolicy, Rule, TimeSeries, find_sample
 
 group = CommandGroup("module")
 
@@ -87,7 +93,7 @@ def _add_sample(ctx: Context, series: TimeSeries, sample: Sample, policy: Duplic
     policy = policy or series.duplicate_policy
     if (
         last is not None
-        and policy is DuplicatePolicy.LAST
+        and policy is KEEP_LAST
         and series.source is None
         and 0 <= timestamp - last[0] <= series.ignored_interval_ms
         and abs(value - last[1]) <= series.ignored_difference
@@ -95,7 +101,8 @@ def _add_sample(ctx: Context, series: TimeSeries, sample: Sample, policy: Duplic
         return last[0]
     if last is None or timestamp > last[0]:
         series.append(timestamp, value)
-        rules.compact_appended(ctx, series, sample)
+        if series.rules:
+            rules.compact_appended(ctx, series, sample)
     elif timestamp < series.retained_since:
         raise build_error("Timestamp is older than retention")
     elif series.put(timestamp, value, policy):
@@ -154,12 +161,12 @@ def ts_alter(ctx: Context, args: Args) -> Reply:
 )
 def ts_add(ctx: Context, args: Args) -> Reply:
     """Handle TS.ADD: add a sample, and reply with its timestamp. Only ON_DUPLICATE applies to an existing series."""
-    key, options, value = args[1], Options(args[4:]), parse_value(args[3])
+    key, value = args[1], parse_value(args[3])
     timestamp = parse_timestamp(args[2], ctx.now_ms)
     series = ctx.write(key)
     if series is not None and not isinstance(series, TimeSeries):
         raise build_error(_NOT_A_SERIES)
-    policy = options.get_policy(b"ON_DUPLICATE")
+    policy = Options(args[4:]).get_policy(b"ON_DUPLICATE") if len(args) > 4 else NO_POLICY
     if series is None:
         args = add_default_options(ctx, args, 4)
         series = _create_series(ctx, key, Options(args[4:]))
@@ -188,7 +195,7 @@ def ts_madd(ctx: Context, args: Args) -> Reply:
     """Handle TS.MADD: add each sample, and reply with its timestamp or its error."""
     if len(args) % 3 != 1:
         raise arity_error("ts.madd")
-    found = [ctx.write(key) for key in args[1::3]]
+    found = list(map(ctx.write, args[1::3]))
     for series in found:
         if isinstance(series, TimeSeries):
             rules.check_rule_keys(ctx, series)
@@ -204,7 +211,7 @@ def ts_madd(ctx: Context, args: Args) -> Reply:
             added.append(([series.key, b"%d" % timestamp, value_text], policy))
         except CommandError as error:
             replies.append(CommandError(error.text))
-    if ctx.dirty:
+    if ctx.dirty and ctx.is_propagating:
         _propagate_samples(ctx, args, added)
     return replies
 
@@ -232,7 +239,9 @@ def _increment(ctx: Context, args: Args, sign: int, event: str) -> int:
     if series is not None:
         rules.check_rule_keys(ctx, _require_series(series))
     increment = sign * parse_value(args[2], "invalid increase/decrease value")
-    is_given = b"TIMESTAMP" in options.keywords[: options.keywords.index(b"LABELS") if b"LABELS" in options else None]
+    is_given = (
+        b"TIMESTAMP" in options.keywords[: options.keywords.index(b"LABELS") if b"LABELS" in options.keywords else None]
+    )
     text = options.get(b"TIMESTAMP", 1, "invalid timestamp")[0] if is_given else b"*"
     timestamp = parse_timestamp(text, ctx.now_ms)
     if series is None:
@@ -241,7 +250,7 @@ def _increment(ctx: Context, args: Args, sign: int, event: str) -> int:
     last_timestamp, last_value = series.last or (0, 0.0)
     if timestamp < last_timestamp:
         raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
-    added = _add_sample(ctx, series, (timestamp, last_value + increment), DuplicatePolicy.LAST, event)
+    added = _add_sample(ctx, series, (timestamp, last_value + increment), KEEP_LAST, event)
     if text == b"*":  # The first TIMESTAMP is the one that counts.
         args = [event.upper().encode(), key, args[2], b"TIMESTAMP", b"%d" % timestamp, *args[3:]]
     if ctx.dirty:
@@ -416,6 +425,8 @@ def _reply_with_range(ctx: Context, args: Args, *, is_reverse: bool) -> Reply:
     query = parse_range_query(args[2], args[3], Options(args[4:]), get_client_version(ctx), is_reverse=is_reverse)
     latest = rules.find_latest(ctx.node.core, ctx.database, series, ctx.expired_until_ms) if query.has_latest else None
     result = SeriesRange(series, query, latest)
+    if result.is_quick:
+        return encode_at_once(result, ctx.client.resp)
     check_spanned_buckets(result.count_spanned_buckets())
     return run_query(ctx, encode_samples(result, ctx.client.resp))
 

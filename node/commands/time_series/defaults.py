@@ -9,7 +9,7 @@ from hashslot.node.commands.time_series.options import Options
 from hashslot.node.protocol.registry import Args
 from hashslot.node.settings.modules import TimeSeriesSettings
 from hashslot.node.state.context import Context
-from hashslot.node.types.series.time_series import DuplicatePolicy, TimeSeries
+from hashslot.node.types.series.time_series import NO_POLICY, DuplicatePolicy, TimeSeries
 
 
 def add_default_options(ctx: Context, args: Args, first: int) -> Args:
@@ -39,6 +39,6 @@ def find_default_policy(ctx: Context, series: TimeSeries, timestamp: int) -> Dup
     """
     name = ctx.config.ts_duplicate_policy
     if name == "block" or series.duplicate_policy or (last := series.last) is None:
-        return DuplicatePolicy.UNSET
+        return NO_POLICY
     reach_ms = 0 if ctx.client.is_primary else series.ignored_interval_ms
-    return DuplicatePolicy[name.upper()] if timestamp <= last[0] + reach_ms else DuplicatePolicy.UNSET
+    return DuplicatePolicy[name.upper()] if timestamp <= last[0] + reach_ms else NO_POLICY

@@ -13,9 +13,9 @@ from itertools import takewhile
 from msgspec import Struct
 
 from hashslot.node.base.version import Version, is_later
+from hashslot.node.kernels.scalars import parse_double, parse_int
 from hashslot.node.protocol.changes import NewRule
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.series.labels import Label
 from hashslot.node.types.series.sample_buckets import Aggregator
 from hashslot.node.types.series.sample_chunks import TIMESTAMP_MAX
@@ -42,7 +42,7 @@ class Options:
     def __init__(self, args: Sequence[bytes]) -> None:
         """Wrap the optional `args` of a time series command, so that each option can be found by its keyword."""
         self.args = args
-        self.keywords = keywords = [arg.upper() for arg in args]
+        self.keywords = keywords = list(map(bytes.upper, args))
         if b"AGGREGATION" in keywords[:-1]:
             keywords[keywords.index(b"AGGREGATION") + 1] = b""  # The aggregator COUNT is not the option.
 
@@ -56,7 +56,8 @@ class Options:
 
     def get(self, keyword: bytes, count: int, error: str) -> Sequence[bytes]:
         """Return the `count` arguments after `keyword`, which is present. Raises: CommandError if too few follow."""
-        found = self.get_rest(keyword)[:count]
+        first = self.keywords.index(keyword) + 1
+        found = self.args[first : first + count]
         if len(found) < count:
             raise build_error(error)
         return found
@@ -94,15 +95,17 @@ def _parse_number(text: bytes, error: str) -> float:
 
 def parse_value(text: bytes, error: str = "invalid value") -> float:
     """Return `text` as a finite double. Raises: CommandError with the message `error` otherwise."""
-    number = _parse_number(text, error)
-    if not math.isfinite(number):
+    number = parse_double(text)
+    if number is None or not math.isfinite(number):
         raise build_error(error)
     return number
 
 
 def parse_timestamp(text: bytes, now_ms: int) -> int:
     """Return the timestamp of a new sample, which is `now_ms` for `*`. Raises: CommandError if it is invalid."""
-    timestamp = now_ms if text == b"*" else parse_integer(text, "invalid timestamp")
+    timestamp = now_ms if text == b"*" else parse_int(text)
+    if timestamp is None:
+        raise build_error("invalid timestamp")
     if timestamp < 0:
         raise build_error("invalid timestamp, must be a nonnegative integer")
     return timestamp
@@ -211,21 +214,22 @@ def parse_range_query(
     start: bytes, end: bytes, options: Options, version: Version | None, *, is_reverse: bool
 ) -> RangeQuery:
     """Return the query with the bounds `start` and `end` and with `options`. Raises: CommandError if it is invalid."""
-    query = RangeQuery(*parse_bounds(start, end), is_reverse=is_reverse, has_latest=b"LATEST" in options)
+    keywords = options.keywords
+    query = RangeQuery(*parse_bounds(start, end), is_reverse=is_reverse, has_latest=b"LATEST" in keywords)
     query.mirrors_forward = is_reverse and not is_later(MIRRORED_AGGREGATION.since, version)
-    if b"COUNT" in options:
+    if b"COUNT" in keywords:
         query.count = parse_integer(options.get(b"COUNT", 1, "COUNT argument is missing")[0], "Couldn't parse COUNT")
         if query.count <= 0:
             raise build_error("Invalid COUNT value")
-    if b"AGGREGATION" in options:
+    if b"AGGREGATION" in keywords:
         query.aggregator, query.duration = parse_aggregation(options)
         _parse_bucket_options(query, options)
-    if b"ALIGN" in options:
+    if b"ALIGN" in keywords:
         query.alignment = _parse_alignment(query, options.get(b"ALIGN", 1, "unknown ALIGN parameter")[0], start, end)
-    if b"FILTER_BY_VALUE" in options:
+    if b"FILTER_BY_VALUE" in keywords:
         low, high = options.get(b"FILTER_BY_VALUE", 2, "FILTER_BY_VALUE one or more arguments are missing")
         query.value_bounds = _parse_number(low, "Couldn't parse MIN"), _parse_number(high, "Couldn't parse MAX")
-    if b"FILTER_BY_TS" in options:
+    if b"FILTER_BY_TS" in keywords:
         numbers = map(parse_int, options.get_rest(b"FILTER_BY_TS"))
         timestamps = [number or 0 for number in takewhile(lambda number: number is not None and number >= 0, numbers)]
         if not timestamps:

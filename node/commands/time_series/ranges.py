@@ -29,12 +29,20 @@ from hashslot.node.types.series.sample_buckets import (
     select_samples,
     weigh_inner_buckets,
 )
-from hashslot.node.types.series.sample_chunks import TIMESTAMP_MAX, Samples, create_chunk, create_samples, summarize_chunk
+from hashslot.node.types.series.sample_chunks import (
+    TIMESTAMP_MAX,
+    Samples,
+    count_samples,
+    create_chunk,
+    create_samples,
+    summarize_chunk,
+)
 from hashslot.node.types.series.time_series import TimeSeries, find_sample, read_samples
 
 EMPTY_BUCKETS_MAX = 1_000_000
 """The most buckets that a query with EMPTY may span on one node. Other replies are no larger than the data."""
 _RUN_SAMPLES = 256
+_QUICK_CHUNKS_MAX, _QUICK_SAMPLES_MAX = 4, 512
 _PLAIN_DIGITS_MAX = 16
 _MIRRORED = {Aggregator.FIRST: Aggregator.LAST, Aggregator.LAST: Aggregator.FIRST}
 
@@ -53,6 +61,14 @@ class SeriesRange:
         self._chunks = series.snapshot_chunks(self._start, query.end)
         if latest is not None:
             self._chunks.append(create_chunk(*latest))
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether the result is so small and quick to compute that the query need not be able to pause."""
+        query = self._query
+        if query.has_empty or query.timestamps or query.aggregator is Aggregator.TWA:
+            return False
+        return len(self._chunks) <= _QUICK_CHUNKS_MAX and count_samples(self._chunks) <= _QUICK_SAMPLES_MAX
 
     def count_spanned_buckets(self) -> int:
         """Return the most buckets that the result can have because of EMPTY; without that option, 0."""
@@ -304,6 +320,15 @@ def encode_sample(sample: Sample | None, resp: int) -> EncodedReply:
 def _encode_run(run: Samples, resp: int) -> bytes:
     """Encode the batch of samples `run` as consecutive [timestamp, value] arrays in RESP version `resp`."""
     return _format_samples_quickly(*run, resp) or _format_samples(*run, resp) or b""
+
+
+def encode_at_once(runs: Iterable[Samples], resp: int) -> EncodedReply:
+    """Return the array of the few samples in `runs`, in the protocol version `resp`."""
+    text, count = b"", 0
+    for run in runs:
+        text += _encode_run(run, resp)
+        count += len(run[0])
+    return EncodedReply(b"*%d\r\n%b" % (count, text))
 
 
 def encode_samples(runs: Iterable[Samples], resp: int) -> Steps[EncodedReply]:

@@ -28,6 +28,8 @@ def check_rule_keys(ctx: Context, series: TimeSeries, *, has_source: bool = Fals
 
     With `has_source`, the series whose rule writes to `series` is checked too.
     """
+    if not series.rules and not has_source:
+        return
     keys = [rule.destination for rule in series.rules]
     if has_source and series.source is not None:
         keys.append(series.source)

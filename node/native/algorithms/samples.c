@@ -3,6 +3,86 @@
 #include "bridge/pyarray.h"
 #include <math.h>
 
+/* The start of a chunk, as `HEADER` packs it. The words of the bit stream follow. */
+typedef struct {
+    int64_t first, last, interval;
+    uint64_t first_bits, last_bits;
+    uint32_t count, used;
+    uint8_t leading, trailing, padding[6];
+} ChunkHeader;
+
+/* The most words that one sample adds to a chunk, and the most bytes that it adds to a reply. */
+enum { SAMPLE_WORDS_MAX = 3, SAMPLE_TEXT_MAX = 32 + DOUBLE_TEXT_MAX };
+
+/* The members of `Aggregator`. */
+enum {
+    AGGREGATE_MIN = 1,
+    AGGREGATE_MAX,
+    AGGREGATE_SUM,
+    AGGREGATE_AVG,
+    AGGREGATE_COUNT,
+    AGGREGATE_FIRST,
+    AGGREGATE_LAST,
+    AGGREGATE_RANGE,
+    AGGREGATE_STD_P,
+    AGGREGATE_STD_S,
+    AGGREGATE_VAR_P,
+    AGGREGATE_VAR_S,
+};
+
+/* The items of the array from `create_totals`. */
+typedef struct {
+    double count, sum, squares, min, max, first, last;
+} BucketTotals;
+
+#define NO_TOTALS ((BucketTotals){.min = INFINITY, .max = -INFINITY})
+
+/* The buckets of a query, and the one that is open. */
+typedef struct {
+    int aggregator;
+    int64_t duration, alignment, start;
+    BucketTotals totals;
+} Buckets;
+
+/* A sample that is ready to be appended: the chunk's new header, and its words from `first_word` on. */
+typedef struct {
+    ChunkHeader header;
+    size_t first_word;
+    uint64_t words[1 + SAMPLE_WORDS_MAX];
+} Appendage;
+
+static inline const char *get_chunk_bytes(PyObject *chunk) {
+    assert((PyBytes_Check(chunk) || PyByteArray_Check(chunk)) && (size_t)Py_SIZE(chunk) >= sizeof(ChunkHeader));
+    return PyBytes_Check(chunk) ? PyBytes_AS_STRING(chunk) : PyByteArray_AS_STRING(chunk);
+}
+
+static inline ChunkHeader read_chunk_header(const char *chunk) {
+    ChunkHeader header;
+    memcpy(&header, chunk, sizeof header);
+    return header;
+}
+
+/* Return the size in bytes of the chunk with this header. */
+static inline size_t get_chunk_size(const ChunkHeader *header) {
+    return sizeof *header + ((size_t)header->used + 63) / 64 * 8;
+}
+
+static inline double bits_to_double(uint64_t bits) {
+    double value;
+    memcpy(&value, &bits, sizeof value);
+    return value;
+}
+
+static inline void add_to_totals(BucketTotals *totals, double value) {
+    if (!totals->count) totals->first = value;
+    totals->count++;
+    totals->sum += value;
+    totals->squares += value * value;
+    totals->min = value < totals->min ? value : totals->min;
+    totals->max = value > totals->max ? value : totals->max;
+    totals->last = value;
+}
+
 enum { WINDOW_BITS = 11, NO_WINDOW = 32, PLAIN_DIGITS_MAX = 16 };
 
 static const int CHANGE_WIDTHS[] = {0, 5, 8, 11, 15, 32, 64};
@@ -48,8 +128,9 @@ static void put_difference(Appendage *a, uint64_t difference) {
     put_bits(a, difference >> h->trailing, 64 - h->leading - h->trailing);
 }
 
-bool prepare_appendage(const char *chunk, int64_t timestamp, double value, int64_t bits_max, int64_t count_max,
-                       Appendage *a) {
+/* Encode a sample that is later than the last of `chunk`. Return false if the chunk would exceed one of the limits. */
+static bool prepare_appendage(const char *chunk, int64_t timestamp, double value, int64_t bits_max, int64_t count_max,
+                              Appendage *a) {
     ChunkHeader *h = &a->header;
     uint64_t bits;
     memcpy(&bits, &value, sizeof bits);
@@ -66,7 +147,8 @@ bool prepare_appendage(const char *chunk, int64_t timestamp, double value, int64
     return ++h->count <= count_max && h->used <= bits_max;
 }
 
-void write_appendage(char *chunk, const Appendage *a) {
+/* Write a prepared sample to its chunk, which has grown to the size that the new header gives. */
+static void write_appendage(char *chunk, const Appendage *a) {
     size_t start = sizeof a->header + a->first_word * 8;
     memcpy(chunk, &a->header, sizeof a->header);
     memcpy(chunk + start, a->words, get_chunk_size(&a->header) - start);
@@ -88,7 +170,8 @@ static inline uint64_t get_bits(const char *stream, size_t size, size_t position
     return low_bits(bits, count);
 }
 
-bool decode_samples(const char *chunk, size_t size, int64_t *timestamps, double *values) {
+/* Decode all samples of a chunk of `size` bytes. Return false if it is corrupt. */
+static bool decode_samples(const char *chunk, size_t size, int64_t *timestamps, double *values) {
     const ChunkHeader h = read_chunk_header(chunk);
     const char *stream = chunk + sizeof h;
     size_t position = 0;
@@ -131,7 +214,8 @@ bool decode_samples(const char *chunk, size_t size, int64_t *timestamps, double 
 
 /* Buckets --------------------------------------------------------------------------------------------------------------- */
 
-double compute_aggregate(const Buckets *buckets) {
+/* Return the aggregate of the open bucket, which has a sample. */
+static double compute_aggregate(const Buckets *buckets) {
     const BucketTotals *t = &buckets->totals;
     int aggregator = buckets->aggregator;
     double mean = t->sum / t->count;
@@ -157,8 +241,10 @@ static inline int64_t find_bucket_start(int64_t timestamp, int64_t duration, int
     return timestamp - (offset < 0 ? offset + duration : offset);
 }
 
-size_t fold_into_buckets(Buckets *buckets, const int64_t *timestamps, const double *values, size_t count, int64_t *starts,
-                         double *aggregates) {
+/* Add `count` samples to the buckets, and return how many buckets that closes. Their starts and aggregates are written to
+ * the last two arrays, which may be the same as the first two. */
+static size_t fold_into_buckets(Buckets *buckets, const int64_t *timestamps, const double *values, size_t count,
+                                int64_t *starts, double *aggregates) {
     size_t closed = 0;
     int64_t start = buckets->start, duration = buckets->duration;
     BucketTotals totals = buckets->totals;
@@ -231,7 +317,8 @@ static char *rewrite_number(char *text, int size) {
     return text + format_int64(text, exponent);
 }
 
-char *write_samples(char *to, const int64_t *timestamps, const double *values, size_t count, int resp) {
+/* Write samples as pairs of a reply, and return the end of the text. Return NULL if Python must format one. */
+static char *write_samples(char *to, const int64_t *timestamps, const double *values, size_t count, int resp) {
     for (size_t i = 0; i < count; i++) {
         double value = values[i], magnitude = fabs(value);
         memcpy(to, "*2\r\n:", 5);

@@ -6,7 +6,7 @@ from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_RawFree
 from cpython.ref cimport Py_DECREF, Py_INCREF, PyObject
 from libc.stdint cimport uint8_t
 from libc.stdlib cimport free
-from libc.string cimport memcpy
+from libc.string cimport memcpy, strncmp
 
 from c_engine cimport *
 from c_graph cimport *
@@ -16,3 +16,4 @@ include "algorithms/probabilistic.pxi"
 include "algorithms/sketches.pxi"
 include "algorithms/vectors.pxi"
 include "algorithms/samples.pxi"
+include "algorithms/json_values.pxi"

@@ -22,7 +22,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 from weakref import ref
 
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ TEXT_DEPTH_MAX = 128
 DOCUMENT_DEPTH_MAX = 240
 """The maximum nesting of a stored document. orjson serializes 254 levels, and a reply may add two."""
 
-PACKED_BYTES_MAX = shared_constant("JSON_PACKED_BYTES_MAX", 256 * 1024)
+PACKED_BYTES_MAX = 256 * 1024
 """The longest text of a closed document. Opening it takes up to about 3 ms."""
 _PACKED_VALUES_MAX = 32 * 1024
 """The most values of a document that is worth serializing to see whether it fits."""
@@ -44,7 +44,7 @@ _OVERFLOW = "numeric overflow"
 
 Arithmetic = Literal["+", "*", "**"]
 
-_PLUS = ord("+")
+_MINUS, _PLUS = b"-+"
 _SIGNED_EXPONENT = re.compile(rb"e\+\d+(?:[,\]}]|\Z)")
 STRING_PATTERN = rb'"(?:[^"\\]++|\\.)*+"'
 """Matches a JSON string. A search of JSON text lists it as an alternative in order to skip the contents of strings."""
@@ -238,15 +238,15 @@ def parse(text: bytes, depth_max: int = TEXT_DEPTH_MAX) -> Any:
         value = orjson.loads(text)
     except orjson.JSONDecodeError as error:
         raise JsonError(_describe_syntax_error(error)) from None
-    if text.count(b"[") + text.count(b"{") > depth_max and measure_depth(value) > depth_max:
+    if len(text) > depth_max and text.count(b"[") + text.count(b"{") > depth_max and measure_depth(value) > depth_max:
         raise JsonError(TOO_DEEP)
-    if _NEGATIVE_ZERO.search(text):  # orjson reads it as the integer 0.
+    if _MINUS in text and _NEGATIVE_ZERO.search(text):  # orjson reads it as the integer 0.
         return orjson.loads(_STRING_OR_NEGATIVE_ZERO.sub(lambda match: match[1] or b"-0.0", text))
     return value
 
 
 def parse_compact(text: bytes) -> Any:
-    """Parse `text` that `serialize` or the native engine has written, and that therefore needs no checks."""
+    """Parse `text` that `serialize` has written, and that therefore needs no checks."""
     return _import_orjson().loads(text)
 
 
@@ -311,7 +311,7 @@ def get_children(container: Any) -> Any:
     return container.values() if type(container) is dict else container
 
 
-def measure_depth(value: Any) -> int:
+def _measure_depth(value: Any) -> int:
     """Return how deeply arrays and objects nest in `value`, which is 0 for a scalar."""
     depth = 0
     level = [value] if type(value) in _CONTAINERS else []
@@ -330,7 +330,7 @@ def count_values(value: Any) -> int:
     return count
 
 
-def count_values_up_to(value: Any, limit: int) -> int:
+def _count_values_up_to(value: Any, limit: int) -> int:
     """Return the number of JSON values in `value`, including itself, or some number above `limit` if there are more.
 
     Nesting of 64 levels or more also gives a number above `limit`. Takes O(limit).
@@ -343,6 +343,10 @@ def count_values_up_to(value: Any, limit: int) -> int:
             return count
         level = [child for item in level for child in get_children(item)]
     return limit + 1
+
+
+measure_depth = prefer_native("measure_depth", _measure_depth)
+count_values_up_to = prefer_native("count_values_up_to", _count_values_up_to)
 
 
 def serialize_chunks(value: Any) -> Iterator[bytes]:
@@ -424,11 +428,6 @@ def apply_merge_patch(value: Any, patch: Any) -> Any:
         else:
             value[name] = apply_merge_patch(value.get(name), child)
     return value
-
-
-def is_number(value: Any) -> bool:
-    """Return whether `value` is an integer or a float, but not a boolean."""
-    return type(value) is int or type(value) is float
 
 
 def _raise_to_power(base: int | float, exponent: int | float) -> int | float:

@@ -13,13 +13,16 @@ neither a long path nor a deep document can exhaust the stack. `VISITS_MAX` boun
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import lru_cache
+import re
+from collections.abc import Callable
+from functools import lru_cache, partial
+from itertools import repeat
 from typing import Any
 
 from msgspec import Struct
 
-from hashslot.node.types.documents.json import is_equal
+from hashslot.node.native.choice import prefer_native
+from hashslot.node.types.documents.json import Json, is_equal, parse_compact, serialize
 
 VISITS_MAX = 8_000_000
 """The maximum number of values that one evaluation may visit, so that `$..*..*..*` on a deep document fails instead of
@@ -30,6 +33,13 @@ _CACHED_LENGTH_MAX = 1000
 """Paths longer than this are not cached."""
 
 _CONTAINERS = frozenset((dict, list))
+_PLAIN_STEP = re.compile(r"\.([-:\w]+)|\[(\d{1,9})\]", re.ASCII)
+_PLAIN_PATH = re.compile(rf"\$(?:{_PLAIN_STEP.pattern})*", re.ASCII)
+_SCANNED_BYTES_MAX = 2048
+"""A longer document is opened for a read, so that later reads need not scan its text again."""
+
+Keys = tuple[str | int, ...]
+"""The member names and array indexes that lead from the root of a document to one value."""
 
 NOTHING: Any = object()
 """The value of a filter term that found no value, or several."""
@@ -51,20 +61,12 @@ class MissingLibrary(PathError):
     """The path needs an optional library that is not installed."""
 
 
-class JsonMatch:
+class JsonMatch(Struct, gc=False, eq=False):
     """A value that a path found. `key` is its name or index in `parent.value`; `parent` is None for the root."""
 
-    __slots__ = ("key", "parent", "value")
-
-    def __init__(self, value: Any, key: str | int, parent: JsonMatch | None) -> None:
-        """Record a `value` that a JSONPath found, and where it is in the document.
-
-        `parent` is the match for the object or array that contains the value (None for the root), and `key` is the
-        value's name or index there.
-        """
-        self.value = value
-        self.key = key
-        self.parent = parent
+    value: Any
+    key: str | int
+    parent: JsonMatch | None
 
     def location(self) -> tuple[str | int, ...]:
         """Return the names and indexes that lead from the root to this value."""
@@ -73,7 +75,42 @@ class JsonMatch:
         while match.parent is not None:
             keys.append(match.key)
             match = match.parent
-        return tuple(reversed(keys))
+        keys.reverse()
+        return tuple(keys)
+
+
+def _follow_keys(match_class: type[JsonMatch], value: Any, keys: Keys) -> list[JsonMatch]:
+    """Look up `value[keys[0]][keys[1]]...` and return its match as a one-item list, or [] if there is no such value."""
+    match = match_class(value, "", None)
+    for key in keys:
+        if isinstance(key, str):
+            if type(value) is not dict or key not in value:
+                return []
+        elif type(value) is not list or (key := _clamp_index(key, len(value))) == len(value):
+            return []
+        value = value[key]
+        match = match_class(value, key, match)
+    return [match]
+
+
+def _find_text(text: bytes, keys: Keys) -> bytes | None:
+    """Return the part of the compact JSON `text` at the `keys` of a plain path, or None if there is no such value."""
+    matches = follow_keys(parse_compact(text), keys)
+    return serialize(matches[0].value) if matches else None
+
+
+follow_keys = partial(prefer_native("follow_keys", _follow_keys), JsonMatch)
+find_text = prefer_native("find_text", _find_text)
+
+
+def serialize_at(document: Json, keys: Keys) -> bytes | None:
+    """Return the value of `document` at the `keys` of a plain path as compact JSON, or None if there is none."""
+    if not keys:
+        return document.serialize()
+    if document.text is not None and len(document.text) <= _SCANNED_BYTES_MAX:
+        return find_text(document.text, keys)
+    matches = follow_keys(document.root, keys)
+    return serialize(matches[0].value) if matches else None
 
 
 class PathEvaluation:
@@ -140,7 +177,7 @@ Term = Callable[[Any, PathEvaluation], Any]
 
 
 class CompiledPath(Struct, frozen=True):
-    """A compiled path. `fixed_keys` holds its names and indexes if each step is a single one, otherwise None."""
+    """A compiled path. If each step is a single name or index, `fixed_keys` holds those, and `steps` is not used."""
 
     steps: tuple[Step, ...]
     fixed_keys: tuple[str | int, ...] | None
@@ -150,32 +187,9 @@ class CompiledPath(Struct, frozen=True):
 
         Raises: PathError if the path visits too many values.
         """
-        return (
-            PathEvaluation(root).find_matches(self.steps, root)
-            if self.fixed_keys is None
-            else self._follow_keys(root, self.fixed_keys)
-        )
-
-    @staticmethod
-    def _follow_keys(root: Any, keys: tuple[str | int, ...]) -> list[JsonMatch]:
-        """Look up `root[keys[0]][keys[1]]...` and return its match as a one-item list, or [] if there is no such value.
-
-        This is the fast path for a JSONPath that consists only of member names and array indexes.
-        """
-        match = JsonMatch(root, "", None)
-        for key in keys:
-            value = match.value
-            if type(key) is str:
-                if type(value) is not dict or key not in value:
-                    return []
-            else:
-                if type(value) is not list:
-                    return []
-                key = _clamp_index(key, len(value))  # type: ignore[arg-type]
-                if key >= len(value):
-                    return []
-            match = JsonMatch(value[key], key, match)
-        return [match]
+        if self.fixed_keys is not None:
+            return follow_keys(root, self.fixed_keys)
+        return PathEvaluation(root).find_matches(self.steps, root)
 
     def find_values(self, root: Any) -> list[Any]:
         """Return the values that the path finds in the document `root`, without their locations."""
@@ -190,12 +204,14 @@ class JsonPath(Struct, frozen=True):
     """A path argument.
 
     `original` is what the client sent, and `text` the equivalent that starts with `$`. `legacy` says that the client
-    used the legacy syntax, which gets different replies.
+    used the legacy syntax, which gets different replies. `plain_keys` is set for a plain path, such as `$.a[0].b`: it has
+    only names that JSON does not escape and indexes from the start, and needs no parser.
     """
 
     original: str
     text: str
     legacy: bool
+    plain_keys: Keys | None = None
 
     @property
     def is_root(self) -> bool:
@@ -207,10 +223,12 @@ class JsonPath(Struct, frozen=True):
 
         Raises: PathError if the syntax is invalid.
         """
+        if self.plain_keys is not None:
+            return CompiledPath((), self.plain_keys)
         return _compile_path_cached(self.text) if len(self.text) <= _CACHED_LENGTH_MAX else compile_path(self.text)
 
 
-ROOT = JsonPath(".", "$", legacy=True)
+ROOT = JsonPath(".", "$", legacy=True, plain_keys=())
 """The default for commands whose path is optional."""
 
 
@@ -231,11 +249,13 @@ def _normalize_path(argument: bytes) -> JsonPath:
         text = argument.decode()
     except UnicodeDecodeError:
         raise PathError("the path is not valid UTF-8") from None
-    if text[:1] == "$" and (len(text) == 1 or text[1] in ".["):
-        return JsonPath(text, text, legacy=False)
     if text == ".":
         return ROOT
-    return JsonPath(text, f"${text}" if text.startswith(".") else f"$.{text}", legacy=True)
+    legacy = text[:2] not in ("$", "$.", "$[")
+    rooted = text if not legacy else f"${text}" if text.startswith(".") else f"$.{text}"
+    if len(rooted) > _CACHED_LENGTH_MAX or not _PLAIN_PATH.fullmatch(rooted):
+        return JsonPath(text, rooted, legacy)
+    return JsonPath(text, rooted, legacy, tuple([name or int(index) for name, index in _PLAIN_STEP.findall(rooted)]))
 
 
 _normalize_path_cached = lru_cache(maxsize=256)(_normalize_path)
@@ -309,15 +329,12 @@ def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
     return step
 
 
-def _iter_children(match: JsonMatch) -> Iterator[JsonMatch]:
-    """Yield a `JsonMatch` for each member or element of the object or array that `match` holds. A scalar yields nothing."""
+def _list_children(match: JsonMatch) -> list[JsonMatch]:
+    """Return a `JsonMatch` for each member or element of the object or array that `match` holds."""
     value = match.value
     if type(value) is dict:
-        for name, child in value.items():
-            yield JsonMatch(child, name, match)
-    elif type(value) is list:
-        for index, child in enumerate(value):
-            yield JsonMatch(child, index, match)
+        return list(map(JsonMatch, value.values(), value, repeat(match)))
+    return list(map(JsonMatch, value, range(len(value)), repeat(match)))
 
 
 def select_children(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
@@ -326,7 +343,7 @@ def select_children(matches: list[JsonMatch], evaluation: PathEvaluation) -> lis
     for match in matches:
         if type(match.value) in _CONTAINERS:
             evaluation.count_visits(len(match.value))
-            results += _iter_children(match)
+            results += _list_children(match)
     return results
 
 
@@ -364,7 +381,7 @@ def make_filter_step(test: Predicate) -> Step:
         for match in matches:
             if type(match.value) in _CONTAINERS:
                 evaluation.count_visits(len(match.value))
-                results += [child for child in _iter_children(match) if test(child.value, evaluation)]
+                results += [child for child in _list_children(match) if test(child.value, evaluation)]
             elif test(match.value, evaluation):
                 results.append(match)
         return results

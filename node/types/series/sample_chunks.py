@@ -8,6 +8,7 @@ one. A regular series of equal values takes two bits per sample. `native/algorit
 from __future__ import annotations
 
 from array import array
+from collections.abc import Callable
 from struct import Struct
 from typing import TypeAlias
 
@@ -39,9 +40,8 @@ def create_samples() -> Samples:
     return array("q"), array("d")
 
 
-def summarize_chunk(chunk: Chunk) -> tuple[int, int, float, int]:
-    """Return the first timestamp, the last timestamp, the last value and the number of samples of `chunk`."""
-    return _SUMMARY.unpack_from(chunk)
+summarize_chunk: Callable[[Chunk], tuple[int, int, float, int]] = _SUMMARY.unpack_from
+"""Returns the first timestamp, the last timestamp, the last value and the number of samples of a chunk."""
 
 
 def _count_samples(chunks: list[Chunk]) -> int:

@@ -8,7 +8,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 
-from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.series.labels import LABEL_INDEX, Label
 from hashslot.node.types.series.sample_buckets import (
     COUNT,
@@ -36,11 +35,11 @@ from hashslot.node.types.series.sample_chunks import (
 
 DEFAULT_CHUNK_BYTES = 4096
 CHUNK_BYTES_MIN, CHUNK_BYTES_MAX = 48, 1 << 20
-CHUNK_SAMPLES_MAX = shared_constant("CHUNK_SAMPLES_MAX", 16385)
+CHUNK_SAMPLES_MAX = 16385
 """The most samples that RedisTimeSeries fits into a default chunk. None holds more, as each is decoded at once."""
-RAW_SAMPLE_BYTES = shared_constant("RAW_SAMPLE_BYTES", 16)
-LARGE_CHUNK_BYTES = shared_constant("LARGE_CHUNK_BYTES", 1024)
-CHUNK_OVERHEAD_BYTES = shared_constant("CHUNK_OVERHEAD_BYTES", 96)
+RAW_SAMPLE_BYTES = 16
+LARGE_CHUNK_BYTES = 1024
+CHUNK_OVERHEAD_BYTES = 96
 """A large chunk leaves this much for its own header and Python's, so that it fits into an allocation of the chunk size."""
 _RUN_SAMPLES = 2048
 _NO_BIT_LIMIT = (1 << 31) - 1
@@ -60,6 +59,10 @@ class DuplicatePolicy(IntEnum):
     def resolve(self, old: float, new: float) -> float | None:
         """Return the value to store when a timestamp with the value `old` gets the value `new`, or None to refuse it."""
         return (None, None, new, old, min(old, new), max(old, new), old + new)[self]
+
+
+NO_POLICY, KEEP_LAST = DuplicatePolicy.UNSET, DuplicatePolicy.LAST
+"""For code that runs for each sample: looking up a member of an enum takes as long as a call."""
 
 
 def _get_first_timestamp(chunk: Chunk) -> int:

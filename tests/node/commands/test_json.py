@@ -558,3 +558,9 @@ def test_negative_zero_is_a_float() -> None:
     redis.run("JSON.SET", "d", "$", r'[-0, {"a":-0}, 0, -0.5, 1e-0, -0e1, "\" -0 ", 3,-0]')
     assert redis.run("JSON.GET", "d") == rb'[-0.0,{"a":-0.0},0,-0.5,1.0,-0.0,"\" -0 ",3,-0.0]'
     assert redis.run("JSON.NUMMULTBY", "d", "$[7]", "-0") == b"[-0.0]"
+
+
+def test_filter_of_json_mset_does_not_see_an_earlier_write_of_the_same_request(redis: Harness) -> None:
+    redis.run("JSON.SET", "k", "$", '{"a":1}')
+    assert redis.wire("JSON.MSET", "k", "$.a", "2", "k", "$[?(@==2)]", "3") == b"-ERR wrong static path\r\n"
+    assert redis.run("JSON.GET", "k") == b'{"a":1}'

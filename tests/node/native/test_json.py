@@ -1,62 +1,101 @@
-"""The native JSON.SET and JSON.GET give the same bytes as the Python handlers, or decline."""
+"""The native JSON kernels give the same results as Python's, and a plain path means what the parser makes of it."""
 
 from __future__ import annotations
 
-import json
-import random
+from random import Random
+from typing import Any
 
-from tests.node.native.handler_comparison import HandlerComparison, seeded_random
+import pytest
 
-_SCALARS = r"""
-    0 -0 7 -12 01 999999999999999999 9223372036854775808 18446744073709551616 - 1. .5 1e5 1E-2 1.5e3 true false null nul
-    0.0 -0.0 1.0 1.50 100.00 0.1 0.0001 0.00001 0.00010 0.00000 123456789012345.6 99999999999999.9 0.30000000000000004
-    0.1000000000000000055511151231257827 9.9999999999999999999 10000000000000000.0 "" "plain" "\n\t\"\\\b\f\r" "\/" "\x"
-    "\u0041\u00e9\u20AC" "\ud83d\ude00" "\ud83d" "\ude00" "\u0000" "\u001f" "\u0022" "\u005c" "\u007f" "\u2028" "\u12" "é€😀"
-""".encode().split()
-_BAD_BYTES = (b"\xc0\x80", b"\xed\xa0\x80", b"\xf4\x90\x80\x80", b"\xe2\x82", b"\x80", b"\x1f", b"\x7f", b"\x00", b"\xff")
-_NAMES = (b'"a"', b'"b"', b'"\\u0061"', b'""', b'"a longer name"', b'"a longer nome"', '"é"'.encode())
+from hashslot.node.types.documents import json, json_path
+from hashslot.node.types.documents.json_path import JsonMatch, PathError, compile_path, parse_path_argument
 
-
-def generate_text(rng: random.Random, depth: int = 0) -> bytes:
-    def spaced(text: bytes) -> bytes:
-        return rng.choice((b"", b"", b"", b" ", b"\n\t")) + text + rng.choice((b"", b"", b"", b" \r"))
-
-    kind = rng.randrange(7 if depth < 3 else 4)
-    if kind < 2:
-        return spaced(rng.choice(_SCALARS))
-    if kind == 2:
-        return b"%.*f" % (rng.randrange(1, 20), rng.uniform(-1, 1) * 10 ** rng.randrange(-6, 17))
-    if kind == 3:
-        return b'"%b%b%b"' % (b"x" * rng.randrange(20), rng.choice((*_BAD_BYTES, *[b"!#[]"] * 20)), b"y" * rng.randrange(9))
-    children = [generate_text(rng, depth + 1) for _ in range(rng.randrange(4))]
-    if kind == 4:
-        return spaced(b"[%b]" % b",".join(children))
-    return spaced(b"{%b}" % b",".join(spaced(rng.choice(_NAMES)) + b":" + child for child in children))
+_NAMES = ("a", "b", "ab", "é", "x y", 'q"', "", "$", "space")
+_NUMBERS = (0, 1, 2, -3, 63, 2**63 - 1, -(2**63), 2**64 - 1, 0.0, -0.0, 0.1, 2.5, -1.5, 1e-5, 1e14, 1e15, 1e30, 1.5e300)
+_SCALARS = (*_NUMBERS, None, True, False, "", "a", "é😀", 'a "long" text, with ]} and \\', "\n\x01", "\\", "x" * 70)
+_ODD_STEPS = (".*", "[*]", "..a", "..*", "..[0]", ".[0]", "[1:]", "[:-1]", "[-2:3]", "[:]", "[9]", "[-9]", ".new", "['b']")
+_PATH_BYTES = b"$.[]*:'\"\\-0 ,?@()=ea\xff\0"
+_LITERALS = "0 1 -3 2.5 -1.5 -0.0 0.10 1. 1e2 9223372036854775806 100000000000000.0 true false null nul 'a' \"\" 'é😀' 'b'"
 
 
-def test_generated_and_damaged_documents_are_stored_as_python_stores_them() -> None:
-    engines, rng, served = HandlerComparison(), seeded_random("json"), 0
-    for _ in range(6000):
-        text, key = bytearray(generate_text(rng)), b"k%d" % rng.randrange(50)
-        if rng.random() < 0.3:
-            at = rng.randrange(len(text))
-            text[at : at + rng.choice((0, 1, 1, 999))] = rng.choice((b"", b"", b",", b'"', b"]", b"}", b"\\", b"0", b" "))
-        options = rng.choice(((), (), (), (b"nx",), (b"XX",)))
-        served += engines.run(b"JSON.SET", key, rng.choice((b"$", b".")), bytes(text), *options)
-        assert engines.run(b"JSON.GET", key, *rng.choice(((), (b"$",), (b".",))), protocol=rng.choice((2, 3)))
-    assert served > 1500
+def generate_value(rng: Random, depth: int) -> Any:
+    kind = rng.randrange(3 if depth else 1)
+    if kind == 0:
+        return rng.choice(_SCALARS)
+    children = [generate_value(rng, depth - 1) for _ in range(rng.randrange(5))]
+    return children if kind == 1 else {rng.choice(_NAMES[: rng.choice((3, 9))]): child for child in children}
 
 
-def test_documents_from_common_encoders_take_the_fast_path() -> None:
-    document = {"id": 12, "name": 'Zoë "Z" 😀', "price": 19.99, "ratio": 1 / 3, "tags": ["a/b", None, True], "more": {}}
-    engines = HandlerComparison()
-    for options in ({}, {"indent": 2}, {"ensure_ascii": False, "separators": (",", ":")}):
-        assert engines.run(b"JSON.SET", b"k", b"$", json.dumps(document, **options).encode())
-        assert engines.run(b"JSON.GET", b"k")
+def generate_path(rng: Random, value: Any) -> bytes:
+    """Return a path that mostly leads to a part of `value`, and is sometimes damaged."""
+    text = "$"
+    while rng.random() < (0.75 if value and type(value) in (list, dict) else 0.1):
+        step = ".a"
+        if value and type(value) is list:
+            index = rng.randrange(-len(value), len(value))
+            step, value = f"[{index}]", value[index]
+        elif value and type(value) is dict:
+            name = rng.choice(list(value))
+            step, value = rng.choice((f".{name}", f"['{name}']", f'["{name}"]')), value[name]
+        if rng.random() < 0.1:
+            operator = rng.choice(("==", "!=", "<", " <= ", ">", ">=", " in "))
+            step = f"[?({rng.choice(('@', '@.a', '@.b'))}{operator}{rng.choice(_LITERALS.split())})]"
+        text += rng.choice(_ODD_STEPS) if rng.random() < 0.25 else step
+    path = bytearray(rng.choice((text, text, text, text[1:] or ".", text[1:].removeprefix("."))).encode())
+    if rng.random() < 0.1:
+        at = rng.randrange(len(path) + 1)
+        path[at : at + rng.randrange(2)] = rng.choices(_PATH_BYTES, k=rng.randrange(2))
+    return bytes(path)
 
 
-def test_nesting_past_the_limit_is_left_to_python() -> None:
-    engines = HandlerComparison()
-    assert engines.run(b"JSON.SET", b"k", b"$", b"[" * 128 + b"]" * 128)
-    assert not engines.run(b"JSON.SET", b"k", b"$", b"[" * 129 + b"]" * 129)
-    assert not engines.run(b"JSON.SET", b"k", b"$", b"[" * 200_000)
+def describe(matches: list[JsonMatch]) -> list[tuple[Any, ...]]:
+    return [(id(match.value), match.location()) for match in matches]
+
+
+def test_values_are_measured_and_counted_alike() -> None:
+    rng = Random(1)
+    for _ in range(1000):
+        value, limit = generate_value(rng, 4), rng.choice((0, 1, 5, 30, 999))
+        for _ in range(rng.choice((0, 0, 60, 62, 63, 64))):
+            value = [value]
+        assert json.measure_depth(value) == json._measure_depth(value)
+        assert min(json.count_values_up_to(value, limit), limit + 1) == min(
+            json._count_values_up_to(value, limit), limit + 1
+        )
+
+
+def test_generated_paths_find_the_same_values_in_text_and_in_parsed_documents() -> None:
+    rng, plain_count = Random(2), 0
+    for _ in range(8000):
+        root = generate_value(rng, 3)
+        try:
+            path = parse_path_argument(generate_path(rng, root))
+            keys = path.compile().fixed_keys
+        except PathError:
+            continue
+        parsed = compile_path(path.text)
+        assert keys == parsed.fixed_keys
+        if keys is None:
+            continue
+        expected = json_path.PathEvaluation(root).find_matches(parsed.steps, root)
+        assert describe(json_path.follow_keys(root, keys)) == describe(expected)
+        assert describe(json_path._follow_keys(JsonMatch, root, keys)) == describe(expected)
+        if path.plain_keys:
+            plain_count += 1
+            text, found = json.serialize(root), json.serialize(expected[0].value) if expected else None
+            assert json_path.find_text(text, keys) == json_path._find_text(text, keys) == found
+    assert plain_count > 500
+
+
+def test_escapes_and_brackets_in_strings_are_skipped_at_every_offset() -> None:
+    rng = Random(3)
+    for _ in range(500):
+        strings = ["".join(rng.choices('\\\\"[]{},:a', k=rng.randrange(90))) for _ in range(4)]
+        text = json.serialize([[strings, {"a" + strings[0]: strings, "a": 6}], 7])
+        assert (json_path.find_text(text, (0, 1, "a")), json_path.find_text(text, (1,))) == (b"6", b"7")
+
+
+@pytest.mark.parametrize("keys", [("a",), (0,), (1, "a"), (1, 0), (2, "b"), (3,)])
+def test_nothing_is_found_in_a_scalar_or_an_empty_container(keys: tuple[str | int, ...]) -> None:
+    for text in (b"1", b'""', b"[]", b"{}", b'{"ab":{"a":1}}'):
+        assert json_path.find_text(text, keys) is None

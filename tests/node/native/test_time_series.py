@@ -1,4 +1,4 @@
-"""The native kernels and handlers of time series give the same results as Python's."""
+"""The native kernels of time series give the same results as Python's."""
 
 from __future__ import annotations
 
@@ -6,15 +6,17 @@ import math
 import struct
 from array import array
 from collections.abc import Callable
-from itertools import accumulate, count
+from itertools import accumulate
 from random import Random
+
+import pytest
 
 from hashslot.node.commands.time_series import ranges
 from hashslot.node.types.series import sample_buckets, sample_chunks
 from hashslot.node.types.series.sample_buckets import Aggregator, create_totals
 from hashslot.node.types.series.sample_chunks import HEADER, Chunk, Samples, create_samples
-from tests.node.native.handler_comparison import core, one_of, random_request, seeded_random
-from tests.node.native.value_comparison import ValueComparison
+
+core = pytest.importorskip("hashslot.node.native.core")
 
 
 def generate_value(rng: Random) -> float:
@@ -36,7 +38,7 @@ def decode(function: Callable[[Chunk], Samples], chunk: Chunk) -> list[bytes] | 
 
 
 def test_chunks_are_the_same_and_so_is_the_verdict_on_a_damaged_one() -> None:
-    rng = seeded_random("chunks")
+    rng = Random("chunks")
     for _ in range(500):
         samples, limits = generate_samples(rng), (rng.choice((384, 99999)), rng.choice((3, 99)))
         chunk = core.encode_chunk(*samples, 0, *limits)
@@ -52,7 +54,7 @@ def test_chunks_are_the_same_and_so_is_the_verdict_on_a_damaged_one() -> None:
 
 
 def test_aggregates_and_their_text_are_the_same() -> None:
-    rng = seeded_random("aggregates")
+    rng = Random("aggregates")
     for _ in range(500):
         samples, aggregator = generate_samples(rng), rng.randrange(1, Aggregator.TWA)
         samples[1][0] = rng.choice((samples[1][0], math.inf, -math.inf, math.nan))
@@ -71,43 +73,3 @@ def test_aggregates_and_their_text_are_the_same() -> None:
         assert weighed[:1] == weighed[1:]
         for resp in 2, 3:
             assert core.format_samples(*samples, resp) == ranges._format_samples(*samples, resp)
-
-
-_REQUESTS = """
-    TS.ADD KEY TIME VALUE
-    TS.ADD KEY TIME VALUE CHUNK_SIZE 64 ENCODING FORM ON_DUPLICATE POLICY
-    TS.MADD KEY TIME VALUE KEY TIME VALUE KEY TIME VALUE
-    TS.INCRBY KEY VALUE TIMESTAMP TIME
-    TS.DECRBY KEY VALUE TIMESTAMP TIME
-    TS.ALTER KEY RETENTION SMALL DUPLICATE_POLICY POLICY IGNORE SMALL 1 CHUNK_SIZE 48
-    TS.CREATERULE a c AGGREGATION FUNCTION 40 SMALL
-    TS.GET KEY
-    TS.RANGE KEY - TIME
-    TS.RANGE KEY SMALL + COUNT SMALL ALIGN SMALL AGGREGATION FUNCTION SMALL
-    TS.REVRANGE KEY - + COUNT SMALL
-    TS.REVRANGE KEY SMALL TIME ALIGN SMALL AGGREGATION FUNCTION 25
-"""
-
-
-def test_generated_requests_give_the_same_results() -> None:
-    engines, rng, clock = ValueComparison(), seeded_random("time series"), count()
-    generators = {
-        "KEY": one_of(b"a", b"b"),
-        "TIME": lambda rng: [b"%d" % (next(clock) - rng.choice((0, 0, 0, 0, 0, 4, 30)))],
-        "VALUE": lambda rng: [b"%r" % generate_value(rng)],
-        "FORM": one_of(b"compressed", b"uncompressed"),
-        "POLICY": one_of(b"last", b"sum", b"block", b"none"),
-        "SMALL": one_of(*b"0 0 0 1 2 7 50".split()),
-        "FUNCTION": one_of(*[aggregator.text.encode() for aggregator in Aggregator]),
-    }
-    for step in range(3000):
-        if step % 150 == 0:
-            clock = count()
-            engines.serve(b"DEL", b"a", b"b", b"c")
-            engines.serve(b"TS.CREATE", b"c")
-        request = random_request(rng, _REQUESTS, generators)
-        engines.serve(*request, protocol=rng.choice((2, 3)), compare_value=False)
-        for key in b"a", b"b", b"c":
-            engines.compare(key, request)
-    names = [name for name in core.list_native_commands() if name.startswith("ts.")]
-    assert names and [name for name in names if not engines.served[name.upper().encode()]] == []
