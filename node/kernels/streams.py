@@ -12,7 +12,6 @@ from struct import Struct
 
 from hashslot.node.binary.listpack import encode_entry, encode_int_entry
 from hashslot.node.binary.stream_nodes import DELETED, MS_SHIFT, SAME_FIELDS, SEQUENCE_MASK, decode_entries, decode_id
-from hashslot.node.protocol.resp import encode_bulk, encode_request
 
 _PLAIN_ID = re.compile(rb"(\d{1,19})(?:-(\d{1,19}))?")
 _OFFSET = Struct("=I")
@@ -99,7 +98,15 @@ def encode_entries(head: bytes, body: bytearray, offsets: bytearray, first_id: i
     """Return each live entry from index `start` up to the higher `stop` in RESP, as an array of its ID and its items."""
     end = _get_offset(offsets, stop) if 4 * stop < len(offsets) else len(body)
     entries = decode_entries(head, bytes(body[_get_offset(offsets, start) : end]), first_id)
-    return [b"*2\r\n%b%b" % (encode_bulk(format_id(entry_id)), encode_request(items)) for entry_id, items in entries]
+    return [
+        b"*2\r\n%b*%d\r\n%b" % (_encode_bulks([format_id(entry_id)]), len(items), _encode_bulks(items))
+        for entry_id, items in entries
+    ]
+
+
+def _encode_bulks(strings: list[bytes]) -> bytes:
+    """Return `strings` as consecutive bulk strings of RESP."""
+    return b"".join([b"$%d\r\n%b\r\n" % (len(text), text) for text in strings])
 
 
 def pack_parts(parts: PackedParts) -> bytes:

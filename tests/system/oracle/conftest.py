@@ -70,5 +70,5 @@ def ours() -> Iterator[ServerProcess]:
 @pytest.fixture(autouse=True)
 def emulate_bugs_of_redis_8_8(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run ARLASTITEMS and XSETID as under `redis-version 8.8`, because no reference server has the fixes of Redis 8.12."""
-    for group in ("arrays", "streams"):
-        monkeypatch.setattr(f"hashslot.node.commands.{group}.commands.get_client_version", lambda ctx: Version((8, 8)))
+    for module in ("arrays.commands", "streams.last_id"):
+        monkeypatch.setattr(f"hashslot.node.commands.{module}.get_client_version", lambda ctx: Version((8, 8)))
