@@ -109,6 +109,11 @@ def _encode_bulks(strings: list[bytes]) -> bytes:
     return b"".join([b"$%d\r\n%b\r\n" % (len(text), text) for text in strings])
 
 
+def join_entries(entries: list[bytes]) -> bytes:
+    """Return the results of `encode_entries` as one array."""
+    return b"*%d\r\n%b" % (len(entries), b"".join(entries))
+
+
 def pack_parts(parts: PackedParts) -> bytes:
     """Return a stream of one node in the format of `node/native/store/packed_stream.h`."""
     head, body, offsets = parts[8:]

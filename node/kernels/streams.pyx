@@ -209,6 +209,17 @@ cpdef list encode_entries(bytes head, bytearray body, bytearray offsets, first_i
     return encoded
 
 
+cpdef bytes join_entries(list entries):
+    scratch.size = 0
+    if not append_header(&scratch, c"*", len(entries)):
+        raise MemoryError
+    cdef bytes joined = PyBytes_FromStringAndSize(NULL, scratch.size + measure_items(entries))
+    cdef char *to = <char *>memcpy(PyBytes_AS_STRING(joined), scratch.data, scratch.size) + scratch.size
+    for entry in entries:
+        to = <char *>memcpy(to, PyBytes_AS_STRING(entry), len(<bytes>entry)) + len(<bytes>entry)
+    return joined
+
+
 cpdef bytes pack_parts(tuple parts):
     cdef PackedStream packed
     cdef bytes head

@@ -10,6 +10,7 @@ from hashslot.node.kernels.streams cimport format_id, measure_items
 from hashslot.node.state.context cimport Context
 from hashslot.node.types.streams.stream cimport Stream
 
+cdef object ID_MAX
 cdef int64_t NODE_BYTES_MAX, _DEFAULT_TRIM_LIMIT, _NODES_PER_TRIM, _TRIM_LIMIT_MAX
 
 @cython.final
@@ -20,6 +21,7 @@ cdef class AddTrimOptions:
     cdef bytes idempotent_id, policy, producer, strategy
     cdef object deleted_ids, entry_id, limit, released_ids, threshold
 
+    @cython.locals(by_length=bint, one_by_one=bint, whole_nodes=bint)
     cdef int64_t trim(self, Context ctx, Stream stream) except -1
     cdef int64_t _choose_limit(self, Context ctx) except -1
     cdef int64_t _trim_with_references(self, Stream stream, int64_t limit) except -1

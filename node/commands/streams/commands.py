@@ -8,7 +8,6 @@ from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.streams import references
 from hashslot.node.commands.streams.common import (
     INVALID_ID,
-    REFERENCE_POLICIES,
     encode_range,
     parse_range_end,
     parse_range_start,
@@ -65,13 +64,13 @@ class AddTrimOptions:
     def trim(self, ctx: Context, stream: Stream) -> int:
         """Remove the oldest entries of `stream` as the MAXLEN or MINID option asks, and return how many were removed."""
         by_length = self.strategy == b"MAXLEN"
-        if stream.length <= self.threshold if by_length else stream.first_id >= self.threshold:
-            return 0
         one_by_one = self.policy in (b"DELREF", b"ACKED")
+        whole_nodes = self.approximate and not one_by_one
+        if stream.is_within_maxlen(self.threshold, whole_nodes) if by_length else stream.first_id >= self.threshold:
+            return 0
         limit = self._choose_limit(ctx)
         if one_by_one and stream.groups:
             return self._trim_with_references(stream, limit)
-        whole_nodes = self.approximate and not one_by_one
         if by_length:
             return stream.trim_to_length(self.threshold, whole_nodes, limit)
         return stream.trim_before(self.threshold, whole_nodes, limit)
@@ -157,7 +156,7 @@ def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> AddTrimOp
             options.limit = _parse_trim_limit(args[index])
         elif adding and option == b"NOMKSTREAM":
             options.create_stream = False
-        elif option in REFERENCE_POLICIES and not options.policy:
+        elif option in (b"KEEPREF", b"DELREF", b"ACKED") and not options.policy:
             options.policy = option
         elif adding and ((option == b"IDMP" and last - index >= 2) or (option == b"IDMPAUTO" and last > index)):
             index = _parse_producer_option(options, args, index, option)

@@ -2,11 +2,12 @@
 
 from libc.stdint cimport int64_t
 
-from hashslot.node.kernels.scalars cimport format_int
-from hashslot.node.kernels.streams cimport format_id, parse_plain_id
+from hashslot.node.kernels.streams cimport format_id, join_entries, parse_plain_id
 from hashslot.node.state.context cimport Context
 from hashslot.node.types.streams.groups cimport Consumer, ConsumerGroup
 from hashslot.node.types.streams.stream cimport Stream
+
+cdef object EncodedArray
 
 cpdef parse_stream_id(bytes text, missing_sequence=*)
 cpdef parse_id_or_bound(bytes text, missing_sequence=*)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.kernels.scalars import format_int
-from hashslot.node.kernels.streams import format_id, parse_plain_id
+from hashslot.node.kernels.streams import format_id, join_entries, parse_plain_id
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import EncodedArray
@@ -12,9 +11,6 @@ from hashslot.node.types.streams.groups import NEVER, Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import ID_MAX, SEQUENCE_MASK, parse_id
 from hashslot.node.types.streams.pending_entries import Delivery
 from hashslot.node.types.streams.stream import Stream
-
-REFERENCE_POLICIES = (b"KEEPREF", b"DELREF", b"ACKED")
-"""How to delete an entry that groups still reference: keep the references, delete them too, or keep the entry."""
 
 INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
 
@@ -77,8 +73,7 @@ def encode_range(stream: Stream, low: int, high: int, count: int, reverse: bool)
 
     It holds at most `count` entries (0: all), oldest first, or newest first if `reverse` is set.
     """
-    entries = stream.encode_range(low, high, count, reverse)
-    return EncodedArray(b"".join([b"*", format_int(len(entries)), b"\r\n", *entries]))
+    return EncodedArray(join_entries(stream.encode_range(low, high, count, reverse)))
 
 
 def lookup_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup] | None:

@@ -8,7 +8,7 @@ replicas support.
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.commands.streams.common import REFERENCE_POLICIES, lookup_group, parse_stream_id
+from hashslot.node.commands.streams.common import lookup_group, parse_stream_id
 from hashslot.node.commands.streams.references import (
     is_referenced,
     propagate_acks,
@@ -60,7 +60,7 @@ def _parse_policy_and_ids(args: Args, index: int) -> tuple[bytes, Args]:
     while index < len(args):
         option = args[index].upper()
         index += 1
-        if option in REFERENCE_POLICIES and not policy:
+        if option in (b"KEEPREF", b"DELREF", b"ACKED") and not policy:
             policy = option
         elif option == b"IDS" and index < len(args) and not id_texts:
             count = parse_integer(args[index], "ERR Number of IDs must be a positive integer", low=1)

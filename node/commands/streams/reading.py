@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from hashslot.node.base.version import Releases
-from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_timeout_ms
+from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
 from hashslot.node.commands.streams.common import (
     INVALID_ID,
     encode_range,
@@ -18,6 +18,7 @@ from hashslot.node.commands.streams.common import (
     propagate_new_consumer,
 )
 from hashslot.node.commands.streams.reply_limit import ReplyLimit
+from hashslot.node.kernels.scalars import to_upper
 from hashslot.node.kernels.streams import format_id
 from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.changes import NewOptions, NewUsage
@@ -31,8 +32,6 @@ from hashslot.node.types.streams.stream import Stream
 
 group = CommandGroup("stream")
 
-_GROUP_OPTION_VALUES = {b"GROUP": 2, b"CLAIM": 1, b"NOACK": 0}
-"""The options that only XREADGROUP has, with the number of values that each takes."""
 _ONLY_GROUP = "ERR The {} option is only supported by XREADGROUP. You called XREAD instead."
 _MEANINGLESS_ID = (
     "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by"
@@ -90,7 +89,7 @@ def _parse_min_idle_ms(text: bytes) -> int:
 def _parse_request(ctx: Context, args: Args, is_group_read: bool) -> StreamReadRequest:
     """Parse XREAD, or XREADGROUP if `is_group_read` is set, into its options, keys and the ID to read after in each."""
     request: StreamReadRequest = StreamReadRequest(args)
-    first = _parse_options(ctx, request, args, is_group_read)
+    first: Int64 = _parse_options(ctx, request, args, is_group_read)
     if not first:
         raise CommandError(SYNTAX)
     if is_group_read and request.group is None:
@@ -107,43 +106,57 @@ def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_grou
 
     Return the index in `args` of the first key, or 0 if STREAMS is missing.
     """
-    options: OptionReader = OptionReader(args, 1)
-    limits: dict[bytes, int] = {}
-    for option in options:
-        remaining = options.count_remaining()
-        if option == b"BLOCK" and remaining:
-            request.block_ms = parse_integer_timeout_ms(options.next_value(), ctx.now_ms)
-        elif option == b"COUNT" and remaining:
-            request.count = max(0, options.next_integer())
-        elif option in (b"MAXCOUNT", b"MAXSIZE") and remaining:
-            limits[option] = options.next_integer()
-            if limits[option] <= 0:
-                raise CommandError(f"ERR {option.decode()} must be a positive integer")
-        elif option == b"STREAMS" and remaining:
+    max_count = max_size = 0
+    index: Int64 = 1
+    while index < len(args):
+        option = to_upper(args[index])
+        remaining: Int64 = len(args) - index - 1
+        if option == b"STREAMS" and remaining:
             if remaining & 1:
                 raise _build_unbalanced_error(is_group_read)
-            if limits:
-                request.limit = _build_reply_limit(limits, request.count)
-            return len(args) - remaining
+            if max_count or max_size:
+                request.limit = _build_reply_limit(max_count, max_size, request.count)
+            return index + 1
+        if option == b"COUNT" and remaining:
+            request.count = max(0, parse_integer(args[index + 1]))
+        elif option == b"BLOCK" and remaining:
+            request.block_ms = parse_integer_timeout_ms(args[index + 1], ctx.now_ms)
+        elif option == b"MAXCOUNT" and remaining:
+            max_count = _parse_limit(option, args[index + 1])
+        elif option == b"MAXSIZE" and remaining:
+            max_size = _parse_limit(option, args[index + 1])
         else:
-            _parse_group_option(request, option, options, is_group_read)
+            index += _parse_group_option(request, option, index, is_group_read)
+            continue
+        index += 2
     return 0
 
 
-def _parse_group_option(request: StreamReadRequest, option: bytes, options: OptionReader, is_group_read: bool) -> None:
-    """Parse GROUP, CLAIM or NOACK into `request`. Raises: CommandError for another `option`, or unless `is_group_read`."""
-    value_count = _GROUP_OPTION_VALUES.get(option)
-    if value_count is None or options.count_remaining() < value_count:
+def _parse_limit(option: bytes, text: bytes) -> int:
+    """Parse the value of MAXCOUNT or MAXSIZE. Raises: CommandError unless it is a positive integer."""
+    limit = parse_integer(text)
+    if limit <= 0:
+        raise CommandError(f"ERR {option.decode()} must be a positive integer")
+    return limit
+
+
+def _parse_group_option(request: StreamReadRequest, option: bytes, index: int, is_group_read: bool) -> int:
+    """Parse GROUP, CLAIM or NOACK at `request.args[index]`, and return its number of arguments, including the name.
+
+    Raises: CommandError for another `option`, or unless `is_group_read`.
+    """
+    size: Int64 = 3 if option == b"GROUP" else 2 if option == b"CLAIM" else 1 if option == b"NOACK" else 0
+    if not size or index + size > len(request.args):
         raise CommandError(SYNTAX)
     if not is_group_read:
         raise CommandError(_ONLY_GROUP.format(option.decode()))
     if option == b"GROUP":
-        request.group = options.next_value()
-        request.consumer = options.next_value()
+        request.group, request.consumer = request.args[index + 1], request.args[index + 2]
     elif option == b"CLAIM":
-        request.claim_idle_ms = _parse_min_idle_ms(options.next_value())
+        request.claim_idle_ms = _parse_min_idle_ms(request.args[index + 1])
     else:
         request.no_ack = True
+    return size
 
 
 def _build_unbalanced_error(is_group_read: bool) -> CommandError:
@@ -152,11 +165,11 @@ def _build_unbalanced_error(is_group_read: bool) -> CommandError:
     return CommandError(f"ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified.")
 
 
-def _build_reply_limit(limits: dict[bytes, int], count: int) -> ReplyLimit:
-    """Return the limit that MAXCOUNT and MAXSIZE in `limits` set. Raises: CommandError if MAXCOUNT is below `count`."""
-    if limits.get(b"MAXCOUNT", count) < count:
+def _build_reply_limit(max_count: int, max_size: int, count: int) -> ReplyLimit:
+    """Return the limit that MAXCOUNT and MAXSIZE set (0 if absent). Raises: CommandError if MAXCOUNT is below `count`."""
+    if 0 < max_count < count:
         raise CommandError("ERR MAXCOUNT must be greater than or equal to COUNT")
-    return ReplyLimit(limits.get(b"MAXCOUNT", 0), limits.get(b"MAXSIZE", 0))
+    return ReplyLimit(max_count, max_size)
 
 
 def _lookup_stream(ctx: Context, key: bytes, is_group_read: bool) -> Stream | None:
@@ -256,9 +269,10 @@ def _read_for_group(
     consumer, is_new = get_or_create_consumer(ctx, key, group, request.consumer)
     key_and_group = [key, request.group]
     has_new_entries = stream.has_entries_after(group.last_id)
-    if is_new and (request.no_ack or after_id != UNDELIVERED_ID or not has_new_entries):
+    reads_history = after_id != UNDELIVERED_ID
+    if is_new and (request.no_ack or reads_history or not has_new_entries):
         propagate_new_consumer(ctx, key_and_group, consumer)
-    if after_id != UNDELIVERED_ID:
+    if reads_history:
         ctx.dirty += 1
         return _read_consumer_history(ctx, stream, group, consumer, after_id, request)
     if request.claim_idle_ms is not None:

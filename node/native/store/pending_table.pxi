@@ -51,17 +51,23 @@ class PendingTable(ZsetTable):  # not a cdef class, because compaction must reco
         cdef bytes name = b""
         if delivery is not None:
             name, numbers[0], numbers[1] = delivery.consumer_name, delivery.time_ms, delivery.deliveries
-        cdef Entry *e = zset_table_put(&self.table, &text, score, 0 if delivery is None else sizeof(numbers) + len(name))
+        cdef Entry *e = zset_table_find(&self.table, &text)
+        previous = None if e == NULL else payload_to_delivery(self, entry_payload(e))
+        e = zset_table_put(&self.table, &text, score, 0 if delivery is None else sizeof(numbers) + len(name))
         if e == NULL:
             raise MemoryError
         if delivery is not None:
             memcpy(<char *>entry_payload(e).data, numbers, sizeof(numbers))
             memcpy(<char *>entry_payload(e).data + sizeof(numbers), PyBytes_AS_STRING(name), len(name))
+        return previous
 
     def discard(ZsetTable self not None, entry_id, /):
         cdef Entry *e = find_pending(self, entry_id)
-        if e != NULL:
-            zset_table_remove(&self.table, e)
+        if e == NULL:
+            return None
+        delivery = payload_to_delivery(self, entry_payload(e))
+        zset_table_remove(&self.table, e)
+        return delivery
 
     def count_ids_below(ZsetTable self not None, entry_id, /):
         cdef PendingMember member

@@ -3,6 +3,8 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+cdef object Delivery
+
 @cython.final
 cdef class Consumer:
     cdef public object name, pending

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.types.streams.pending_entries import Delivery, create_pending_entries
 
 NEVER = -1
@@ -102,14 +103,17 @@ class ConsumerGroup:
         `time_ms` and `count` become its last delivery time and its delivery count. The time is negative only for
         `nack_consumer`.
         """
-        previous = self.pending.find(entry_id)
-        owner = None if previous is None else self._get_owner(previous)
         delivery = Delivery(consumer.name, time_ms, min(count, DELIVERIES_MAX))
-        self.pending.add(entry_id, delivery)
-        if owner is not consumer:
-            consumer.pending.add(entry_id)
-            if owner is not None:
-                owner.pending.discard(entry_id)
+        size: Int64 = len(consumer.pending)
+        consumer.pending.add(entry_id)
+        try:
+            previous = self.pending.add(entry_id, delivery)
+        except MemoryError:  # A consumer must not list an entry that the group does not give it.
+            if len(consumer.pending) > size:
+                consumer.pending.discard(entry_id)
+            raise
+        if previous is not None and (owner := self._get_owner(previous)) is not consumer:
+            owner.pending.discard(entry_id)
         if self._idle_heap is not None:
             heappush(self._idle_heap, (time_ms, entry_id))
         return delivery
@@ -161,10 +165,9 @@ class ConsumerGroup:
 
     def remove_pending(self, entry_id: int) -> bool:
         """Remove the entry from the pending lists of the group and its consumer. Return False if it was not pending."""
-        delivery = self.pending.find(entry_id)
+        delivery = self.pending.discard(entry_id)
         if delivery is None:
             return False
-        self.pending.discard(entry_id)
         self._get_owner(delivery).pending.discard(entry_id)
         return True
 

@@ -42,11 +42,11 @@ class PendingEntries(Protocol):
     def find(self, entry_id: int, /) -> Delivery | None:
         """Return the delivery of an entry in a group's list, or None if it is not pending."""
 
-    def add(self, entry_id: int, delivery: Delivery | None = None, /) -> None:
-        """Make `entry_id` pending, replacing any earlier delivery."""
+    def add(self, entry_id: int, delivery: Delivery | None = None, /) -> Delivery | None:
+        """Make `entry_id` pending, and return the earlier delivery that this replaces, if any."""
 
-    def discard(self, entry_id: int, /) -> None:
-        """Remove `entry_id`, which must be pending."""
+    def discard(self, entry_id: int, /) -> Delivery | None:
+        """Remove `entry_id` if it is pending, and return its delivery, if any."""
 
     def iter_ids_from(self, start: int, /) -> Iterator[int]:
         """Yield the pending IDs from `start` onwards, in order. The caller may remove the IDs that have been yielded."""
@@ -89,7 +89,7 @@ class DictPendingEntries:
     def find(self, entry_id: int) -> Delivery | None:
         return self._entries.get(entry_id)
 
-    def add(self, entry_id: int, delivery: Delivery | None = None) -> None:
+    def add(self, entry_id: int, delivery: Delivery | None = None) -> Delivery | None:
         sorted_ids = self._sorted_ids
         if not sorted_ids or entry_id > sorted_ids[-1]:
             sorted_ids.append(entry_id)
@@ -98,7 +98,9 @@ class DictPendingEntries:
             if sorted_ids[index] != entry_id:
                 sorted_ids.insert(index, entry_id)
             self._start = min(self._start, index)
+        previous = self._entries.get(entry_id)
         self._entries[entry_id] = delivery
+        return previous
 
     def copy(self) -> DictPendingEntries:
         clone = DictPendingEntries()
@@ -106,8 +108,10 @@ class DictPendingEntries:
         clone._sorted_ids = self._sorted_ids[self._start :]
         return clone
 
-    def discard(self, entry_id: int) -> None:
-        del self._entries[entry_id]
+    def discard(self, entry_id: int) -> Delivery | None:
+        if entry_id not in self._entries:
+            return None
+        delivery = self._entries.pop(entry_id)
         sorted_ids, entries = self._sorted_ids, self._entries
         start = self._start
         if sorted_ids[start] == entry_id:
@@ -117,6 +121,7 @@ class DictPendingEntries:
         if len(sorted_ids) > 32 and len(sorted_ids) > 2 * len(entries):
             self._sorted_ids = [pending_id for pending_id in sorted_ids if pending_id in entries]
             self._start = 0
+        return delivery
 
     def iter_ids_from(self, start: int) -> Iterator[int]:
         while True:

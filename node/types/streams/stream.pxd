@@ -49,7 +49,9 @@ cdef class Stream:
     cdef next_id(self, now_ms)
     cpdef append(self, entry_id, list items, limits)
     cdef _start_node(self, entry_id, list items)
+    @cython.locals(index=Py_ssize_t)
     cdef Py_ssize_t _find_entry(self, Py_ssize_t position, entry_id) except -2
+    cdef bint is_within_maxlen(self, int64_t max_length, bint whole_nodes) except -1
     cpdef int64_t trim_to_length(self, int64_t max_length, bint whole_nodes, int64_t limit) except -1
     cpdef int64_t trim_before(self, min_id, bint whole_nodes, int64_t limit) except -1
     cdef int64_t _delete_first_entries(self, Py_ssize_t position, int64_t count) except -1
@@ -59,6 +61,7 @@ cdef class Stream:
     cdef bint has_entries_after(self, entry_id) except -1
     @cython.locals(encoded=list, start=Py_ssize_t, stop=Py_ssize_t, position=Py_ssize_t, is_last=bint)
     cpdef list encode_range(self, low, high, int64_t count, bint reverse)
+    @cython.locals(index=Py_ssize_t)
     cpdef bytes encode_entry(self, entry_id)
     cpdef list list_ids(self, low, int64_t count)
     cpdef bint has_tombstones_from(self, start) except -1

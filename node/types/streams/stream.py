@@ -96,9 +96,12 @@ class StreamNode:
 
     def is_full(self, size: int, limits: StreamLimits) -> bool:
         """Return whether an entry whose fields and values have `size` bytes must go to a new node."""
-        if 0 < limits.stream_node_max_entries <= len(self):
+        entries_max: Int64 = limits.stream_node_max_entries
+        if 0 < entries_max <= len(self):
             return True
-        bytes_max: Int64 = min(limits.stream_node_max_bytes or NODE_BYTES_MAX, NODE_BYTES_MAX)
+        bytes_max: Int64 = limits.stream_node_max_bytes
+        if not 0 < bytes_max <= NODE_BYTES_MAX:
+            bytes_max = NODE_BYTES_MAX
         spare: Int64 = bytes_max - len(self.head) - len(self.body) - size
         return spare <= _OVERHEAD_MIN or (spare <= _OVERHEAD_MAX and spare <= measure_overhead(self.count, self.deleted))
 
@@ -386,6 +389,13 @@ class Stream:
             self._remove_node(self.node_count() - 1)
             if node.count:
                 self.load_nodes([node.copy_live_entries()])
+
+    def is_within_maxlen(self, max_length: int, whole_nodes: bool) -> bool:
+        """Return whether trimming to `max_length` entries would remove nothing, in O(1).
+
+        `whole_nodes` selects approximate trimming (`MAXLEN ~`), which removes only whole nodes.
+        """
+        return self.length <= max_length or (whole_nodes and self.length - self.get_node(0).count < max_length)
 
     def trim_to_length(self, max_length: int, whole_nodes: bool, limit: int) -> int:
         """Remove the oldest entries until `max_length` remain (MAXLEN), and return how many were removed.
