@@ -179,9 +179,10 @@ def check_depth(matches: list[JsonMatch], values: list[Any], below: int = 0) -> 
 
     `below` is how many levels under the match the values go, such as 1 for the elements of an array.
     """
-    depth = below + max(map(measure_depth, values)) + max([0, *map(len, map(JsonMatch.location, matches))])
-    if depth > DOCUMENT_DEPTH_MAX:
-        raise CommandError(f"ERR {TOO_DEEP}")
+    room = DOCUMENT_DEPTH_MAX - below - (measure_depth(values) - 1)
+    for match in matches:
+        if len(match.location()) > room:
+            raise CommandError(f"ERR {TOO_DEEP}")
 
 
 def check_size(count: int, size: int) -> None:

@@ -110,7 +110,7 @@ uint64_t rdb_read_elements(RdbInput *in, unsigned tag, PyObject *table, uint64_t
  * read the node, or NULL with MemoryError set. */
 PyObject *rdb_read_list_node(Slice listpack);
 
-/* The attributes of a `StreamNode` (node/types/streams/nodes.py). `first` is {sequence, ms}. */
+/* The attributes of a `StreamNode` (node/types/streams/stream.py). `first` is {sequence, ms}. */
 typedef struct {
     uint64_t first[2];
     Slice head, body, offsets;
