@@ -86,6 +86,8 @@ _CHECKS: dict[str, Check] = {
     **dict.fromkeys(_SAMPLED_TYPES, _check_random_count),
     "xclaim": _check_entry_ids,
 }
+_CHECKED_ARGS_MIN = {**dict.fromkeys(_SAMPLED_TYPES, 3), **dict.fromkeys(("xread", "xreadgroup"), 2 * FREE_USES + 1)}
+"""The fewest arguments that a check can refuse, unless that is `FREE_USES` + 1. A stream's key comes with an ID."""
 
 
 def add_repeat_checks(groups: Iterable[CommandGroup]) -> None:
@@ -95,4 +97,4 @@ def add_repeat_checks(groups: Iterable[CommandGroup]) -> None:
             for command in (parent, *parent.subcommands.values()):
                 if command.name in _CHECKS:
                     command.check = partial(_CHECKS[command.name], command)
-                    command.checked_args_min = 3 if command.name in _SAMPLED_TYPES else FREE_USES + 1
+                    command.checked_args_min = _CHECKED_ARGS_MIN.get(command.name, FREE_USES + 1)

@@ -9,8 +9,10 @@ from __future__ import annotations
 import gc
 from array import array
 from collections import deque
+from functools import cache
 from itertools import chain, islice
 from sys import getrefcount, getsizeof, maxsize
+from types import GetSetDescriptorType
 from typing import Any
 
 SAMPLES = 16
@@ -62,7 +64,16 @@ def _estimate(value: Any, samples: int, budget: int, visited: set[int]) -> int:
         # A shared instance is counted in the container that holds it, as the consumer of a stream's pending entry is.
         if references <= _SOLE_OWNER_REFCOUNT or not hasattr(part, "__slots__"):
             size += _estimate(part, samples, budget, visited)
+    for name in _list_compiled_attributes(value.__class__):  # The garbage collector misses those declared as strings.
+        if type(part := getattr(value, name)) in _FLAT_TYPES and not any(part is seen for seen in attributes):
+            size += round_to_block(getsizeof(part))
     return size
+
+
+@cache
+def _list_compiled_attributes(kind: Any) -> list[str]:
+    """Return those of the `__slots__` of the class `kind` that Cython has compiled."""
+    return [name for name in kind.__slots__ if isinstance(getattr(kind, name, None), GetSetDescriptorType)]
 
 
 def _sample(container: Any, count: int) -> list[Any]:

@@ -138,6 +138,7 @@ class TemplateArray:
         self.rows = rows
 
 
+@shared_slots("NAMED_PAIRS", "")
 class NamedPairs(list[Any]):
     """(name, value) pairs in which names may repeat. A map in RESP3, an array of pairs in RESP2."""
 

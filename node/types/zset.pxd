@@ -13,7 +13,7 @@ cdef object _EMPTY_PACK, _NO_TABLE
 @cython.final
 @cython.no_gc
 cdef class LexBound:
-    cdef bytes member
+    cdef readonly bytes member
     cdef bint excluded
     cdef int infinite
 
@@ -28,7 +28,7 @@ cdef class LexRange:
 
 @cython.final
 cdef class ZSet:
-    cdef bytes _packed
+    cdef readonly bytes _packed
     cdef int64_t _count
     cdef readonly object _table
     cdef public object skiplist

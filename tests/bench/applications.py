@@ -8,7 +8,6 @@ from hashslot.formats.charts import draw_bar_chart
 from tests.bench import (
     bulk_loading,
     cluster_latency,
-    command_rows,
     command_table,
     connections,
     crowds,
@@ -24,6 +23,7 @@ from tests.bench import (
 from tests.bench.comparison import BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import ResultTable
+from tests.support.generators import command_rows
 
 PARTS = {
     "libraries": libraries,

@@ -1,4 +1,4 @@
-"""The server's CPU time for one typical call of every command, in pipelines of 16. `command_rows.py` has the calls."""
+"""The server's CPU time for one typical call of every command, in pipelines of 16. `ROWS` has the calls."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
-from tests.bench.command_rows import CLUSTER_ROWS, LIBRARY, MODULE_ROWS, ROWS, SCRIPT, Row
 from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.errors import BenchError
 from tests.bench.servers import OURS, BenchServer, find_module_reference, start_empty_server, start_servers
 from tests.bench.tables import Cell, ResultTable, rate_against_target
+from tests.support.generators.command_rows import CLUSTER_ROWS, LIBRARY, MODULE_ROWS, ROWS, SCRIPT, Row
 from tests.support.processes.client import BATCH_SIZE, RequestFailed, encode
 from tests.support.processes.servers import ServerProgram
 

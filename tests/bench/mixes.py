@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from tests.bench.comparison import MODES, BenchPlan, Comparison, require
-from tests.bench.mix_definitions import FUNCTIONS, MIXES, SCRIPTS, Mix
 from tests.bench.servers import OURS, BenchServer, start_servers
 from tests.bench.tables import Cell, ResultTable, rate_against_target
+from tests.support.generators.mix_definitions import FUNCTIONS, MIXES, SCRIPTS, Mix
 from tests.support.processes.client import encode
 
 STEPS = {16: 2400, 1: 600}

@@ -22,7 +22,6 @@ from tests.bench import (
     synchronous,
     time_to_usable,
 )
-from tests.bench.command_rows import ROWS
 from tests.bench.comparison import BenchPlan, require
 from tests.bench.pauses_plan import PausePlan
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS
@@ -31,6 +30,7 @@ from tests.bench.simple_commands import PARTS, measure_parts
 from tests.bench.tables import ResultTable
 from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES
+from tests.support.generators.command_rows import ROWS
 from tests.support.processes.servers import ServerProgram
 from tests.support.tools import ROOT
 

@@ -6,8 +6,8 @@ import pytest
 
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol.registry import Flag
-from tests.bench.command_rows import CORE_ROWS, LIBRARY, MODULE_ROWS, NOT_MEASURED, ROWS, SCRIPT
 from tests.support.engines.connections import ServedNode
+from tests.support.generators.command_rows import CORE_ROWS, LIBRARY, MODULE_ROWS, NOT_MEASURED, ROWS, SCRIPT
 
 
 def name_command(args):

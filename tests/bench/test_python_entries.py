@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.native.choice import NATIVE
-from tests.bench.mix_definitions import MIXES, Mix
 from tests.bench.mixes import MixSession, encode_batches
+from tests.support.generators.mix_definitions import MIXES, Mix
 from tests.support.processes.client import PipeliningClient, encode
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until

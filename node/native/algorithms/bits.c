@@ -36,15 +36,18 @@ size_t bits_skip(const char *ptr, size_t size, char byte) {
     return done + 1;
 }
 
-#define COMBINE(assignment)                                                                                 \
-    _Pragma("GCC unroll 4") for (; done + sizeof(Vector) <= source_size; done += sizeof(Vector))            \
-        *(Vector *)(target + done) assignment *(const Vector *)(source + done);                             \
+#define COMBINE(assignment)                                                                                                 \
+    _Pragma("GCC unroll 4") for (; done + sizeof(Vector) <= source_size; done += sizeof(Vector))                            \
+        * (Vector *)(target + done) assignment *(const Vector *)(source + done);                                            \
     for (; done < source_size; done++) target[done] assignment source[done]
 
 void bits_combine(char *target, size_t size, int operation, const char *source, size_t source_size) {
     size_t done = 0;
     switch (operation) {
-    case BITS_AND: COMBINE(&=); memset(target + done, 0, size - done); break;
+    case BITS_AND:
+        COMBINE(&=);
+        memset(target + done, 0, size - done);
+        break;
     case BITS_OR: COMBINE(|=); break;
     case BITS_XOR: COMBINE(^=); break;
     default: COMBINE(&= ~);

@@ -37,6 +37,16 @@ static bool encode_dict(Call *call, PyObject *dict, PyObject *encode, int depth)
     return true;
 }
 
+/* Append (name, value) pairs as a map. */
+static int encode_named_pairs(Call *call, PyObject *pairs, PyObject *encode, int depth) {
+    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(pairs); i++)
+        if (!PyTuple_CheckExact(PyList_GET_ITEM(pairs, i))) return IS_RARE;
+    if (!reply_map(call, PyList_GET_SIZE(pairs))) return false;
+    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(pairs); i++)
+        if (!encode_elements(call, PyList_GET_ITEM(pairs, i), false, encode, depth)) return false;
+    return true;
+}
+
 /* Append a list or tuple, or an instance of one of the subclasses of list. */
 static int encode_sequence(Call *call, PyObject *value, PyObject *encode, int depth) {
     Py_ssize_t count = PySequence_Fast_GET_SIZE(value);
@@ -44,7 +54,10 @@ static int encode_sequence(Call *call, PyObject *value, PyObject *encode, int de
     if (PyList_CheckExact(value) || PyTuple_CheckExact(value) || is_instance_of(&BULK_STRINGS_CLASS, value))
         has_header = reply_array(call, count);
     else if (is_instance_of(&ORDERED_SET_CLASS, value)) has_header = reply_set(call, count);
-    else if (count % 2) return IS_RARE;
+    else if (is_instance_of(&NAMED_PAIRS_CLASS, value)) {
+        if (call->resp == 3) return encode_named_pairs(call, value, encode, depth);
+        has_header = reply_array(call, count);
+    } else if (count % 2) return IS_RARE;
     else if (is_instance_of(&FLAT_MAP_CLASS, value)) has_header = reply_map(call, count / 2);
     else if (is_instance_of(&PAIRS_CLASS, value) || is_instance_of(&SCORED_MEMBERS_CLASS, value)) {
         nests_pairs = call->resp == 3;

@@ -66,9 +66,9 @@ int rdb_write_stream(Buffer *out, const char *packed, const RdbOptions *options)
     StreamNodeParts node = describe_node(&p, packed + sizeof p, packed + sizeof p + p.head + p.body);
     int node_count = p.count ? 1 : 0; /* see `_list_saved_nodes` */
     int failed = !rdb_write_length(out, (uint64_t)node_count)
-                 || (node_count && !rdb_write_stream_node(out, &node, options->compress_max)) || !rdb_write_length(out, p.count)
-                 || !write_id(out, p.last) || !write_id(out, p.first) || !write_id(out, p.deleted_max)
-                 || !rdb_write_length(out, p.added) || !rdb_write_length(out, 0);
+                 || (node_count && !rdb_write_stream_node(out, &node, options->compress_max))
+                 || !rdb_write_length(out, p.count) || !write_id(out, p.last) || !write_id(out, p.first)
+                 || !write_id(out, p.deleted_max) || !rdb_write_length(out, p.added) || !rdb_write_length(out, 0);
     return failed ? -1 : 1;
 }
 

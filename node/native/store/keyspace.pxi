@@ -478,8 +478,8 @@ cdef class Keyspace(KeyTables):
 
     cdef object read_found(self, int64_t slot, bytes key):
         cdef Entry *e = bucket_entry(self.found[0])
-        # Streams and documents cache what readers have decoded.
-        return self.unpack_value(self.found, key) if entry_kind(e) >= STREAM else entry_to_value(e)
+        # A document caches what readers have decoded.
+        return self.unpack_value(self.found, key) if entry_kind(e) > STREAM else entry_to_value(e)
 
     cdef object get_found_class(self, int64_t slot, bytes key):
         return entry_to_class(bucket_entry(self.found[0]))

@@ -148,7 +148,8 @@ static void remove_from_tree(ZsetTable *t, const Entry *e) {
 
 static void remove_from_members(ZsetTable *t, const Entry *e) {
     uint64_t hash = hash_bytes(entry_key(e), entry_key_size(e));
-    table_remove(t->members, t->members->tables, hash, table_find(t->members->tables, hash, entry_key(e), entry_key_size(e)));
+    table_remove(t->members, t->members->tables, hash,
+                 table_find(t->members->tables, hash, entry_key(e), entry_key_size(e)));
 }
 
 Entry *zset_table_put(ZsetTable *t, const Slice *member, double score, size_t payload_size) {

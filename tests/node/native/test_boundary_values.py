@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from hashslot.node.protocol.resp import encode_request
-from tests.bench.command_rows import CORE_ROWS, MODULE_ROWS, Row
 from tests.node.native.engine_pair import engine_pair
 from tests.support.engines.random_scripts import Script
+from tests.support.generators.command_rows import CORE_ROWS, MODULE_ROWS, Row
 
 pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")
 

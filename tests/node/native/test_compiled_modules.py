@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from importlib import import_module
 
 import pytest
@@ -25,3 +26,8 @@ def test_module_is_compiled_only_on_the_native_engine(source) -> None:
 def test_definitions_of_cluster_are_compiled_whenever_they_were_imported() -> None:
     assert inspect.isfunction(prefer_compiled(record_ack)) != NATIVE
     assert inspect.isfunction(prefer_compiled(DelegatedWrites).is_in_time) != NATIVE
+
+
+@pytest.mark.parametrize("declarations", sorted((ROOT / "node/types").rglob("*.pxd")), ids=lambda path: path.stem)
+def test_strings_in_compiled_values_are_readable_for_memory_usage(declarations) -> None:
+    assert not re.findall(r"(?m)^    cdef byte(?:s|array) [\w, ]+$", declarations.read_text())

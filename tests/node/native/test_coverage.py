@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.engine.direct_calls import DirectCall, choose_direct_call
-from tests.bench.command_rows import CORE_ROWS, MODULE_ROWS
 from tests.support.engines.connections import ServedNode, attach_replica
+from tests.support.generators.command_rows import CORE_ROWS, MODULE_ROWS
 
 NEED_THE_NODE = set()
 """The data commands whose usual request leaves the fast path."""

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.settings.config import Config
 from hashslot.node.types.field_expiries import FieldExpiries
 from hashslot.node.types.hash import Hash
@@ -100,7 +101,7 @@ def test_a_small_hash_is_one_object(size: int) -> None:
         found.put(b"field:%03d" % at, b"value:%03d" % at, limits)
     assert isinstance(found.store, bytes)
     assert sys.getsizeof(found.store) <= size * 20 + 40
-    assert sys.getsizeof(found) <= 64
+    assert sys.getsizeof(found) <= (72 if NATIVE else 64), "a compiled class adds a pointer to its methods"
     assert sorted(found.sample_distinct_fields(size, random.Random(1))) == found.list_fields()
     assert set(found.sample_fields(5, random.Random(1))) <= set(found.list_fields())
 

@@ -11,8 +11,8 @@ import os
 from functools import partial
 
 from hashslot.node.protocol.resp import encode_request
-from tests.bench.mix_definitions import FUNCTIONS, MIXES, SCRIPTS, USERS, Mix
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
+from tests.support.generators.mix_definitions import FUNCTIONS, MIXES, SCRIPTS, USERS, Mix
 from tests.support.processes.instruction_counts import InstructionCounter
 
 STEPS = 32
