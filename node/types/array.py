@@ -79,17 +79,24 @@ class Array:
         """Store `value` at `index`."""
         slice_number = index >> SLICE_BITS
         values = self._get_slice_for_write(slice_number) if self._shared_slices else self._slices.get(slice_number)
+        count = self.count + (values is None or index not in values)  # Computed first, in case memory runs out.
+        length = max(self.length, index + 1)
         if values is None:
-            values = self._slices[slice_number] = {}
-            self._is_wide = self._is_wide or slice_number >> _BLOCK_BITS > 0
-            if not self._slice_numbers or slice_number > self._slice_numbers[-1]:
-                self._slice_numbers.append(slice_number)
-            else:
-                insort(self._slice_numbers, slice_number)
-        self.count += index not in values
-        values[index] = value
-        if index >= self.length:
-            self.length = index + 1
+            self._add_slice(slice_number, {index: value})
+        else:
+            values[index] = value
+        self.count, self.length = count, length
+
+    def _add_slice(self, slice_number: int, values: dict[int, bytes]) -> None:
+        """Add the slice `slice_number`, which holds `values`, or change nothing if memory runs out."""
+        is_wide = self._is_wide or slice_number >> _BLOCK_BITS > 0
+        self._slices[slice_number] = values
+        try:
+            insort(self._slice_numbers, slice_number)
+        except MemoryError:
+            del self._slices[slice_number]
+            raise
+        self._is_wide = is_wide
 
     def delete(self, index: int) -> bool:
         """Remove the value at `index`. Return False if there was none."""

@@ -225,6 +225,7 @@ cdef class HandlerAdapter:
             return DONE
         # The code that applies the primary's stream or the AOF decides what an error means.
         self.engine.changes += context.dirty
+        r.command.direct_calls -= 1  # that code also counts the call
         (<object>context).discard_effects()
         (<object>context).failure = context.client, request_to_list(r), error
         return DECLINED

@@ -145,10 +145,10 @@ def load_node(first: int, data: bytes) -> StreamNode:
     Raises: RdbError if the listpack is truncated, or its counters or IDs are invalid.
     """
     head, body, offsets, deleted = decode_node(data)
-    node = StreamNode(first, head, bytearray(body), bytearray(offsets))
-    node.count, node.deleted = len(offsets) // 4 - deleted, deleted
-    node.skip_deleted()
-    return _repair_order(node)
+    loaded = StreamNode(first, head, bytearray(body), bytearray(offsets))
+    loaded.count, loaded.deleted = len(offsets) // 4 - deleted, deleted
+    loaded.skip_deleted()
+    return _repair_order(loaded)
 
 
 def _repair_order(node: StreamNode) -> StreamNode:

@@ -228,9 +228,14 @@ class TDigest:
         if len(self.means) + len(self.unmerged) >= self.capacity:
             self._compress()
         self._view = None
-        self.total += weight
+        total = self.total + weight
         self.unmerged.append(value)
-        self.unmerged_weights.append(weight)
+        try:
+            self.unmerged_weights.append(weight)
+        except MemoryError:
+            del self.unmerged[-1]
+            raise
+        self.total = total
         if value < self.low:
             self.low = value
         if value > self.high:

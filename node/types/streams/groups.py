@@ -173,12 +173,14 @@ class ConsumerGroup:
 
     def drop_consumer(self, name: bytes) -> int:
         """Remove the consumer `name` and its pending entries, and return how many it had."""
-        consumer = self.consumers.pop(name, None)
+        consumer = self.consumers.get(name)
         if consumer is None:
             return 0
-        for entry_id in consumer.pending.iter_ids_from(0):
-            self.pending.discard(entry_id)
-        return len(consumer.pending)
+        entry_ids = list(consumer.pending.iter_ids_from(0))
+        for entry_id in entry_ids:  # Each step leaves a valid group, in case memory runs out.
+            self.remove_pending(entry_id)
+        del self.consumers[name]
+        return len(entry_ids)
 
     def __len__(self) -> int:
         """Return the number of the group's pending entries (not of its consumers)."""

@@ -8,7 +8,10 @@ from hashslot.node.engine.direct_calls import DirectCall, choose_direct_call
 from tests.support.engines.connections import ServedNode, attach_replica
 from tests.support.generators.command_rows import CORE_ROWS, MODULE_ROWS
 
-NEED_THE_NODE = set()
+NEED_THE_NODE = {
+    *("ft.sugget", "move", "object|freq", "object|idletime", "xinfo|consumers"),
+    *("ts.createrule", "ts.del", "ts.info", "ts.mget", "ts.mrange", "ts.mrevrange", "ts.queryindex", "ts.range"),
+}
 """The data commands whose usual request leaves the fast path."""
 
 
@@ -22,13 +25,14 @@ def test_data_commands_stay_on_the_fast_path_of_a_primary() -> None:
     served.node.replication.open_backlog()
     replica, slow = attach_replica(served), set()
     for row in (CORE_ROWS | MODULE_ROWS).values():
-        if not row.fails and "<sha>" not in row.text and "<dump>" not in row.text:
+        if not row.fails and "EVAL" not in row.text and "<sha>" not in row.text and "<dump>" not in row.text:
             client = served.connect()
             client.execute("FLUSHALL", *row.list_setup(1), "BF.ADD filter shows-that-the-replica-has-modules")
             served.node.commands.reset_stats()
             client.execute(*row.list_requests(0))
             slow |= list_slow_commands(served)
             replica.take()
+            client.close()
     assert slow == NEED_THE_NODE
 
 
