@@ -68,6 +68,7 @@ DIRECTIVES = {
 
 FLAGS = (
     *("-DNDEBUG", "-DPY_SSIZE_T_CLEAN", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv", "-pipe"),
+    "-fno-plt",  # Compiled Python calls the interpreter all the time, and each call saves a jump.
     "-ffp-contract=off",  # On ARM, compilers fuse multiplications and additions, which rounds differently than Python.
 )
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
@@ -78,7 +79,10 @@ OPTIMIZATION_LEVELS = (
     ("-O2", ("native/units_service", "native/units_sockets", "native/state_context", "native/kernels_*")),
     ("-O1", ("native/units_dispatcher", "native/units_shared_fields", "native/units_store", "native/types_*")),
     ("-O1", ("native/clients_blocking", "native/clients_transactions", "native/strings_*", "native/commands_arguments")),
-    ("-O1", ("native/hashes_*", "native/generic_expiry")),
+    (
+        "-O1",
+        ("native/hashes_*", "native/generic_expiry", "native/lists_*", "native/sorted_sets_*", "native/streams_reading"),
+    ),
     ("-Og", ("native/*",)),  # Cython's other output, which mostly calls Python or our C code.
     ("-O1", ("lua/*",)),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
     ("-O2", ("*",)),

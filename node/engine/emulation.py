@@ -243,13 +243,6 @@ class EmulatedCommandTable(CommandTable):
         """Return `command` with its metadata as of the emulated version, or None if that version lacks the command."""
         return _describe_command(command, self.version)
 
-    def list_markers(self, command: Command) -> list[bytes]:
-        """Return the tokens and argument suffixes that may signal a use of `command` which the emulated version lacks.
-
-        The native handler must leave a request that contains one of them to Python.
-        """
-        return _list_markers(_list_later_changes(command, self.version))
-
     def resolve_in_version(self, args: Args) -> Command:
         """Return the command or subcommand that the request `args` names, among those of the emulated version.
 

@@ -19,7 +19,6 @@ from hashslot.node.binary.primitives import (
     encode_string,
 )
 from hashslot.node.keyspace.database import Database
-from hashslot.node.native.boundary import shared_constant
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
 from hashslot.node.persistence.encodings.base import ValueChunks, ValueLoader
@@ -65,7 +64,7 @@ END = 0xFF
 RAM_LRU = 107
 """An opcode of Redis Enterprise with one number, which librdb ignores too."""
 
-NEWEST_REDIS = shared_constant("RDB_NEWEST_REDIS", 17)
+NEWEST_REDIS = 17
 """The RDB version of Redis 8.12. Redis 8.6 writes 13, 8.8 writes 14, and 8.10 writes 15."""
 VALKEY_VERSION = RDB_VERSION_VALKEY
 NEWEST_VALKEY = 81

@@ -621,13 +621,6 @@ class CommandTable:
         """Return `command` with the metadata that clients see, or None if it is hidden from them."""
         return command
 
-    def list_markers(self, command: Command) -> list[bytes]:
-        """Return the markers, such as option names, of requests for `command` that need the checks of version emulation.
-
-        The native handler leaves such requests to Python. This table emulates no version, so it has none.
-        """
-        return []
-
     def resolve_in_version(self, args: Args) -> Command:
         """Return the command or subcommand that the request `args` names. The caller must check the arity.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from hashslot.node.native.boundary import shared_constant
 from hashslot.node.settings.setting_types import AnySetting, Bool, Choice, Float, Int, Text
 from hashslot.node.text.numbers import LLONG_MAX
 
@@ -49,10 +48,10 @@ class FilterSettings:
 
     bf_error_rate = Float(0.01, check=lambda rate: None if 0 < rate < 1 else "argument must be above 0 and below 1")
     bf_expansion_factor = Int(2, high=32768)
-    bf_initial_size = Int(shared_constant("BLOOM_DEFAULT_CAPACITY", 100), low=1, high=1 << 30)
+    bf_initial_size = Int(100, low=1, high=1 << 30)
     cf_bucket_size = Int(2, low=1, high=255)
     cf_expansion_factor = Int(1, high=32768)
-    cf_initial_size = Int(shared_constant("CUCKOO_DEFAULT_CAPACITY", 1024), low=2, high=1 << 30)
+    cf_initial_size = Int(1024, low=2, high=1 << 30)
     cf_max_expansions = Int(32, low=1, high=65536)
     cf_max_iterations = Int(20, low=1, high=65535)
 

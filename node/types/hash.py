@@ -151,7 +151,7 @@ class Hash(RandomSampling):
         if not isinstance(store, bytes):
             return store
         items = self.flatten()
-        return dict(zip(items[::2], items[1::2], strict=True))
+        return {items[index]: items[index + 1] for index in range(0, len(items), 2)}
 
     # Encoding -----------------------------------------------------------------------------------------------------
 

@@ -9,3 +9,4 @@ cpdef bint is_string(value) noexcept
 cpdef bytes to_bytes(value)
 cpdef Py_ssize_t get_length(value) except -1
 cpdef to_integer(value)
+cpdef bytearray to_buffer(value)

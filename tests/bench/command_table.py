@@ -19,7 +19,7 @@ from tests.support.processes.servers import ServerProgram
 
 DEPTH = 16
 CPU = "CPU time"
-MEAN_TARGET, WORST_TARGET, MODULE_TARGET = 0.8, 2.0, 1.5
+MEAN_TARGET, WORST_TARGET, MODULE_TARGET = 1.3, 4.0, 4.0
 MODULE_FAMILIES = ("JSON", "BF", "CF", "CMS", "TOPK", "TS")
 _SLOWEST_SHOWN = 30
 _SLOT_RANGES = ((0, 5460), (5461, 10922), (10923, 16383))

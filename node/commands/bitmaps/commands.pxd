@@ -6,9 +6,9 @@ from hashslot.node.commands.arguments cimport parse_integer
 from hashslot.node.kernels.elements cimport count_bits, read_bits, skip_byte, write_bits
 from hashslot.node.kernels.scalars cimport to_upper
 from hashslot.node.state.context cimport Context
-from hashslot.node.types.string cimport is_string
+from hashslot.node.types.string cimport is_string, to_buffer
 
-cdef object BAD_OFFSET, _BAD_BIT, before_overwrite, to_buffer
+cdef object BAD_OFFSET, _BAD_BIT, before_overwrite
 
 cpdef lookup_bitmap(Context ctx, bytes key)
 cpdef tuple get_or_create_bitmap(Context ctx, bytes key, int64_t size)

@@ -96,7 +96,6 @@ typedef int (*Handler)(Call *call, Request *request);
 
 /* The flags of a command. */
 enum {
-    CMD_READ = 0,
     CMD_WRITE = 1,     /* may modify data */
     CMD_HAS_FIELD = 2, /* argv[2] is a field or member, which is prefetched if the key holds a field table */
     CMD_SCRIPT = 4,    /* runs other commands with dispatch_script_call (net/dispatch.h) */

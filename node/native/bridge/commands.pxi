@@ -88,7 +88,6 @@ cdef int load_command_metadata(commands) except -1:
     clear_command_cache()
     for i in range(command_count):
         command_table[i].python, command_table[i].histogram = NULL, NULL
-    remove_guards()
     borrowed_commands, loaded_commands = commands, None
     for name, declared in commands.by_name.items():
         if declared.name.encode() == name:
@@ -128,8 +127,6 @@ cdef int load_command(commands, declared) except -1:
         command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
         if declared.group in ("hash", "set") and declared.syntax.split()[2:3] in (["field"], ["member"]):
             command.flags |= CMD_HAS_FIELD
-    else:
-        add_guard(command, commands.list_markers(declared))
     command.spec_count = 0
     for spec in declared.keys[:1 if command.traits & HAS_UNKNOWN_KEYS else KEY_SPECS_MAX]:
         to, keyword = &command.specs[command.spec_count], spec.keyword.encode()[:sizeof(to.keyword) - 1]
@@ -138,56 +135,6 @@ cdef int load_command(commands, declared) except -1:
         memcpy(to.keyword, PyBytes_AS_STRING(keyword), len(keyword) + 1)
         command.spec_count += 1
     return 0
-
-
-@cython.final
-cdef class HandlerGuard:
-    """The native handler of a command with later options than the emulated version has, and their markers (`NewUsage`)."""
-
-    cdef Handler handler
-    cdef list words, endings
-
-
-cdef dict handler_guards = {}  # by index in the native command table
-
-
-cdef int add_guard(Command *command, list markers) except -1:
-    """Make the handler of `command` decline the requests that have one of `markers`, if there are any."""
-    cdef HandlerGuard guard
-    if markers:
-        guard = HandlerGuard()
-        guard.words = [marker for marker in markers if marker[:1].isalpha()]
-        guard.endings = [marker for marker in markers if not marker[:1].isalpha()]
-        guard.handler, command.handler = command.handler, guarded_command
-        handler_guards[command - command_table] = guard
-    return 0
-
-
-cdef int remove_guards() except -1:
-    """Give all commands their own handlers back."""
-    for index, guard in handler_guards.items():
-        command_table[<int>index].handler = (<HandlerGuard>guard).handler
-    handler_guards.clear()
-    return 0
-
-
-cdef int guarded_command(Call *call, Request *r) noexcept:
-    """Call a command's own handler. Declines if the request has a marker, so that Python checks it against the version."""
-    cdef HandlerGuard guard = <HandlerGuard>handler_guards[r.command - command_table]
-    cdef bytes marker
-    cdef size_t size
-    cdef int i
-    for marker in guard.words:
-        size = len(marker)
-        for i in range(1, r.argc):
-            if r.argv[i].size == size and is_keyword(&r.argv[i], marker):
-                return DECLINED
-    for marker in guard.endings:
-        size = len(marker)
-        for i in range(r.argc):
-            if r.argv[i].size >= size and not memcmp(r.argv[i].data + r.argv[i].size - size, <char *>marker, size):
-                return DECLINED
-    return guard.handler(call, r)
 
 
 cdef int find_traits(declared) except -1:

@@ -122,7 +122,7 @@ cdef class ScriptFastPath:
         self.tables.sandbox = NULL if lua is None else lua.sandbox
 
     def begin_slice(self, client):
-        """Let the suspended script of `client` call native handlers until `end_slice`, if a native handler started it."""
+        """Let the suspended script of `client` use the fast path until `end_slice`, if a native handler started it."""
         cdef NativeService service = self.service
         cdef Engine *engine = service.engine
         if self.lua is None or not self.lua.sandbox.running.is_suspended or client.native_transport is None:

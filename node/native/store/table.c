@@ -433,26 +433,6 @@ Entry *slots_nth(const SlotTables *s, uint64_t n) {
     return table_nth(t, n);
 }
 
-uint64_t random_below(uint64_t count) {
-    static uint64_t state;
-    if (!state) state = hash_seed[0]; /* a secret, so clients cannot predict the sequence */
-    uint64_t mixed = state += 0x9e3779b97f4a7c15ull;
-    mixed = (mixed ^ mixed >> 30) * 0xbf58476d1ce4e5b9ull;
-    mixed = (mixed ^ mixed >> 27) * 0x94d049bb133111ebull;
-    return (uint64_t)((__uint128_t)(mixed ^ mixed >> 31) * count >> 64);
-}
-
-Entry *table_random(const Table *t) {
-    while (t->size == TABLE_DIRECTORY) {
-        uint64_t n = random_below(t->count);
-        for (t = (const Table *)t->buckets; n >= t->count; t++) n -= t->count;
-    }
-    for (;;) { /* a table is never less than half full, so this takes two attempts on average */
-        uint64_t bits = t->buckets[random_below(t->size)];
-        if (bits) return bucket_entry(bits);
-    }
-}
-
 /* Iteration ------------------------------------------------------------------------------------------------------------- */
 
 TableIterator iterator_at(SlotTables *s, uint32_t slot, uint32_t end, uint64_t hash) {

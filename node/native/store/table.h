@@ -273,12 +273,6 @@ Entry *table_nth(const Table *t, uint64_t n);
 /* Return the n-th entry over all slots. There must be more than `n` keys. */
 Entry *slots_nth(const SlotTables *s, uint64_t n);
 
-/* Return a random integer from 0 up to, but not including, `count`. */
-uint64_t random_below(uint64_t count);
-
-/* Return a uniformly random entry of a non-empty table. */
-Entry *table_random(const Table *t);
-
 /* Iterates slot by slot, and in hash order within a slot. Only `slot` and `hash` stay valid when a table changes. A new
  * iterator can resume from those two at any later time, and returns every key that existed throughout at least once. */
 typedef struct {

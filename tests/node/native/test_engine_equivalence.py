@@ -5,18 +5,20 @@ HASHSLOT_ENGINE_REQUESTS the minimum number of requests, and HASHSLOT_ENGINE_MIN
 
     HASHSLOT_ENGINE_REQUESTS=10000000 python -m pytest tests/node/native/test_engine_equivalence.py --timeout 0
 
-The test goes on until every native handler has completed a request. If the engines differ, it reports the shortest script on
-which they do.
+The test goes on until every compiled or native handler has completed a request. If the engines differ, it reports the
+shortest script on which they do.
 """
 
 from __future__ import annotations
 
+import inspect
 import os
 import time
 from ast import literal_eval
 
 import pytest
 
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol import resp
 from tests.node.native.engine_pair import REQUESTS, EnginePair, engine_pair
 from tests.support.engines.random_scripts import Script, generate_script
@@ -32,7 +34,7 @@ Python itself retains a few thousand on either.
 BYTES_MAX = 200_000
 MINUTES = float(os.environ.get("HASHSLOT_ENGINE_MINUTES", "0"))
 COVERAGE_REQUESTS_MAX = 400_000
-"""Each native handler must have completed one of this many requests. Usually a tenth of them is enough."""
+"""Each such handler must have completed one of this many requests. Usually a tenth of them is enough."""
 SCRIPTS_PER_CHECK = 10
 OBJECTS_MAX = 200
 """How many more objects than the Python engine the native engine may retain, however much it has served:
@@ -53,14 +55,14 @@ def test_both_engines_give_the_same_bytes() -> None:
                 number += 1
             calls, native_calls = literal_eval(engines.play([("calls", 0, [])], verbose=True)[1][0][0])
             executed = sum(calls.values())
-            untested = [name for name in core.list_native_commands() if not native_calls.get(name)]
+            untested = [name for name in _list_native_commands() if not native_calls.get(name)]
             if executed >= REQUESTS and time.monotonic() >= ends and (not untested or executed > COVERAGE_REQUESTS_MAX):
                 break
         plain, native = _measure_leaks(engines)
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {executed} commands in {number} scripts, {sum(native_calls.values())} native")
     print(f"left: {plain}, natively {native}")
     assert not [name for name in untested if name not in calls], "never generated: add them to request_templates.py"
-    assert not untested, "their native handlers always declined"
+    assert not untested, "they always left the fast path"
     assert not plain["leaks"] and not native["leaks"]
     assert native["bytes"] == 0 and native["objects"] <= plain["objects"] + OBJECTS_MAX
 
@@ -131,6 +133,12 @@ def test_serving_requests_leaks_no_memory(number: int) -> None:
     story = f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {before}, {after}"
     assert plain < 4 * BLOCKS_MAX and native < plain + BLOCKS_MAX, story
     assert max(plain_size, native_size) < BYTES_MAX, story
+
+
+def _list_native_commands() -> list[str]:
+    """Return the commands that run other code on the native engine: a native handler, or a compiled one."""
+    compiled = [command.name for command in COMMANDS.iter_with_subcommands() if inspect.isbuiltin(command.handler)]
+    return [*core.list_native_commands(), *compiled]
 
 
 def _measure_leaks(engines: EnginePair) -> list[dict[str, int]]:

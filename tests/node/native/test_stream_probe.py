@@ -10,7 +10,7 @@ from tests.support.simulated.shards import PORTS, Shards
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="needs the native engine")
 FAST, SLOW = "INCR {b}n", "BITOP DIFF {b}x {b}n {b}none"
-"""Writes to a slot of ME, with and without a native handler."""
+"""Writes to a slot of ME, on the fast path and off it."""
 
 
 class NativeShards(Shards):

@@ -81,7 +81,7 @@ def drop_unspecified(requests: list[Args]) -> list[Args]:
 
 
 def generate_writes(random: Random) -> list[Args]:
-    """Return some of the writes that the differential test lacks, because they have no native handler or are random."""
+    """Return some of the writes that the differential test lacks, because they are rare or random."""
     return [
         [arg for word in random.choice(_FLUSHES if random.random() < 0.003 else _MORE_WRITES) for arg in _fill(random, word)]
         for _ in range(random.choice((1, 10, 60)))

@@ -1,4 +1,4 @@
-"""The requests of the differential test. Every command with a native handler must appear here, with all its options.
+"""The requests of the differential test. Every command with a compiled or native handler must appear here.
 
 A template is a request in which {name} stands for zero or more arguments from `GENERATORS`. A name of one letter is a
 key, which usually has the type that `KEY_KINDS` gives; {k} is a key of any type. Templates are separated by "|" or a
