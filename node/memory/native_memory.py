@@ -66,7 +66,7 @@ class AllocatorAccounting:
 
     def release_step(self) -> bool:
         """Compact a part of the heap, and return free pages to the operating system. Return whether there is more to do."""
-        return core.release_step() | (self._config.is_compacting and core.defrag_step(_DEFRAG_STEP_BUCKETS))
+        return core.release_step() | (self._config.activedefrag and core.defrag_step(_DEFRAG_STEP_BUCKETS))
 
 
 class NativeAccessStore:

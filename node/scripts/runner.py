@@ -293,7 +293,6 @@ class ScriptRunner:
         """
         self.calls.begin(client, command_name, slot, script.flags, read_only=bool(read_only))
         self.busy.begin_native(elapsed_ns)
-        self._core.context.atomic_time_us = 0
 
     def finish_native(self, script: Runnable, failure: Failure | bool | None) -> bytes | None:
         """Clean up the state that `enter_from_native` has set up for a script, now that the script has ended.

@@ -154,11 +154,6 @@ class Config(
         """Whether `appendfsync` must become `always`, without which a synchronous shard needs an operator after a reboot."""
         return self.sync_eligible and self.appendonly and "appendfsync" not in self.given_names
 
-    @property
-    def is_compacting(self) -> bool:
-        """Whether memory is compacted. Redis's default for `activedefrag` is no, so only an explicit no stops that."""
-        return self.activedefrag or "activedefrag" not in self.given_names
-
     def _resolve_names(self, pairs: Sequence[tuple[str, str]], local: bool) -> list[tuple[str, AnySetting, str]]:
         """Look up the name in each (name, value) pair and return (lower-case name, setting, value) triples.
 

@@ -84,8 +84,6 @@ def _list_written(config: Config, in_file: Collection[str]) -> list[AnySetting]:
 def _format_setting(setting: AnySetting, config: Config) -> list[tuple[str, bool]]:
     """Return the arguments of each line for `setting`, and whether they differ from the default."""
     bodies = setting.format_config_lines(config.get(setting.name))
-    if setting.name == "activedefrag" and not config.is_compacting:
-        return [("no", True)]
     if setting.name not in config.included_settings:
         return bodies
     if setting.name == "save" and config.save:

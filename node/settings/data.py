@@ -30,7 +30,7 @@ class MemorySettings:
     lazyfree_lazy_server_del = Bool(False)
     lazyfree_lazy_user_del = Bool(False)
     lazyfree_lazy_user_flush = Bool(False)
-    activedefrag = Bool(False)
+    activedefrag = Bool(True)
     active_defrag_cycle_min = Int(1, low=1, high=99)
     active_defrag_cycle_max = Int(25, low=1, high=99)
     active_defrag_cycle_us = Int(500, high=100000)

@@ -20,6 +20,7 @@ SUPPORTED = {
         "File that defines all users, one per line, instead of `user` lines. ACL LOAD reloads it and ACL SAVE writes it."
     ),
     "acllog-max-len": "Maximum number of entries in ACL LOG.",
+    "activedefrag": "Whether the native engine compacts keys and values in the background. Redis's default is no.",
     "aof-load-corrupt-tail-max-size": (
         "If the AOF is malformed fewer than this many bytes before its end, move those bytes to a backup file and start. "
         "0: startup fails."
@@ -180,7 +181,6 @@ SUPPORTED = {
     "latency-tracking": "Record per-command latency for LATENCY HISTOGRAM and INFO latencystats.",
     "latency-tracking-info-percentiles": "Percentiles that INFO latencystats reports.",
     "lazyfree-lazy-eviction": "Propagate evictions as UNLINK instead of DEL.",
-    "activedefrag": "Compact the memory of keys and values. That is done unless this is explicitly set to no.",
     "lazyfree-lazy-expire": "Propagate expired keys as UNLINK instead of DEL.",
     "lazyfree-lazy-server-del": "Propagate keys that a command deletes as a side effect as UNLINK instead of DEL.",
     "lazyfree-lazy-user-del": "Propagate deletions by GETDEL and similar commands as UNLINK instead of DEL.",

@@ -45,6 +45,9 @@ class FastPath(Protocol):
     def enter_python(self) -> None:
         """Pass the writes, messages and counters that the engine holds to Python."""
 
+    def is_in_script(self) -> bool:
+        """Return whether the running request comes from a script."""
+
     def delete_expired(self, key: bytes) -> bool:
         """Delete the expired `key`, with all effects. Return False if Python must do that."""
 
@@ -144,6 +147,11 @@ class Context(shared_fields.ContextFields):
     def debug(self) -> DebugSwitches:
         """The switches of the DEBUG command."""
         return self._node.debug
+
+    @property
+    def is_in_script(self) -> bool:
+        """Whether the running request comes from a script."""
+        return self.fast_path.is_in_script() if self.is_dispatched else self._node.script_runner.is_running
 
     @property
     def is_script_busy(self) -> bool:

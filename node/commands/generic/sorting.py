@@ -239,7 +239,7 @@ def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes
     value = ctx.read(args[1])
     elements = _list_elements(ctx, value)
     is_unordered = options.skip_sort and isinstance(value, Set)
-    must_be_ordered = is_unordered and (options.store is not None or ctx.node.script_runner.is_running)
+    must_be_ordered = is_unordered and (options.store is not None or ctx.is_in_script)
     if options.skip_sort and not must_be_ordered:
         if options.descending and not is_unordered:
             elements.reverse()
@@ -247,6 +247,8 @@ def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes
         # A stored result, and what a script does with it, must not depend on the set's internal order.
         elements = _sort_elements(ctx, elements, options, None, alpha=True)
     else:
+        if options.store is not None and options.alpha and isinstance(value, Set):
+            elements.sort()  # Equal weights keep this order. The set's own differs between a primary and its replicas.
         elements = _sort_elements(ctx, elements, options, options.by, alpha=options.alpha)
     elements = elements[options.get_limit_slice(len(elements))]
     if not options.gets:

@@ -104,6 +104,7 @@ cdef extern from "net/engine.h":
         uint64_t time_valid_until_ticks
         int64_t fixed_time_ms, time_offset_ms
         int64_t *atomic_time_us
+        bint is_in_script
         void *link
         const AclRules *acl
         int64_t database_index

@@ -52,6 +52,10 @@ cdef class HandlerAdapter:
             self.service.record_writes()
         self.service.flush_to_python(self.traits & (IS_STATEFUL | READS_STATISTICS))
 
+    def is_in_script(self):
+        """Return whether the running request comes from a script."""
+        return self.engine.is_in_script
+
     def delete_expired(self, bytes key not None):
         """Delete the expired `key` and propagate that. Return False if Python must do it."""
         cdef Slice text = Slice(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))

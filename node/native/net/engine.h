@@ -116,6 +116,7 @@ struct Engine {
     Buffer rewritten;        /* scratch space for encoding them */
     size_t propagated_bytes; /* the size of all that has been propagated, for measuring what a request adds */
     int has_propagated;      /* whether the current client has added to `stream` since this was last cleared */
+    int is_in_script;        /* whether the running command comes from a script */
     int atomic_depth;        /* the number of transactions and scripts that are running */
     Buffer atomic;           /* their commands so far, which are added to `stream` together */
     int atomic_count;        /* the number of commands in `atomic` */

@@ -328,7 +328,9 @@ bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv
         call->out = out;
         call->resp = script->resp;
         int64_t direct_calls = r.command->direct_calls;
+        engine->is_in_script = 1;
         int status = execute_nested(engine, &r, NULL);
+        engine->is_in_script = 0;
         script->has_called_python |= r.command->direct_calls != direct_calls;
         call->out = client_out;
         call->resp = client_resp;

@@ -610,6 +610,7 @@ cdef class Keyspace(KeyTables):
         cdef uint64_t *bucket = self.find(key)
         if bucket == NULL:
             return 0, None
+        self.pack_value(bucket)
         cdef Entry *e = bucket_entry(bucket[0])
         return entry_memory_usage(e), entry_to_object(e) if entry_kind(e) == OBJECT else None
 

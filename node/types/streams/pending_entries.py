@@ -24,11 +24,6 @@ class Delivery(Struct, frozen=True, gc=False):
     deliveries: int
 
     @property
-    def is_nacked(self) -> bool:
-        """Whether the entry was released with XNACK and has no owner."""
-        return self.time_ms < 0
-
-    @property
     def reported_ms(self) -> int:
         """The delivery time as it appears in replies and RDB files, which is 0 for an entry released with XNACK."""
         return max(0, self.time_ms)

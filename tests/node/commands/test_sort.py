@@ -46,6 +46,12 @@ def test_missing_weight_sorts_before_an_empty_one(redis: Harness) -> None:
     assert redis.run("SORT", "l", "BY", "w_*", "ALPHA", "DESC") == [b"a", b"b", b"c"]
 
 
+def test_stored_order_of_equal_weights_does_not_depend_on_the_order_in_a_set(redis: Harness) -> None:
+    redis.run("SADD", "s", "c", "a", "b")
+    redis.run("SORT", "s", "BY", "w_*", "ALPHA", "STORE", "out")
+    assert redis.run("LRANGE", "out", 0, -1) == [b"a", b"b", b"c"]
+
+
 _DENIED = "ERR {} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
 
 

@@ -98,3 +98,11 @@ def test_old_go_redis_gets_only_the_stream_fields_that_it_knows() -> None:
     assert b"idmp-duration" in client.execute("XADD x * a b", "XINFO STREAM x")
     client.execute("CLIENT SETINFO LIB-NAME go-redis(,go1.22)", "CLIENT SETINFO LIB-VER 9.7.0")
     assert b"idmp-duration" not in client.execute("XINFO STREAM x")
+
+
+def test_memory_usage_of_a_small_collection_does_not_depend_on_when_it_was_written() -> None:
+    client = ServedNode(native=True).connect()
+    client.execute("RPUSH l a b c")
+    recent = client.execute("MEMORY USAGE l")
+    client.execute(*(f"RPUSH other{number} a" for number in range(200)))
+    assert client.execute("MEMORY USAGE l") == recent

@@ -98,7 +98,7 @@ def test_compaction_closes_the_gaps_between_values_of_every_type() -> None:
 
 
 @pytest.mark.parametrize(("setting", "compacts"), [("", True), ("yes", True), ("no", False)])
-def test_only_an_explicit_activedefrag_no_stops_compaction(setting: str, compacts: bool, monkeypatch) -> None:
+def test_activedefrag_no_stops_compaction(setting: str, compacts: bool, monkeypatch) -> None:
     harness, steps = Harness(), []
     if setting:
         harness.run("CONFIG", "SET", "activedefrag", setting)

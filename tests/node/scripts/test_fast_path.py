@@ -121,3 +121,15 @@ def test_flushed_scripts_and_functions_are_not_run(served):
     assert served.client.execute(f"EVALSHA {name} 0", "FCALL f 0") == b":1\r\n:2\r\n"
     replies = served.client.execute("SCRIPT FLUSH", "FUNCTION FLUSH", f"EVALSHA {name} 0", "FCALL f 0").splitlines()
     assert [reply[:9] for reply in replies[2:]] == [b"-NOSCRIPT", b"-ERR Func"]
+
+
+def test_time_stands_still_in_a_script_although_it_enters_python(served):
+    name = served.load("local a = redis.call('time') redis.call('info') return redis.call('time')[2] == a[2]")
+    served.client.execute("TIME")
+    assert served.client.execute(f"EVALSHA {name} 0") == b":1\r\n"
+
+
+def test_script_gets_the_members_of_an_unsorted_set_in_order(served):
+    name = served.load("return redis.call('sort', 's', 'by', 'nosort', 'limit', 0, 2)")
+    served.client.execute("SADD s " + " ".join(f"m{number}" for number in range(200, 0, -1)))
+    assert served.client.execute(f"EVALSHA {name} 0") == b"*2\r\n$2\r\nm1\r\n$3\r\nm10\r\n"

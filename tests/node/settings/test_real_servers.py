@@ -16,7 +16,7 @@ from tests.support.processes.servers import start
 TOUCHES_PROCESS = {"port", "bind", "tls-port", "oom-score-adj", "requirepass", "watchdog-period", "appendonly", "dir"}
 
 #: Defaults that differ from 7.0's on purpose (or because the fixture sets them).
-OTHER_DEFAULTS = {"bind", "port", "dir", "save", "enable-protected-configs", "repl-diskless-sync-delay"}
+OTHER_DEFAULTS = {"activedefrag", "bind", "port", "dir", "save", "enable-protected-configs", "repl-diskless-sync-delay"}
 
 COMMON = [
     "",

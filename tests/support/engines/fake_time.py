@@ -40,8 +40,12 @@ CLOCK = ProcessClock()
 class FakeTimer:
     """The handle of a delayed callback."""
 
-    def __init__(self, action: Callable[..., Any]) -> None:
+    def __init__(self, action: Callable[..., Any], due_s: float) -> None:
         self._action: Callable[..., Any] | None = action
+        self._due_s = due_s
+
+    def when(self) -> float:
+        return self._due_s
 
     def cancel(self) -> None:
         self._action = None
@@ -59,12 +63,15 @@ class FakeClockLoop:
         self._timers: list[tuple[float, int, Callable[..., Any], tuple[Any, ...]]] = []
         self._count = 0
 
+    def time(self) -> float:
+        return CLOCK.now_ms / 1000
+
     def call_soon(self, action: Callable[..., Any], *args: Any) -> None:
         self._soon.append((action, args))
 
     def call_later(self, delay_s: float, action: Callable[..., Any], *args: Any) -> FakeTimer:
         self._count += 1
-        timer = FakeTimer(action)
+        timer = FakeTimer(action, self.time() + delay_s)
         heapq.heappush(self._timers, (CLOCK.now_ms + delay_s * 1000, self._count, timer, args))
         return timer
 

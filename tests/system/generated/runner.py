@@ -82,5 +82,5 @@ def require_success(runner: Runner, plan: Plan) -> Result:
     if result.kind:
         print(report_failure(plan, result))  # Reducing the plan can take longer than the test's timeout.
         pytest.fail(report_failure(*reduce_plan(plan, result, runner.play)), pytrace=False)
-    assert result.counts["requests"] > 100
+    assert result.counts["requests"] > 100 or not plan.clients
     return result

@@ -36,7 +36,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 4, 5, 126, 161)
-OPERATOR_SEEDS = (0, 1, 3, 6, 7, 32)
+OPERATOR_SEEDS = (0, 1, 3, 6, 7, 32, 70)
 FIXTURE_SEEDS = (32342, 436)  # A multiple of four runs with a target.
 
 _WITHOUT_TEMPLATE = {
@@ -173,7 +173,7 @@ def test_fixed_seeds_include_every_overlapping_fault_and_feature() -> None:
     plans = [generate_overlapping_plan(seed) for seed in OVERLAPPING_SEEDS]
     steps = {step.name for plan in plans for step in plan.operations}
     openings = {name for names in ROUND_OPENINGS.values() for name in names}
-    others = {"restart_repeatedly", "check_progress", "wait_for_recovery"}
+    others = {"restart_repeatedly", "check_progress", "wait_for_recovery", "fill_disks", "leave_one_complete_copy"}
     assert steps - _DIRECTED_RESTARTS == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS, *openings, *others}
     for name in (*_OVERLAPPING_FEATURES, "sync"):
         assert len({getattr(plan.features, name) for plan in plans}) > 1, name
